@@ -404,6 +404,8 @@ class Connection:
         link.outbox.traffic = self.traffic
         form = Form.MESSAGE if handshake.WHOLE_VALUES in self.understood else Form.MESSAGE_03
         form = form if handshake.NAMED_FIELDS in self.understood else Form.RELEASED
+        older = self.node.connections.older
+        (older.discard if form is Form.MESSAGE else older.add)(self.name)
         mesh.routing.began(self.name, link, form, self._take_waiting())
         mesh.connected[self.name] = self
         self.node.connections.peer_up(creation, self.hidden, self.inspects)

@@ -365,7 +365,8 @@ def pipeline_command(
     me = current()
     body, tag = encoded_command(command, max_bytes), encode_stored(correlation, "correlation")
     check_version(member.node)
-    if is_connected(member.node) and not me.node.renamed:
+    is_older = member.node in me.node.connections.older  # it converts, and so drops the attributes
+    if is_connected(member.node) and not (me.node.renamed or is_older):
         gen_server.cast(member, pack(Piping(b"", me.pid, tag, body)))
     else:
         # A node that turns out to run otpy 0.2 lacks this class and drops the message. From the

@@ -18,6 +18,7 @@ from otpy.distribution.codec import (
     encode_released,
     encode_stored,
 )
+from otpy.distribution.codec.format import ATTRIBUTES, NEWER
 from otpy.ra._machines.commands import marked, unmarked
 from otpy.ra._machines.epochs import Epochs
 from otpy.ra._machines.messages import pack
@@ -88,8 +89,8 @@ def admitted(body: bytes, by_name: bool, named: bool, for_03: bool = False) -> b
     try:
         if not by_name:
             return _converted(body, encode_released)
-        if for_03:  # a member has that release, and all must apply the same command
-            return _converted(body, encode_for_03)
+        if for_03 and (ATTRIBUTES.encode() in body or NEWER.encode() in body):
+            return _converted(body, encode_for_03)  # all members must apply the same command
         if not named:
             return _converted(body, encode_stored)
         if len(body) <= MAX_CHECKED_BYTES and _NEEDS_CODE.search(body):

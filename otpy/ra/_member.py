@@ -27,8 +27,6 @@ from otpy import gen_server, process
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import DecodeError, decode, encode_released
-from otpy.distribution.codec.format import ATTRIBUTES, NEWER
-from otpy.distribution.handshake import WHOLE_VALUES
 from otpy.gen_server import GenServer
 from otpy.ra import _events, _health
 from otpy.ra._activity import Activity
@@ -778,8 +776,8 @@ class MemberState:
 
     def admit(self, body: bytes, named: bool = True) -> bytes:
         """Return a command as it enters the log. Raises ``Unfit``."""
-        router = self.node.router if ATTRIBUTES.encode() in body or NEWER.encode() in body else None
-        for_03 = router is not None and any(router.lacks(one, WHOLE_VALUES) for one in self.nodes)
+        older = self.node.connections.older
+        for_03 = bool(older) and not older.isdisjoint(self.nodes)
         return admitted(body, self.activity.settled >= 0, named, for_03)
 
     def takes_over(self, client: str, number: int, from_: From, reply_from: str) -> bool:
@@ -870,6 +868,8 @@ class MemberState:
         elif caller is not None:
             self.refuse(caller, "not_leader")
         elif raft.leader is not None and raft.role == "follower":
+            if self.leader in self.node.connections.older:  # its conversion drops the attributes
+                request = Piping(request.named or request.body, request.sender, correlation)
             gen_server.cast(self.addresses.route(raft.leader)[0], pack(request))
 
     def drop(self, caller: Piped | None, why: str) -> None:

@@ -17,7 +17,7 @@ from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, enc
 from otpy.ra._answers import read_reply
 from otpy.ra._batcher import Batchers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
-from otpy.ra._formats import REFUSED
+from otpy.ra._formats import REFUSED, Unfit, admitted
 from otpy.ra._machines.membership import Basis
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer
@@ -200,6 +200,8 @@ class _Attempts:
             self.unsure |= isinstance(late, CallTimeout)
             self.errors[target.node] = "timeout"
             return "timeout", None
+        except Unfit as error:
+            return "failed", str(error), None
         except DecodeError as error:
             raise MaybeDone(f"the reply cannot be read here: {error}") from None
         except CallExit as gone:
@@ -214,6 +216,9 @@ class _Attempts:
         """Send the request in the form that suits its size."""
         me = self.me
         sent: Any = self.request
+        if type(sent) is Propose and target.node in me.node.connections.older:
+            body = admitted(sent.body, by_name=True, named=True, for_03=is_connected(target.node))
+            sent = Propose(body, sent.client, sent.number, sent.reply_from)
         if self.batchers is not None and self.batchers.takes(me, target, sent):
             return self.batchers.call(me, target, sent, timeout)
         if self.basis is not None:
@@ -221,7 +226,7 @@ class _Attempts:
             if answer != ("unknown_request",):  # a member on otpy 0.3 takes only the bare change
                 return answer
         if type(sent) is not Propose:
-            return gen_server.call(target, sent, timeout)
+            return gen_server.call(target, self.request, timeout)
         if len(sent.body) >= MIN_SEPARATE_BYTES:
             return call_leader(target, pack(sent), self.deadline, self.targets)
         return gen_server.call(target, pack(sent), timeout)

@@ -374,7 +374,8 @@ class NotSendable(OtpyError, TypeError):
     Nothing has been sent. These rules apply to the values that can be:
 
     - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again. The
-      fields then get the sent values back. A setter runs again if it stores outside the instance.
+      fields then get the sent values back, so it must not change those in place. Setters run again
+      if they store outside the instance, or on a spare instance if an attribute was left behind.
     - An exception leaves its traceback and cause behind. ``register_type`` adds further types.
     - Reading a value may also run your descriptors, ``__hash__``, ``__eq__``, default factories and
       conversions. If these wait, only this message and later ones to the same process are late.

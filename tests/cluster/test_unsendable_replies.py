@@ -3,6 +3,7 @@
 import pytest
 
 from otpy import (
+    At,
     CallExit,
     GenServer,
     GenStage,
@@ -20,6 +21,7 @@ from otpy import (
     node,
     pool,
     process,
+    ra,
     register_type,
     start_node,
     task,
@@ -158,3 +160,39 @@ def test_a_remote_function_fails_with_the_cause(start, cause):
     with pytest.raises(OtpyError) as failed:
         erpc.call(B, value_for, cause, timeout=30)
     assert cause in str(failed.value.reason)
+
+
+def start_named():
+    return gen_server.start(Server, None, name="server")
+
+
+def test_multi_call_lists_the_node_as_one_without_a_reply(start, cause):
+    start(start_named)
+    assert gen_server.multi_call("server", ("reply", cause), [B], None) == ([], [B])
+    assert gen_server.multi_call("server", ("reply", 1), [B], 30) == ([(B, 1)], [])
+
+
+class Latest(ra.Machine):
+    def init(self, config):
+        return None
+
+    def apply(self, meta, command, state):
+        return command[0], value_for(command[1])
+
+
+def run_raft(folder, starter):
+    ra.start_link(folder, clusters=[ra.ClusterSpec("latest", Latest, [B])])
+    process.send(starter, ra.process_command("latest", (0, 0), timeout=30))
+    process.receive()
+
+
+def test_a_raft_member_lives_on(start, cause, tmp_path):
+    start(process.spawn, run_raft, tmp_path / "raft", process.self_pid())
+    process.receive(timeout=60)
+    member, why = At("latest", B), "register_type|ZeroDivisionError"
+    with pytest.raises(ra.MaybeDone if cause == "unreadable" else ra.CommandFailed, match=why):
+        ra.process_command(member, (cause, cause), timeout=30)
+    assert ra.process_command(member, (cause, KeyError(1)), timeout=30).reply.args == (1,)
+    with pytest.raises(OtpyError, match=why):
+        ra.consistent_query(member, value_for, timeout=30)
+    assert ra.consistent_query(member, str, timeout=30).value == cause

@@ -5,6 +5,7 @@ import ipaddress
 import json
 import subprocess
 import threading
+import typing
 from dataclasses import dataclass, field
 from fractions import Fraction
 from pathlib import Path, PureWindowsPath
@@ -25,6 +26,7 @@ from otpy.distribution.codec import (
     encode_key,
     encode_stored,
 )
+from otpy.distribution.codec.format import ROWS
 from tests.distribution.releases import release
 from tests.seeds import seed
 
@@ -356,3 +358,42 @@ def test_a_registered_type_travels_between_nodes_that_have_registered_it(again):
 def test_a_registration_that_cannot_work_is_refused(arguments):
     with pytest.raises(BadArgument):
         register_type(*arguments)
+
+
+def test_the_aliases_of_typing_stay_apart_from_the_classes_that_they_stand_for(again):
+    for name in ("List", "Sequence", "Type", "Optional"):
+        hint = getattr(typing, name)[Tags]
+        assert type(again(Page[hint]())) is Page[hint]
+
+
+def test_a_validation_error_of_django_keeps_its_messages(again):
+    invalid = pytest.importorskip("django.core.exceptions").ValidationError
+    assert again(invalid("too low")).messages == ["too low"]
+    assert again(invalid({"bid": ["too low"]})).message_dict == {"bid": ["too low"]}
+
+
+class Guarded(Cents):
+    def __set__(self, instance, euros):
+        super().__set__(instance, euros)
+        instance.lock = threading.Lock()
+
+
+@dataclass
+class Balance:
+    cents: int = Guarded("_cents")
+
+
+def test_a_setter_makes_again_only_what_was_left_behind(again):
+    balance = again(Balance(2))
+    assert (balance.cents, balance.lock.locked()) == (200, False)
+
+
+def test_many_instances_with_plain_attributes_travel_as_rows(again):
+    boxes = [Box(number) for number in range(600)]
+    for box in boxes[::2]:
+        vars(box).update(paid=True, notes=[box.number])
+    assert msgspec.msgpack.decode(encode(boxes[:9]))[0] == ROWS
+    assert [*map(vars, again(boxes))] == [*map(vars, boxes)]
+    vars(boxes[1])["notes"] = boxes[0].notes
+    first, second, *_ = decode_exact(encode_stored(boxes))
+    assert first.notes is second.notes

@@ -1,9 +1,10 @@
 """Values that otpy 0.3 reads only in part, and what a ``mixed_node`` does with them."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from otpy import OtpyError, erpc, ra
+from otpy import At, OtpyError, PubSub, erpc, process, pubsub, ra, supervisor
 from otpy.distribution import codec
 
 
@@ -25,24 +26,44 @@ def paid_invoice():
 
 
 def encoded_invoices(function):
-    return getattr(codec, function)([paid_invoice() for _ in range(10)]).hex()
+    rows = [Invoice([]) for _ in range(10)]
+    rows[-1].paid = True
+    return getattr(codec, function)((rows, [paid_invoice() for _ in range(10)])).hex()
 
 
 def decoded_invoices(data, function):
-    invoices = getattr(codec, function)(bytes.fromhex(data))
+    rows, invoices = getattr(codec, function)(bytes.fromhex(data))
+    assert (rows, rows[-1].paid) == ([Invoice([])] * 10, invoices[-1].paid)
     return invoices == [paid_invoice()] * 10, invoices[-1].paid
 
 
 class Invoices(ra.Machine):
     def init(self, config):
-        return None
+        return []
 
     def apply(self, meta, invoice, state):
-        return invoice, invoice.paid
+        return [*state, invoice.paid], invoice.paid
 
 
 def start_invoices(folder, nodes):
     ra.start_link(folder, clusters=[ra.ClusterSpec("invoices", Invoices, nodes)])
+
+
+def applied():
+    return ra.local_query("invoices", same, timeout=30).value
+
+
+def subscribe():
+    supervisor.start_link([(PubSub, {"name": "news"})])
+    pubsub.subscribe("news", "invoices")
+
+
+def broadcasts():
+    found = []
+    with suppress(OtpyError):
+        while True:
+            found.append(str(process.receive(timeout=0)))
+    return found
 
 
 def outcome(what, other):
@@ -53,6 +74,9 @@ def outcome(what, other):
         "fetch error": lambda: erpc.call(other, KeyError, timeout=30),
         "apply invoice": lambda: ra.process_command("invoices", paid_invoice(), timeout=30).reply,
         "apply path": lambda: ra.process_command("invoices", Path("1.png"), timeout=30),
+        "pipe invoice": lambda: ra.pipeline_command(At("invoices", other), paid_invoice()),
+        "broadcast path": lambda: pubsub.broadcast("news", "invoices", Path("1.png")),
+        "broadcast text": lambda: pubsub.broadcast("news", "invoices", other),
         "lead": lambda: ra.transfer_leadership("invoices", other, timeout=30),
     }
     try:

@@ -6,7 +6,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import FIRST, RELEASES, SECOND
+from tests.released.released import FIRST, RELEASES, SECOND, THIRD
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -100,3 +100,40 @@ def test_a_raft_log_gets_only_what_every_member_reads(with_03):
 
     eventually(is_refused_by_the_new_leader, timeout=60)
     assert new.ask("mixed_invoices:outcome", "apply invoice", None) == "False"
+
+
+def check_that_a_refused_broadcast_reaches_nobody(sender, new, old):
+    ask_all([sender, new, old], "mixed_invoices:subscribe")
+    heard = []
+
+    def hears(member, text):
+        sender.ask("mixed_invoices:outcome", "broadcast text", text)
+        heard.extend(latest := member.ask("mixed_invoices:broadcasts"))
+        return text in latest
+
+    eventually(lambda: hears(old, "before") and hears(new, "before"), timeout=60)
+    assert "upgrade that node" in sender.ask("mixed_invoices:outcome", "broadcast path", None)
+    eventually(lambda: hears(new, "after"), timeout=60)
+    assert "1.png" not in heard
+
+
+def test_new_nodes_get_no_more_of_a_broadcast_or_a_raft_command_than_an_old_one(start_members):
+    new, _, old = members = start_members()(a="current", b="current", old=THIRD)
+    names = [member.name for member in members]
+    ask_all(members, "sees", names)
+    check_that_a_refused_broadcast_reaches_nobody(*members)
+    for one in members:
+        one.ask("mixed_invoices:start_invoices", str(one.folder / one.name), names)
+
+    def is_applied(what, member):
+        before = len(new.ask("mixed_invoices:applied"))
+        new.ask("mixed_invoices:outcome", what, member)
+        new.ask("mixed_invoices:outcome", "apply invoice", None)
+        return len(new.ask("mixed_invoices:applied")) >= before + 2
+
+    eventually(lambda: new.ask("mixed_invoices:outcome", "lead", old.name) == "None", timeout=60)
+    eventually(lambda: is_applied("pipe invoice", old.name), timeout=60)
+    eventually(lambda: is_applied("pipe invoice", new.name), timeout=60)
+    old.kill()
+    eventually(lambda: is_applied("apply invoice", None), timeout=60)
+    assert not any(new.ask("mixed_invoices:applied"))

@@ -7,9 +7,11 @@ from typing import Any
 from otpy.distribution.codec._conversions import described_type, made_type
 from otpy.runtime.logger import logger
 from otpy.terms.plain import class_name
+from otpy.terms.values import type_of
 
 LOG = logger("otpy.mesh")
 TYPES = ("__class__", "__orig_class__")  # these hold the arguments of a generic class
+_ITSELF = "$itself:"  # marks an attribute that is ``[self]``, as in Django's ``ValidationError``
 _NONE: frozenset[str] = frozenset()
 _OF_LIBRARIES = (
     *("__pydantic_fields_set__", "__pydantic_extra__", "__pydantic_private__"),
@@ -43,7 +45,10 @@ class Attributes:
         if self.has_dict and not self.skipped.issuperset(instance.__dict__):
             for name, value in instance.__dict__.copy().items():
                 if name not in self.skipped:
-                    found[name] = described_type(value) if name in TYPES else value
+                    if type_of(value) is list and len(value) == 1 and value[0] is instance:
+                        found[f"{_ITSELF}{name}"] = None
+                    else:
+                        found[name] = described_type(value) if name in TYPES else value
         for name, slot in self.slots.items():
             with suppress(AttributeError):
                 value = slot.__get__(instance)
@@ -58,18 +63,23 @@ class Attributes:
             return any(map(self.of, instances))
         return self.has_dict and not self.skipped >= _NONE.union(*[x.__dict__ for x in instances])
 
-    def restore(self, instance: Any, attributes: dict[str, Any]) -> None:
-        """Give an instance the attributes that its class has room for on this node."""
+    def restore(self, instance: Any, attributes: dict[str, Any]) -> Any:
+        """Give an instance the attributes that its class has room for here, and return it."""
         for name, value in attributes.items():
+            if name in self.skipped:
+                continue
             try:
                 if name in TYPES:
                     object.__setattr__(instance, name, made_type(value))
                 elif name in self.slots:
                     self.slots[name].__set__(instance, value)
+                elif value is None and name.startswith(_ITSELF):
+                    instance.__dict__[name.removeprefix(_ITSELF)] = [instance]
                 else:
                     instance.__dict__[name] = value
             except Exception as error:  # noqa: BLE001 - subscripting a class may raise anything
                 self.leave(name, error)
+        return instance
 
     def leave(self, name: str, why: object) -> None:
         """Warn once that an attribute is left behind."""

@@ -36,7 +36,8 @@ that is complete. Later instances have its number, which counts the shapes in th
 otpy 0.4 adds no tags, so that 0.3 can read around what it does not know:
 
 - Attributes beside the fields are a last field, ``ATTRIBUTES``, with the default None. Its value is
-  ``[NATIVE, NIL, name, value, ...]``, which 0.3 reads as None.
+  ``[NATIVE, NIL, name, value, ...]``, which 0.3 reads as None. In ``ROWS`` it is a ``NATIVE`` with
+  two lists, of Nones for 0.3 and of dicts.
 - An exception or a converted value is a record whose class has ``NEWER`` before its name.
 """
 

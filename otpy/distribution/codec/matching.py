@@ -61,7 +61,7 @@ class Plan:
         self.used: set[int] = set()  # positions of the written values that reach the instance
         self._written = [field.split("|") for field in written]
         self._positions = {names[0]: position for position, names in enumerate(self._written)}
-        self._taken = self._match()
+        self.taken = self._match()
         self._getters = [(name, self._getter(name)) for name in layout.names]
         self.unknown = [
             Unknown(position, names[0], defaults.get(names[0]))
@@ -97,7 +97,7 @@ class Plan:
         return taken
 
     def _getter(self, name: str) -> Getter:
-        position = self._taken.get(name)
+        position = self.taken.get(name)
         conversion = self.layout.changes.converted.get(name)
         if conversion is not None and (position is None or name in conversion.sources):
             sources = {one: self._position_of(one) for one in conversion.sources}
@@ -128,7 +128,7 @@ class Plan:
     def _position_of(self, name: str) -> int | None:
         """Return the position of a written field, by any name that it has or had."""
         former = (at for at, names in enumerate(self._written) if name in names)
-        return self._taken.get(name, next(former, None))
+        return self.taken.get(name, next(former, None))
 
     def _converting(
         self, name: str, function: Callable[..., Any], sources: dict[str, Any]
@@ -153,7 +153,7 @@ class Plan:
         for name, getter in self._getters:
             known[name] = getter(values, known)
         if UNSET in known:  # pydantic remembers which fields have their default
-            unset, taken, converted = known[UNSET], self._taken, self.layout.changes.converted
+            unset, taken, converted = known[UNSET], self.taken, self.layout.changes.converted
             known[UNSET] = tuple(
                 name
                 for name in known

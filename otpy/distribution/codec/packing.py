@@ -306,15 +306,14 @@ def _find_unfit(out: Packing, values: Iterable[tuple[str, Any]], depth: int) -> 
 
 def _put_slice(out: Packing, items: list[Any], depth: int) -> None:
     kinds = set(map(type_of, items))
-    if depth <= MAX_SLICED_DEPTH and (
-        _put_native(out, items, kinds) or (len(kinds) == 1 and _put_rows(out, items, depth))
-    ):
-        return
-    _put_sequence(out, items, depth, tags.LIST)
+    if depth <= MAX_SLICED_DEPTH and (data := _native(out, items, kinds)):
+        out.items += (_OPENINGS[tags.NATIVE][1], data)
+    elif depth > MAX_SLICED_DEPTH or len(kinds) > 1 or not _put_rows(out, items, depth):
+        _put_sequence(out, items, depth, tags.LIST)
 
 
-def _put_native(out: Packing, items: list[Any], kinds: set[type]) -> bool:
-    """Append a slice as plain MessagePack if it reads back the same; return whether it does.
+def _native(out: Packing, items: list[Any], kinds: set[type]) -> bytes | None:
+    """Return a slice as plain MessagePack; None unless it reads back the same.
 
     msgspec would write a tuple as a list, and an enum as its value. So the exact type of every
     value is checked first, one level of the tree at a time.
@@ -322,30 +321,29 @@ def _put_native(out: Packing, items: list[Any], kinds: set[type]) -> bool:
     level, length, count = items, 0, 0
     for _ in range(MAX_SLICED_DEPTH):
         if not kinds <= _NATIVE:
-            return False
+            return None
         count += len(level)
         if not kinds.isdisjoint(_HAVE_LENGTH):
             length += sum(map(len if kinds <= _HAVE_LENGTH else length_hint, level))
         if length > MAX_NATIVE_LENGTH:
-            return False
+            return None
         if kinds <= PLAIN:
             break
         lists, dicts = _of_type(list, level, kinds), _of_type(dict, level, kinds)
         if out.shared and not out.shared.isdisjoint(map(id, chain(lists, dicts))):
-            return False
+            return None
         if not PLAIN.issuperset(map(type_of, chain.from_iterable(dicts))):
-            return False
+            return None
         level = [*chain.from_iterable(chain(lists, map(_values_of, dicts)))]
         kinds = set(map(type_of, level))
     else:
-        return False
+        return None
     try:
         data = write(items)
     except (OverflowError, UnicodeEncodeError):
-        return False  # an int of more than 64 bits, or text that cannot be sent
-    out.items += (_OPENINGS[tags.NATIVE][1], data)
+        return None  # an int of more than 64 bits, or text that cannot be sent
     out.spend(count + (length >> 6))
-    return True
+    return data
 
 
 _HAVE_LENGTH = frozenset((str, bytes, list, dict))
@@ -363,26 +361,31 @@ def _put_rows(out: Packing, items: list[Any], depth: int) -> bool:
     kind = type_of(items[0])
     if out.shared and not out.shared.isdisjoint(map(id, items)):
         return False
-    shape = None
+    shape = attributes = None
     if kind is tuple:
         if not 0 < len(items[0]) <= len(items) or len(set(map(len, items))) > 1:
             return False
         columns = [[*one] for one in zip(*items, strict=True)]
     else:
         layout = None if kind is Pid or kind is Ref else layout_of(kind)
-        if layout is None or issubclass(kind, enum.Enum) or not layout.names:
+        if layout is None or issubclass(kind, enum.Enum) or not layout.names or layout.newer:
             return False
-        if layout.newer or layout.attributes.in_any(items):
-            return False
-        shape = out.shape(layout)
+        if out.with_attributes and layout.attributes.in_any(items):
+            attributes = _native(out, [*map(layout.attributes.of, items)], {dict})
+            if not (attributes and out.is_latest):
+                return False
+        shape = out.shape(layout, bool(attributes))
         try:
             columns = layout.columns(items)
         except (AttributeError, KeyError):
             return False  # packing one by one names the field
-    out.open(tags.ROWS, 1 + len(columns))
+    out.open(tags.ROWS, 1 + len(columns) + bool(attributes))
     out.items.append(shape)
     for column in columns:
         _put_slice(out, column, depth + 1)
+    if attributes:
+        out.items += (_OPENINGS[tags.NATIVE][2], write([None] * len(items)), attributes)
+        out.has_attributes = True
     if shape is not None:
         out.written(shape)
     return True

@@ -120,7 +120,7 @@ class Unpacking:
             if plan.is_plain:
                 return plan.make(*values)
             if plan.has_attributes:
-                values = [*values[:-1], self._readable(plan.layout, values[-1])]
+                values = [*values[:-1], self._readable(plan, values)]
             if plan.converts and self.unfilled and plan.layout.can_be_blank:
                 blank = plan.layout.blank()
                 self.postponed.append((plan, blank, values))
@@ -131,16 +131,24 @@ class Unpacking:
         except Exception as error:  # noqa: BLE001 - the code of the class may raise anything
             return self.miss(DecodeError(tags.why_unreadable(error)))
 
-    def _readable(self, layout: Layout, written: list[Any]) -> dict[str, Any]:
+    def _readable(self, plan: Plan, values: Sequence[Any]) -> dict[str, Any]:
         """Return those of the written attributes that could be made here."""
-        found: dict[str, Any] = {}
-        for name, value in zip(written[::2], written[1::2], strict=True):
+        layout, written, found = plan.layout, values[-1], dict[str, Any]()
+        if type_of(written) is list:
+            written = dict(zip(written[::2], written[1::2], strict=True))
+        for name, value in written.items():
             if self.shared and name in TYPES:
                 raise RunsCode
             if self.missing and (missing := missing_in([value])) is not None:
                 layout.attributes.leave(name, missing.why)
             elif name is not None and name not in layout.changes.removed:
                 found[name] = value
+        if layout.attributes.setters and len(found) < len(written):
+            with suppress(Exception):  # a setter may make again what was left behind
+                spare = layout.blank()
+                for name in sorted(layout.attributes.setters & plan.taken.keys()):
+                    object.__setattr__(spare, name, values[plan.taken[name]])
+                return layout.attributes.of(spare) | found
         return found
 
     def _drop_unknown(self, plan: Plan, values: Sequence[Any]) -> None:
@@ -229,8 +237,7 @@ def _completed(plan: Plan, blank: Any, values: Sequence[Any]) -> Any:
 def _built(layout: Layout, made: Any, fields: Sequence[Any], attributes: dict[str, Any]) -> Any:
     """Make or fill an instance. A setter runs only if the attributes lack what it has stored."""
     beside = layout.attributes
-    attributes = {name: one for name, one in attributes.items() if name not in beside.skipped}
-    if beside.setters and attributes and layout.can_be_blank:
+    if beside.setters and attributes.keys() - beside.skipped and layout.can_be_blank:
         made = layout.blank() if made is None else made
         beside.restore(made, attributes)
         by_name = dict(zip(layout.names, fields, strict=True))
@@ -242,8 +249,7 @@ def _built(layout: Layout, made: Any, fields: Sequence[Any], attributes: dict[st
         made = layout.make(*fields)
     else:
         layout.fill(made, fields)
-    beside.restore(made, attributes)
-    return made
+    return beside.restore(made, attributes)
 
 
 def _has(instance: Any, name: str, value: Any) -> bool:
@@ -287,6 +293,9 @@ def _made_rows(reader: Unpacking, items: list[Any]) -> list[Any]:
         plan = plan_for(shape)
     except DecodeError as error:
         return [reader.miss(error)] * len(columns[0])
+    beside, is_simple = plan.layout.attributes, plan.same and not (plan.runs_code or reader.missing)
+    if plan.has_attributes and is_simple and not plan.layout.changes.removed:
+        return [*map(beside.restore, map(plan.make, *columns[:-1]), columns[-1])]
     if plan.unknown or not plan.is_plain or reader.missing or len(columns) != plan.count:
         return [reader.instance(shape, row) for row in zip(*columns, strict=True)]
     if reader.shared and plan.runs_code:
@@ -428,7 +437,7 @@ BUILDERS: dict[int, Callable[[Unpacking, list[Any]], Any]] = {
     tags.PART: _made_part,
     tags.RECORD: _made_record,
     tags.ROWS: _made_rows,
-    tags.NATIVE: lambda _, items: items[1:] or read(items[0]),
+    tags.NATIVE: lambda _, items: items[1:] if len(items) > 2 else read(items[-1]),
     tags.PAIRS: lambda _, items: dict(zip(items[0], items[1], strict=True)),
     tags.JOINED: lambda _, items: joined(None, items),
     tags.COLLECTION: _made_collection,
