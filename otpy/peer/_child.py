@@ -28,7 +28,7 @@ from otpy.peer import (
     _way_out,
 )
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
-from otpy.peer._fork_server import DUMP_SIGNAL, INTERRUPT_SIGNAL
+from otpy.peer._fork_server import DUMP_SIGNAL, INTERRUPT_SIGNAL, do_nothing
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
 from otpy.runtime.frames import frames_of_task, user_places
@@ -70,7 +70,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     with suppress(ProcessExit):
         signal.signal(INTERRUPT_SIGNAL, _interrupt)
         child.serve(socket.socket(fileno=first))
-        signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
+        signal.signal(INTERRUPT_SIGNAL, do_nothing)
     child.here.talk = None
     closes = list(reversed(child.owned.values()))
     if loop := vars(child).get("coroutines"):  # a callback ends first; ``close`` may need the rest
@@ -79,7 +79,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
 
 
 def _interrupt(*_: object) -> NoReturn:
-    signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
+    signal.signal(INTERRUPT_SIGNAL, do_nothing)
     raise ProcessExit(SHUTDOWN)
 
 

@@ -4,10 +4,11 @@ import decimal
 import sys
 from collections.abc import Callable
 from contextvars import Context, ContextVar, copy_context
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from typing import Any
 
 from otpy.peer._pickling import Made, imported, or_else
+from otpy.peer._wire import or_text
 from otpy.runtime.logger import logger
 from otpy.terms.values import type_of
 
@@ -49,7 +50,7 @@ def variables(context: Context | None) -> list[Any]:
     for variable, value in context.items():
         if type(value) is decimal.Context and value is context.copy().run(decimal.getcontext):
             found.append((decimal.setcontext, value))
-        elif not variable.name.startswith("otpy_") and (place := _place(variable)):
+        elif not variable.name.startswith(("otpy_", "structlog_")) and (place := _place(variable)):
             # A child does not import a whole library only for the sake of its variables.
             file = str(getattr(sys.modules.get(place[0]), "__file__", ""))
             own = "-packages/" not in file and place[0] not in sys.stdlib_module_names
@@ -57,6 +58,11 @@ def variables(context: Context | None) -> list[Any]:
             found.append(or_else(pair, variable.name, imported) if own else or_else(pair, None))
             if type(found[-1]) is str:
                 _warn(found.pop())
+    structlog: Any = sys.modules.get("structlog.contextvars")  # it makes its variables on demand
+    if hasattr(structlog, "get_contextvars"):
+        for key, value in context.copy().run(structlog.get_contextvars).items():
+            bind = partial(structlog.bind_contextvars, **{key: or_text(value)})
+            found.append(or_else((bind,), None))
     return found
 
 

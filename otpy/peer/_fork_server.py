@@ -32,8 +32,10 @@ OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end o
 STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
 STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
 DUMP_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
-INTERRUPT_SIGNAL = signal.SIGURG  # a child's callback gets ``ProcessExit``; ignored by default
-LAST_SIGNAL = signal.SIGWINCH  # a child stops waiting for its threads; ignored by default
+# Sockets and Go's runtime send SIGURG, so it serves only where real-time signals are missing.
+_RT: int | None = getattr(signal, "SIGRTMIN", None)
+INTERRUPT_SIGNAL = _RT + 17 if _RT else signal.SIGURG  # a child's callback gets ``ProcessExit``
+LAST_SIGNAL = _RT + 18 if _RT else signal.SIGWINCH  # a child stops waiting for its threads
 IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
 
 
@@ -42,6 +44,8 @@ def main(preload: list[str], control: int, contains: bool) -> None:
     parent = os.getppid()
     for number in IGNORED:
         signal.signal(number, signal.SIG_IGN)
+    for order in (INTERRUPT_SIGNAL, LAST_SIGNAL):  # a child may get one before it is ready
+        signal.signal(order, do_nothing)
     for module in preload:
         __import__(module)
     _system.prctl(_system.PR_SET_CHILD_SUBREAPER, contains)

@@ -73,17 +73,21 @@ class Modules:
         except AttributeError:
             raise _missing(f"{module}:{name}") from None
 
+    def _set_up_django(self, talk: Conversation) -> None:
+        if self._django is not None and _surroundings.has_django_settings():
+            databases, self._django = self._django, None
+            _surroundings.set_up_django(talk, databases)
+
     def _load(self, talk: Conversation, name: str, file: str | None, spec: str | None) -> None:
         before, IMPORTING.active = IMPORTING.active, True
         try:
             with _output.without_new_handlers():
-                if self._django is not None:
-                    databases, self._django = self._django, None
-                    _surroundings.set_up_django(talk, databases)
+                self._set_up_django(talk)
                 if name == "__main__":
                     _load_script(file, spec, self._command)
                 else:
                     load(name, file)
+                self._set_up_django(talk)  # the module may have called ``settings.configure``
         except (Gone, ProcessExit):
             raise
         except BaseException as error:  # noqa: BLE001 - a module may raise anything, or exit

@@ -21,6 +21,7 @@ import socket
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable, Generator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -110,11 +111,17 @@ def end_all(programs: Sequence["Program"], patience: float = PATIENCE) -> None:
 
 def end_at_exit() -> None:
     """End the children of all nodes that the program has not stopped. Their owners live on."""
-    watched = [getattr(vars(one).get("_target"), "__self__", None) for one in threading.enumerate()]
-    programs = [one for one in watched if type(one) is Program]
+    watchers = [one for one in threading.enumerate() if isinstance(one, Watcher)]
+    programs = [program for one in watchers if (program := one.program())]
     for program in programs:
         program.is_at_exit = True
     end_all(programs, patience=0.0)
+
+
+class Watcher(threading.Thread):
+    """The thread that waits for the end of a child."""
+
+    program: "weakref.ref[Program]"  # a reference cycle would keep its memory
 
 
 class StartLimit(NamedTuple):
@@ -167,7 +174,8 @@ class Program(Side):
         self._late: tuple[str, str] | None = None  # the crash, if it has exceeded a time limit
         self._requests = 0  # of the owner that are under way; they nest
         self._waiters: list[Callable[[], None]] | None = []  # None once it has ended
-        self._watcher = threading.Thread(target=self._watch, name="otpy-peer", daemon=True)
+        self._watcher = Watcher(target=self._watch, name="otpy-peer", daemon=True)
+        self._watcher.program = weakref.ref(self)
         sys.modules.setdefault(MAIN_IN_CHILD, sys.modules["__main__"])
         try:
             self._start(owner, forwards, workers)

@@ -94,7 +94,7 @@ def adopt(plan: dict[str, Any]) -> None:
 def _databases() -> dict[str, str] | None:
     """Return the present name of each database; None if the program has not set Django up."""
     apps: Any = sys.modules.get("django.apps")
-    if apps is None or not apps.apps.ready or "DJANGO_SETTINGS_MODULE" not in os.environ:
+    if apps is None or not apps.apps.ready:
         return None
     databases = import_module("django.db").connections.settings
     return {alias: str(one["NAME"]) for alias, one in databases.items() if one.get("NAME")}
@@ -104,7 +104,8 @@ def django_settings(_talk: Conversation, _value: Packed) -> Result:
     """Return whether a test runs, ``DEBUG``, and what ``override_settings`` has set."""
     holder = settings = import_module("django.conf").settings._wrapped
     changed: dict[str, Any] = {}
-    while hasattr(holder, "default_settings"):
+    # The innermost holder has what the settings module or ``settings.configure`` has set.
+    while hasattr(getattr(holder, "default_settings", None), "SETTINGS_MODULE"):
         for name in filter(str.isupper, holder.__dict__):
             try:
                 pack(value := getattr(settings, name, None))
@@ -116,8 +117,15 @@ def django_settings(_talk: Conversation, _value: Packed) -> Result:
     return (), pack((hasattr(state, "saved_data"), settings.DEBUG, changed))
 
 
+def has_django_settings() -> bool:
+    """Return whether this process has a settings module, or has called ``settings.configure``."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return "DJANGO_SETTINGS_MODULE" in os.environ or getattr(settings, "configured", False)
+
+
 def set_up_django(talk: Conversation, databases: dict[str, str]) -> None:
     """Set Django up in a child as it is in the parent."""
+    import_module("django.db").connections.close_all()  # an import may have opened the real ones
     for alias, one in import_module("django.conf").settings.DATABASES.items():
         if alias in databases and databases[alias] != str(one.get("NAME")):
             one["NAME"] = databases[alias]

@@ -1,6 +1,7 @@
 """The graceful end of a child, which does what the end of a process and of a program do."""
 
 import atexit
+import ctypes
 import gc
 import io
 import os
@@ -14,6 +15,7 @@ from otpy.peer._fork_server import IGNORED, LAST_SIGNAL, do_nothing
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.peer")
+FILE = io.IOBase.__mro__[1]  # the real base of all files; a test for the abstract one is slow
 # Files are closed from the outside in. Other classes, such as that of gzip, count as 1.
 LAYERS: dict[Any, int] = {io.TextIOWrapper: 0, io.BufferedWriter: 2, io.BufferedRandom: 2}
 
@@ -41,14 +43,19 @@ def leave(closes: list[Any], holder: object) -> None:
     """Call ``closes``, join the threads, run the exit functions, and empty ``holder``."""
 
     def finish() -> None:
-        signal.signal(LAST_SIGNAL, signal.SIG_DFL)
+        signal.signal(LAST_SIGNAL, do_nothing)
         vars(atexit)["_run_exitfuncs"]()
         # The list keeps the collector from closing a file before the buffer that writes to it.
-        files = [one for one in gc.get_objects() if issubclass(type(one), io.IOBase.__mro__[1])]
+        files = [one for one in gc.get_objects() if issubclass(type(one), FILE)]
         vars(holder).clear()
         gc.collect()
+        for file in files:
+            if isinstance(file, io.BufferedWriter):  # it may also be the outer layer
+                with suppress(Exception):  # ``close`` reports the error
+                    file.flush()
         for file in sorted(files, key=lambda one: LAYERS.get(one.__class__, 1)):
             _attempt(_close, file)
+        ctypes.CDLL(None).fflush(None)  # the files of C libraries
 
     def give_up(*_: object) -> None:
         finish()
@@ -64,7 +71,9 @@ def leave(closes: list[Any], holder: object) -> None:
 def _close(file: Any) -> None:
     with suppress(ValueError):  # it is closed or detached
         is_output = getattr(file, "name", None) in ("<stdout>", "<stderr>")
-        if not is_output and not isinstance(file, io.RawIOBase) and file.writable():
+        if isinstance(getattr(file, "buffer", file), io.BufferedRWPair):
+            file.flush()  # ``close`` would wait for a daemon thread that reads from the socket
+        elif not is_output and not isinstance(file, io.RawIOBase) and file.writable():
             file.close()
 
 

@@ -163,6 +163,7 @@ def log_things():
         bid()
     except TooLow:
         log.exception("bid %d failed", 1, extra={"item": Plain(2)})
+    log.warning("%(count)d bids", {"count": 3})
 
 
 def log_with_structlog():

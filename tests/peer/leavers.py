@@ -2,10 +2,13 @@
 
 import asyncio
 import atexit
+import ctypes
 import gzip
+import io
 import itertools
 import os
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -13,12 +16,17 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from otpy import process
-from tests.peer.servers import KEPT, Server
+from tests.peer.servers import KEPT, Async, Server
 
-ALL = dict.fromkeys(("owned", "thread", "executor", "exit", "cycle", "global.gz"), b"kept")
+NAMES = ("owned", "thread", "executor", "exit", "cycle", "global.gz", "buffered.gz", "of C")
+ALL = dict.fromkeys(NAMES, b"kept")
 
 
 class Patient(Server, shutdown=60):
+    pass
+
+
+class PatientAsync(Async, shutdown=60):
     pass
 
 
@@ -47,6 +55,11 @@ def prepare(folder):
     atexit.register(write, "exit")
     KEPT.append(gzip.open(Path(folder, "global.gz"), "wt"))  # noqa: SIM115
     KEPT[-1].write("kept")
+    KEPT.append(io.BufferedWriter(gzip.open(Path(folder, "buffered.gz"), "wb")))  # noqa: SIM115
+    KEPT[-1].write(b"kept")
+    libc = ctypes.CDLL(None)
+    libc.fopen.restype = ctypes.c_void_p
+    libc.fputs(b"kept", ctypes.c_void_p(libc.fopen(bytes(Path(folder, "of C")), b"w")))
     state = [Path(folder, "cycle").open("w")]  # noqa: SIM115
     state[0].write("kept")
     state.append(state)
@@ -74,6 +87,13 @@ async def sleep_async(to, path):
 def stick(to):
     process.send(to, ("sticks",))
     sum(itertools.repeat(0))  # no signal interrupts this
+
+
+def read_forever(mode):
+    ends = socket.socketpair()
+    KEPT.append(ends)
+    threading.Thread(target=ends[0].makefile(mode).read, daemon=True).start()
+    ends[1].sendall(bytes(1 << 20))  # this returns once the thread reads
 
 
 def never_end():

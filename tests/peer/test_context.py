@@ -57,7 +57,8 @@ def test_isolated_code_continues_the_trace_of_each_request(request):
 
 def test_a_record_keeps_its_data_and_its_exception(caplog):
     isolated(copied.log_things)
-    event, failure = (one for one in caplog.records if one.name == "shop")
+    event, failure, named = (one for one in caplog.records if one.name == "shop")
+    assert (named.args, named.getMessage()) == ({"count": 3}, "3 bids")
     assert event.msg["item"] == copied.Plain(1)
     assert "lock" in event.msg["lock"]
     assert "Unreadable" in event.msg["odd"]
@@ -86,3 +87,12 @@ def test_structlog_formats_a_record_of_a_child(caplog):
     event = json.loads(structlog.stdlib.ProcessorFormatter(processors=steps).format(record))
     assert event["order"] == 7
     assert "raise TooLow" in event["exception"]
+
+
+@pytest.mark.second_tier
+def test_a_task_has_what_its_starter_has_bound_in_structlog():
+    variables = pytest.importorskip("structlog.contextvars")
+    with variables.bound_contextvars(request=7, lock=threading.Lock()):
+        bound = isolated(variables.get_contextvars)
+    assert bound["request"] == 7
+    assert "lock" in repr(bound["lock"])

@@ -102,6 +102,14 @@ def test_a_child_of_a_django_test_has_its_database_mailbox_and_settings(tmp_path
     assert "LOCK cannot be sent" in run(tmp_path, DJANGO, DJANGO_SETTINGS_MODULE="settings")
 
 
+@pytest.mark.second_tier
+def test_a_module_that_calls_settings_configure_gets_those_of_the_test(tmp_path, monkeypatch):
+    pytest.importorskip("django")
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    configure = "from django.conf import settings; settings.configure(DATABASES=DATABASES)"
+    assert "DATABASES" not in run(tmp_path, SETTINGS + configure + DJANGO)
+
+
 @pytest.mark.parametrize(
     ("groups", "files", "count"),
     [

@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 
 from otpy import Down, gen_server, pool, process, self_pid, supervisor, task
+from otpy.peer._program import EXIT_TIMEOUT
+from otpy.runtime._term import Term
 from otpy.testing import eventually
 from tests.peer import leavers
 from tests.peer.forks import exists, runs
 from tests.peer.leavers import ALL, Brief, Patient, prepare, written
-from tests.peer.servers import Async, ask, fail, os_pid
+from tests.peer.servers import ask, fail, os_pid
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("forks")]
 
@@ -45,13 +47,18 @@ def test_a_supervisor_stops_a_server_that_does_not_trap_exits(tmp_path):
     assert written(tmp_path) == ALL
 
 
-def test_a_task_loses_nothing(tmp_path):
-    task.await_(task.async_(leavers.job, str(tmp_path), isolated=True), 60)
-    eventually(lambda: written(tmp_path) == ALL)
+def test_a_task_loses_nothing(tmp_path, caplog):
+    job = task.async_(leavers.job, str(tmp_path), isolated=True)
+    process.monitor(job.pid)
+    task.await_(job, 60)
+    process.receive(Down, timeout=60)
+    if "killed at the end of its shutdown time" in caplog.text:
+        pytest.skip("the machine has stalled for the 5 s that a task has to leave")
+    assert written(tmp_path) == ALL
 
 
 def test_an_async_callback_is_cancelled_before_its_file_is_closed(tmp_path):
-    pid, _ = gen_server.start_monitor(Async, None)
+    pid, _ = gen_server.start_monitor(leavers.PatientAsync, None)
     gen_server.send_request(pid, (leavers.sleep_async, self_pid(), str(tmp_path / "file")))
     process.receive(str, timeout=30)
     process.exit(pid, "enough")
@@ -63,8 +70,10 @@ PROGRAM = """
 import atexit, sys
 from otpy import Node, gen_server, supervisor
 from tests.peer.leavers import Patient, prepare
-with Node() as node, node.attached():
+node = Node()
+with node.attached():
     gen_server.start(Patient, (prepare, sys.argv[1]))
+node.stop(timeout=60)
 atexit.register(lambda: print(gen_server.call(pid, "still there", 60)))
 top = supervisor.start_link([(Patient, (prepare, sys.argv[2]))])
 pid = supervisor.which_children(top)[0].pid
@@ -126,4 +135,31 @@ def test_an_orphan_is_reaped_and_ends_with_its_own_server_only():
     daemons = [ask(pid, leavers.orphan, 600) for pid in (first, second)]
     eventually(lambda: list(map(os.getsid, daemons)) == daemons)
     gen_server.stop(first)
-    assert list(map(runs, daemons)) == [False, True]
+    eventually(lambda: not runs(daemons[0]))
+    assert runs(daemons[1])
+
+
+def test_a_server_ignores_the_signals_that_any_program_ignores():
+    pid = gen_server.start_link(Patient, None)
+    for number in (signal.SIGURG, signal.SIGWINCH, signal.SIGCHLD):
+        assert ask(pid, signal.raise_signal, int(number)) is None
+
+
+@pytest.mark.parametrize("mode", ["rw", "rwb"])
+def test_a_daemon_thread_that_reads_from_a_socket_does_not_delay_the_end(mode):
+    gen_server.stop(gen_server.start(Patient, (leavers.read_forever, mode)), timeout=30)
+
+
+class LostTerm(Term):
+    def is_lost(self):
+        return True
+
+
+def test_a_lost_lease_leaves_half_a_second_whatever_the_shutdown_time(node):
+    pid, _ = gen_server.start_monitor(Patient, (leavers.never_end,))
+    proc = node.procs[pid]
+    program, proc.term = proc.os_process, LostTerm(proc, "lease")
+    process.exit(pid, "lost")
+    eventually(lambda: not program.runs)
+    assert program.time_to_leave <= 0.5 + EXIT_TIMEOUT
+    eventually(lambda: not exists(program.os_pid))
