@@ -136,7 +136,7 @@ class _Handler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             fields, text, args = {**vars(record)}, record.getMessage(), record.args
-            args = (*args.values(),) if type(args) is dict else args  # for "%(name)s"
+            args = (*fields["args"].values(),) if type_of(args) is dict else args  # for "%(name)s"
             if isinstance(record.msg, dict) and not args:
                 if fields["msg"].get("exc_info") is True:  # structlog's formatter would look it up
                     fields["msg"] = {**fields["msg"], "exc_info": sys.exc_info()}

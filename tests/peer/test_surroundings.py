@@ -92,7 +92,8 @@ def test_a_child_has_the_present_settings_and_the_release_of_its_parent(tmp_path
     write(tmp_path, {"old/release.py": "NAME = 'old'", "new/release.py": "NAME = 'new'"})
     (tmp_path / "current").symlink_to("old")
     (tmp_path / "next").symlink_to("new")
-    run(tmp_path, CHANGES, PYTHONPATH=str(tmp_path / "current"))
+    path = [str(tmp_path / "current"), os.getenv("PYTHONPATH")]
+    run(tmp_path, CHANGES, PYTHONPATH=os.pathsep.join(filter(None, path)))
 
 
 @pytest.mark.second_tier
