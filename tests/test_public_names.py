@@ -383,7 +383,7 @@ MODULES = [
         aio.horde.dynamic_supervisor,
         """
         redistribute restart_child set_members start_child start_link stop terminate_child
-        wait_for_quorum
+        wait_for_quorum count_children which_children
         """,
     ),
     (aio.election, "call leader"),
@@ -666,7 +666,13 @@ def test_whatever_waits_can_be_awaited_under_the_same_path_in_aio(path: str) -> 
     assert inspect.iscoroutinefunction(value) or "async_stream" in path
 
 
-@pytest.mark.parametrize("path", [path for path in WAITING if "async_stream" not in path])
+# These wait only in a horde with keys, and released programs call them in coroutines.
+LISTINGS = {f"horde.dynamic_supervisor.{name}_children" for name in ("which", "count")}
+
+
+@pytest.mark.parametrize(
+    "path", [path for path in WAITING if "async_stream" not in path and path not in LISTINGS]
+)
 def test_in_a_coroutine_whatever_waits_names_its_own_function_of_aio(path):
     async def main():
         with pytest.raises(otpy.WouldBlockLoop) as refused:

@@ -4,11 +4,11 @@ from typing import Any, TypeVar, overload
 
 from otpy.aio import _functions
 from otpy.aio._run import own_process, process
+from otpy.behaviours._departure import Departures
 from otpy.behaviours._requests import Request, Untyped
-from otpy.horde._key_targets import Targets
+from otpy.horde._horde import Name
 from otpy.horde._key_values import KeyedChild
-from otpy.horde._keys import ONCE, TIMEOUT, Timeout, call_through_router
-from otpy.horde._supervisor_server import Name
+from otpy.horde._keys import ONCE, TIMEOUT, Timeout, find_and_call, known_process
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
@@ -53,14 +53,14 @@ async def call(
             return await call(horde, child, request, timeout)
     if timeout is not TIMEOUT:
         timeout = check_timeout(timeout)
-    began, attempt = me.node.clock.now(), None
-    try:
-        target = me.node.own(Targets).known[horde, child]
-    except (KeyError, TypeError):
-        pass
-    else:
+    began, failure = me.node.clock.now(), None
+    if (pid := known_process(me, horde, child)) is not None:
+        departures, ticket = me.node.own(Departures), None
         try:
-            return await _functions.call(target.pid, request, timeout, ONCE)
+            ticket = departures.begin(me.node, pid)
+            return await _functions.call(pid, request, timeout, ONCE)
         except CallExit as error:
-            attempt = target, error
-    return await run_sync(call_through_router, me, horde, child, request, timeout, began, attempt)
+            failure = error
+        finally:
+            departures.end(ticket)
+    return await run_sync(find_and_call, me, horde, child, request, timeout, began, failure)

@@ -11,7 +11,7 @@ from otpy import process
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.runtime.ports import Router
-from otpy.terms.errors import ReceiveTimeout
+from otpy.terms.errors import NotHandled, ReceiveTimeout
 from otpy.terms.handover import PROVES
 from otpy.terms.messages import Down, SpawnReply
 from otpy.terms.names import At
@@ -42,15 +42,15 @@ class Departures:
                     self._hooked = True
                     node.stopping.before.insert(0, _announce)
 
-    def begin(self, node: Node, dest: Pid | At) -> object | None:
-        """Enter a request to another node; return its ticket, or None if that node is leaving."""
+    def begin(self, node: Node, dest: Pid | At) -> object:
+        """Enter a request and return its ticket. Raises ``NotHandled`` if its node is leaving."""
         ticket = object()
         self.under_way[ticket] = dest.node
         left = self.left.get(dest.node)
         if left is None or left != node.connections.peers.get(dest.node, left):
             return ticket
         self.end(ticket)
-        return None
+        raise NotHandled(("nodedown", dest.node))
 
     def end(self, ticket: object) -> None:
         """Remove a request that was answered or has failed."""

@@ -1,4 +1,4 @@
-"""Calls that wait through a hand-over: ``gen_server.call(..., wait=True)`` and ``election.call``.
+"""Calls that wait through a hand-over: ``wait=True``, ``election.call`` and ``horde.call``.
 
 The caller itself finds the holder and sends the request, again and again while each attempt ends
 with the proof that the request was not handled (``terms/handover.py``). It has one request under
@@ -65,16 +65,17 @@ def call_waiting(
     called: tuple[Any, ...],
     proof: Proof = Proof.ANY,
     has_successors: bool = True,
+    began: float | None = None,
 ) -> Any:
     """Call the process that ``find`` returns, and its successors, until one has taken the request.
 
     Raises ``NotHandled`` or ``MaybeHandled``, which show ``called``. Either is also a
-    ``CallTimeout`` if ``timeout`` has passed.
+    ``CallTimeout`` if ``timeout`` has passed, since the call ``began``.
     """
     check_timeout(timeout)
     me = current()
     now = me.node.clock.now
-    deadline = INFINITE if timeout is None else now() + timeout
+    deadline = INFINITE if timeout is None else (now() if began is None else began) + timeout
     pause = FIRST_PAUSE
     while True:
         try:
@@ -86,7 +87,7 @@ def call_waiting(
                 raise NotHandled(("nodedown", dest.node))
             left = None if timeout is None else max(0.0, deadline - now())
             # A pid gets only one attempt, so make a plain call, which waits for the connection.
-            return _attempt(me, attempt, dest, request, left, proof if connected else 0)
+            return call_once(me, attempt, dest, request, left, proof if connected else 0)
         except NotHandled as error:
             if error.final or not has_successors:
                 raise with_request(error, called) from None
@@ -112,16 +113,12 @@ def _is_connected(me: Process, dest: Pid | At) -> bool:
     return False
 
 
-def _attempt(
+def call_once(
     me: Process, attempt: Attempt, dest: Pid | At, request: Any, timeout: float | None, proof: int
 ) -> Any:
-    node = me.node
-    departures = ticket = None
-    if not node.is_here(dest):
-        departures = node.own(Departures)
-        ticket = departures.begin(node, dest)
-        if ticket is None:
-            raise NotHandled(("nodedown", dest.node))
+    """Make one attempt. Raises ``NotHandled`` or ``MaybeHandled``."""
+    departures = me.node.own(Departures)
+    ticket = departures.begin(me.node, dest)
     try:
         return attempt(dest, request, timeout, proof)
     except NotHandled:
@@ -129,8 +126,7 @@ def _attempt(
     except CallExit as error:
         raise maybe_handled(error) from error.__cause__
     finally:
-        if departures is not None:
-            departures.end(ticket)
+        departures.end(ticket)
 
 
 def _timed_out(me: Process, called: tuple[Any, ...], timeout: float | None, why: Any) -> CallExit:

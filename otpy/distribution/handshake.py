@@ -37,6 +37,7 @@ from otpy.terms.pid import Creation
 T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
 DIGESTS = "digests"  # it reads the frames N, S and L
+SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_machines/shards.py``
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
     NAMED_FIELDS,
@@ -45,6 +46,7 @@ UNDERSTOOD = (
     DRAINS,
     DIGESTS,
     LIMITS,
+    SHARDS,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

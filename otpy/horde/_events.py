@@ -11,7 +11,7 @@ from otpy.terms.plain import class_name, plain, reason_text
 from otpy.terms.values import is_tuple
 
 if TYPE_CHECKING:
-    from otpy.horde._supervisor_server import Horde
+    from otpy.horde._horde import Horde
 
 
 def taken_over(horde: "Horde", spec: ChildSpec, node: str, reason: str) -> None:

@@ -4,10 +4,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from logging import WARNING
 
-from otpy.crdt._machines.exchange import Exchange
 from otpy.distribution.codec import DecodeError, decode
+from otpy.horde._horde import Horde
 from otpy.horde._key_values import HAND_OFF, key_text
-from otpy.horde._machines.supervisor import Children
 from otpy.horde._moves import Moves
 from otpy.horde._reports import LOG, counted
 
@@ -20,17 +19,18 @@ NAMED_KEYS = 10  # unsaved keys that one line of the log names
 class Farewell:
     """The last steps of a server that stops."""
 
-    def __init__(self, title: str, children: Children, exchange: Exchange, moves: Moves) -> None:
+    def __init__(self, title: str, horde: Horde, moves: Moves) -> None:
         self.title = title
-        self.children = children
-        self.exchange = exchange
+        self.children, self.rows = horde.children, horde.rows
+        self.exchange = horde.replica.exchange
         self.moves = moves
-        self.total = len(children.local)
+        self.total = len(horde.children.local) + len(horde.keys)
         self.stopped_at: float | None = None  # when the last child had stopped
         self.has_states = False
 
     def _states(self) -> int:
-        return sum(entry.hand_off is not None for _, entry in self.children.entries.values())
+        entries = sum(entry.hand_off is not None for _, entry in self.children.entries.values())
+        return entries + sum(moved.data is not None for moved in self.rows.waiting())
 
     def _is_known(self, to_leaving: bool) -> bool:
         """Return whether a peer has seen all own changes; one that stops counts only on request."""
@@ -51,7 +51,7 @@ class Farewell:
         limit = STATE_TIMEOUT if self.has_states else FAREWELL_TIMEOUT
         if any(pid not in self.children.leaving for pid in peers):
             return 0.0 if self._is_known(to_leaving=False) else limit - waited
-        if exchange.unanswered and self.children.owned:
+        if exchange.unanswered and (self.children.owned or self.rows.parcels):
             return limit - waited
         if peers:
             return 0.0 if self._is_known(to_leaving=True) else limit - waited
@@ -83,6 +83,11 @@ class Farewell:
 
     def _unsaved_keys(self) -> Iterator[str]:
         """Yield the keys whose hand-offs have changes that their store lacks."""
+        for moved in self.rows.waiting():
+            if moved.is_unsaved:
+                with suppress(DecodeError):
+                    cls, key = decode(moved.identity)
+                    yield f"{cls.__qualname__} {key_text(key)}"
         for identity, (_, entry) in self.children.entries.items():
             if entry.hand_off is None:
                 continue

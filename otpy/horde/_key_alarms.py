@@ -13,14 +13,13 @@ from typing import Any
 
 from otpy import process, task
 from otpy.distribution.codec import decode
+from otpy.horde._horde import Horde
 from otpy.horde._key_loop import LOG
 from otpy.horde._key_queue import Job
 from otpy.horde._key_table import Due
 from otpy.horde._key_values import Displaced
 from otpy.horde._keys import process_of
-from otpy.horde._machines.entries import place
 from otpy.horde._saved_key_loop import SavedKeyLoop
-from otpy.horde._supervisor_server import Horde
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.problems import Problem
 from otpy.terms.backoff import Backoff
@@ -54,7 +53,8 @@ def set_alarm(when: datetime | Seconds | None) -> None:
 
     Raises ``BadArgument``.
     """
-    at = None if when is None else min(max(0.0, _timestamp(when)), LATEST)
+    # The time is kept in microseconds, as ``get_alarm`` returns it.
+    at = None if when is None else round(min(max(0.0, _timestamp(when)), LATEST), 6)
     loop = _loop("set_alarm")
     if loop.is_ending:
         raise BadArgument("horde.set_alarm comes too late in terminate: the last save is over")
@@ -150,7 +150,7 @@ class Waker:
     def _is_wanted(self, due: Due) -> bool:
         now = self.node.clock.now()
         if due not in self.seen:
-            is_mine = place(due.identity, self.horde.able()) == self.horde.pid
+            is_mine = self.horde.directory.owner(due.identity) == self.horde.pid
             delay = 0.0 if is_mine else OTHERS_DELAY
             self.seen[due] = 0, now + delay, None
         if now < self.waits_until and len(self.horde.members()) == 1:
@@ -159,8 +159,9 @@ class Waker:
         return now >= self.seen[due][1] and (is_overdue or not self._runs(due))
 
     def _runs(self, due: Due) -> bool:
-        entry = self.horde.children.entry(due.identity)
-        return entry is not None and entry.state == "running"
+        horde, entry = self.horde, self.horde.children.entry(due.identity)
+        is_known = due.identity in horde.keys or bool(horde.directory.hosts(due.identity))
+        return is_known or (entry is not None and entry.state == "running")
 
     def _wake(self, due: Due) -> None:
         attempts, failure, ran = self.seen[due][0] + 1, None, self._runs(due)

@@ -11,27 +11,38 @@
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from otpy import process
 from otpy.behaviours._server_loop import Loop
-from otpy.behaviours.results import UNSET, Ok
+from otpy.behaviours.results import UNSET, Ignore, Ok
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
-from otpy.horde._key_values import HAND_OFF, Displaced, KeyedChild, Posted, described, key_text
-from otpy.horde._supervisor_server import Horde
+from otpy.gen_server import GenServer
+from otpy.horde._horde import Horde
+from otpy.horde._key_values import (
+    HAND_OFF,
+    IGNORED,
+    Displaced,
+    KeyedChild,
+    Posted,
+    described,
+    key_text,
+)
+from otpy.horde._tenure import Report, Tenure
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import Call, Cast, Process
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import NotSendable
-from otpy.terms.messages import Notice
+from otpy.terms.messages import Exit, Notice
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
 from otpy.terms.values import type_of
 
 LOG = logger("otpy.horde")
 TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
+UNEXPECTED = GenServer[Any].handle_info  # the callback of a class that expects no plain messages
 IDLE = (SHUTDOWN, "idle")
 CHECKED_STATES = 20  # the first states of a class on a node, which are encoded as a test
 CANNOT_MOVE = "%s %s in a move: %s; define hand_off(state) to return the part that can be sent"
@@ -67,20 +78,19 @@ class KeyLoop(Loop):
         "init_asks",
         "is_blank",
         "is_quick",
-        "key_text",
         "last_request",
         "now",
         "refuses_from",
         "supervisor",
         "taken",
+        "tenure",
     )
 
-    def of_key(
-        self, found: Horde, horde: str, child: KeyedChild, identity: Any, inherited: tuple[Any, ...]
-    ) -> None:
+    def of_key(self, found: Horde, tenure: Tenure, inherited: tuple[Any, ...]) -> None:
         """Set up a new loop."""
-        self.horde, self.child, self.key_text = horde, child, key_text(child[1])
-        self.supervisor, self.identity = found, identity
+        self.horde: str = tenure.spec.start[1][0]
+        self.child: KeyedChild = tenure.spec.start[1][1]
+        self.supervisor, self.tenure, self.identity = found, tenure, tenure.key
         self.inherited = inherited  # the state to begin with, if there is one
         self.init_asks = False  # for that state
         self.continued = False  # True if ``handle_continue`` has followed ``init``
@@ -90,10 +100,15 @@ class KeyLoop(Loop):
         self.refuses_from: float | None = None  # when it leaves requests to its successor
         self.is_quick = False  # True while a call needs nothing but its callback
 
+    @property
+    def key_text(self) -> str:
+        """The key, which tools and reports show as the name of the process."""
+        return key_text(self.child[1])
+
     def attach(self, proc: Process) -> None:
         Loop.attach(self, proc)
         self.now = proc.node.clock.now
-        self.last_request = self.now()
+        self.last_request = proc.born
 
     def ends_in_order(self, sender: Pid) -> bool:
         return sender == self.parent
@@ -113,10 +128,32 @@ class KeyLoop(Loop):
             self.state = inherited[0] if inherited and not self.init_asks else result.state
             result = Ok(self.state, result.timeout, result.continue_)
             self.continued = result.continue_ is not UNSET
+            self.tenure.is_active = self._is_active()
             if self.supervisor.options.idle_timeout is not None:
                 self._arm(self.supervisor.options.idle_timeout, self._stop_if_idle)
             began = self._waiting(self._begin)
         return self._then(began, partial(Loop.init_done, self, result))
+
+    def _is_active(self) -> bool:
+        """Return whether the process may have work without a request, as ``init`` has left it."""
+        proc, cls = self.proc, self.child[0]
+        takes_messages = cls.handle_info is not UNEXPECTED or cls._otpy_every is not None
+        is_known = proc.name or self.name or proc.monitored_by or len(proc.links or ()) > 1
+        is_restarted = self.tenure.spec.restart != "temporary"
+        return takes_messages or self.continued or is_restarted or bool(is_known)
+
+    def answer_starter(self, ok: bool, value: Any) -> None:
+        if self.parent != self.supervisor.pid:
+            return Loop.answer_starter(self, ok, value)
+        self.starter = self.proc.handling = None
+        self.tenure.starting = False
+        process.send(
+            self.supervisor.pid, Report(self.tenure, "started", (value, self.tenure.names))
+        )
+
+    def quit(self, reason: Any, start_error: Any) -> NoReturn:
+        self.tenure.start_error = IGNORED if isinstance(start_error, Ignore) else start_error
+        Loop.quit(self, reason, start_error)
 
     def _begin(self) -> None:
         """Do what must be done with the first state before the start has succeeded."""
@@ -151,6 +188,8 @@ class KeyLoop(Loop):
         is_request = is_post or issubclass(kind, (Call, Cast))
         if self.suspended and (is_post or kind is Step or kind is Displaced):
             return self._hold(item)
+        if kind is Exit and self.of_parent(item):  # the server may have been killed
+            item = Exit(item.pid, SHUTDOWN)
         if kind is Displaced:
             return self._succeed(item)
         if kind is Step:
@@ -256,7 +295,7 @@ class KeyLoop(Loop):
 
     def _winner(self) -> Pid | None:
         entry = self.supervisor.children.entry(self.identity)
-        winner = None if entry is None else entry.pid
+        winner = (None if entry is None else entry.pid) or self.tenure.winner
         return None if winner is None or self.proc.node.is_here(winner) else winner
 
     def _tell_winner(self) -> None:

@@ -1,7 +1,7 @@
 """The router of a node: it finds the processes of keys for callers, and delivers casts to them.
 
-``_machines/routes.py`` has the rules. A caller that knows the process from ``Targets.known`` does
-not use the router. A key is missing there while it has casts, so that no call overtakes one.
+``_machines/routes.py`` has the rules. A caller uses the router only if it must wait for the
+process, or if the key has a route, so that no call overtakes a cast.
 """
 
 from dataclasses import dataclass, field
@@ -12,14 +12,9 @@ from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
-from otpy.horde._key_locator import (
-    AT_ONCE,
-    LOCATOR,
-    hosted,
-    possible_hosts,
-    start_on_demand,
-    tick_interval,
-)
+from otpy.horde._horde import LOCATOR
+from otpy.horde._key_finder import tick_interval
+from otpy.horde._key_locator import hosted, possible_hosts, start_on_demand
 from otpy.horde._key_loop import TAKEN
 from otpy.horde._key_targets import CASTS, ROUTER, Targets, limit_of_class
 from otpy.horde._key_values import Posted, described
@@ -34,6 +29,7 @@ from otpy.horde._machines.routes import (
     Post,
     Route,
     Routes,
+    Unwatch,
     Watch,
 )
 from otpy.runtime._current import current
@@ -49,6 +45,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import MAILBOX_FULL
 
 LOG = logger("otpy.horde")
+AT_ONCE = 100  # casts that are handled before other processes may run
 STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
 DRAIN_SHARE = 0.25  # of the time that a stopping node has left, for which it waits for casts
 TICK = ("$tick",)
@@ -59,10 +56,12 @@ def router(node: Node) -> Pid:
     return start_on_demand(node, ROUTER, Router)
 
 
-def cause(node: Node, key: Key) -> str:
-    """Return why the callers of a key wait."""
+def cause(node: Node, key: Key, earlier: str | None) -> str:
+    """Return why the callers of a key wait; ``earlier`` is what a server has told one of them."""
     route = node.own(Targets).routes.get(key)
-    return "its process is busy" if route is None else _cause(route)
+    if route is None or (earlier and not (route.target or route.cause or route.no_host)):
+        return earlier or "its process is busy"
+    return _cause(route)
 
 
 @dataclass(slots=True)
@@ -84,7 +83,7 @@ class State:
     hosts: dict[str, str]  # the node that has answered for a horde last
     locating: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
     watched: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
-    by_target: dict[int, Route] = field(default_factory=dict[int, Route])
+    monitors: dict[int, Ref] = field(default_factory=dict[int, Ref])  # by the number of the target
     stalled: dict[Route, float] = field(default_factory=dict[Route, float])  # since when
     problems: dict[str, Problem] = field(default_factory=dict[str, Problem])
     losses: dict[str, Losses] = field(default_factory=dict[str, Losses])
@@ -112,11 +111,9 @@ class Router(InternalServer[State]):
     def handle_call(self, request: Any, from_: From, state: State) -> Any:
         self._take_casts(state)
         match as_request(request):
-            case (str("find"), key, child, failed, starts):
-                self._do(state, state.machine.find(key, child, from_, failed, starts, _now()))
+            case (str("find"), key, child, again, starts):
+                self._do(state, state.machine.find(key, child, from_, again, starts, _now()))
                 return NoReply()
-            case (str("sync"),):
-                return Reply(None)
             case (str("drain"),):
                 state.drains.append(from_)
                 self._do(state, [])
@@ -134,9 +131,8 @@ class Router(InternalServer[State]):
         machine = state.machine
         match message:
             case (str(tag), int(number), int(taken), bool(greeting), limit) if tag == TAKEN:
-                route = state.by_target.get(number)
-                if route is not None:
-                    limit = limit or NO_LIMIT
+                if number in state.monitors:
+                    route, limit = state.watched[state.monitors[number]], limit or NO_LIMIT
                     effects = machine.acknowledged(route, taken, greeting, limit, _now())
                     _settle(state, route.key)  # first, so that a caller finds the room
                     self._do(state, effects)
@@ -147,10 +143,12 @@ class Router(InternalServer[State]):
             case Down(ref, _, reason) if ref in state.watched:
                 route = state.watched.pop(ref)
                 assert route.target is not None
-                del state.by_target[route.target.number]
-                state.targets.known.pop((route.key[0], route.child), None)
+                del state.monitors[route.target.number]
+                state.targets.forget(route.key, route.child)
                 self._do(state, machine.down(route, reason, _now()))
                 _settle(state, route.key)
+            case Down():
+                pass  # its route has been dropped
             case (str("$tick"),):
                 state.ticks = False
                 self._do(state, machine.tick(_still_waits, _now()))
@@ -181,11 +179,13 @@ class Router(InternalServer[State]):
         if word != "elsewhere" and route.asked is not None:
             state.hosts[route.key[0]] = route.asked
         match word, rest:
-            case "found", [Pid() as pid]:
+            case "found", [Pid() as pid, *servers]:
+                state.targets.learn(route.key[0], servers[0] if servers else [])
                 return machine.located(route, pid, now)
             case "absent", _:
                 return machine.absent(route, now)
             case "pending", [cause]:
+                route.waiters = [one for one in route.waiters if _still_waits(one.caller)]
                 return machine.pending(route, cause, now)
             case "failed", [cause, failure]:
                 return machine.failed(route, cause, failure, now)
@@ -200,14 +200,18 @@ class Router(InternalServer[State]):
                     process.send(target.pid, Posted(me.pid, target.number, number, previous, body))
                 case Answer(route, caller, value):
                     if value is route.target and value is not None:
-                        state.targets.remember(route, value)
+                        state.targets.remember(route.key, route.child, value.pid)
                     gen_server.reply(caller, value)
                 case Locate(route, node, dead, start):
-                    request = ("locate", *route.key, dead, start)
+                    request = ("locate", *route.key, dead, start, node != me.node.name)
                     state.locating[gen_server.send_request(At(LOCATOR, node), request).ref] = route
                 case Watch(route, target):
-                    state.watched[process.monitor(target.pid)] = route
-                    state.by_target[target.number] = route
+                    ref = state.monitors[target.number] = process.monitor(target.pid)
+                    state.watched[ref] = route
+                case Unwatch(target):
+                    ref = state.monitors.pop(target.number)
+                    del state.watched[ref]
+                    process.demonitor(ref)
                 case Dropped(route):
                     _report(effect)
                     _settle(state, route.key)
@@ -274,11 +278,12 @@ def _still_waits(from_: From) -> bool:
     return caller is not None and caller.awaits(from_.tag)
 
 
-def _nodes(node: Node, hosts: dict[str, str], horde: str) -> list[str]:
-    """Return the nodes that may run a horde, the most likely first."""
-    peers = possible_hosts(node, "all")
-    first = [node.name] if hosted(node, horde) is not None else []
-    return first + sorted(peers, key=lambda peer: (peer != hosts.get(horde), peer))
+def _nodes(node: Node, hosts: dict[str, str], key: Key) -> list[str]:
+    """Return the nodes that may run the horde of a key, the most likely first."""
+    owner, last = node.own(Targets).owner(key), hosts.get(key[0])
+    first = [node.name] if hosted(node, key[0]) is not None else []
+    peers = sorted(possible_hosts(node, "all"))
+    return first + sorted(peers, key=lambda x: (owner is None or x != owner.node, x != last))
 
 
 def _cause(route: Route) -> str:

@@ -19,9 +19,9 @@ from hashlib import blake2b
 from typing import Any, NamedTuple
 
 from otpy.distribution.codec import decode, encode, encode_stored
+from otpy.horde._horde import Horde
 from otpy.horde._key_queue import Job
 from otpy.horde._key_values import HAND_OFF, KeyedChild, described
-from otpy.horde._supervisor_server import Horde
 from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.offload import wait_until

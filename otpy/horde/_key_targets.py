@@ -11,13 +11,16 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy.horde._key_values import KeyedChild, described
-from otpy.horde._machines.routes import NO_LIMIT, Key, QueueLimit, Route, Target
+from otpy.horde._machines.routes import NO_LIMIT, Key, QueueLimit, Route
+from otpy.horde._machines.shards import owners_among, shard_of
 from otpy.runtime.limits import check_can_wait, must_wait
 from otpy.runtime.node import Node
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Process
+from otpy.terms.pid import Pid
 
 ROUTER = "otpy_horde_router"
+MAX_KNOWN = 20_000  # processes that a node remembers; a call to another one must locate it first
 CASTS = ("$casts",)  # notifies the router that ``Targets.changed`` is no longer empty
 
 
@@ -49,7 +52,10 @@ class Targets:
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
-        self.known: dict[tuple[Any, Any], Target] = {}  # by the horde's name and the child
+        # By the horde's name and the child, the oldest first. A process may have ended since.
+        self.known: OrderedDict[tuple[Any, Any], Pid] = OrderedDict()
+        # For each horde that this node does not run: its servers, and the owner of each shard.
+        self.shards: dict[str, tuple[list[Pid], list[Pid]]] = {}
         self.routes: dict[Key, Route] = {}
         self.backlogs: dict[Key, Backlog] = {}
         self.changed: dict[Backlog, None] = {}  # since the router has seen them
@@ -132,12 +138,6 @@ class Targets:
         for done in woken:
             done()
 
-    def remember(self, route: Route, target: Target) -> None:
-        """Let callers bypass the router, unless they could overtake a cast."""
-        with self.lock:
-            if route.key not in self.backlogs:
-                self.known[route.key[0], route.child] = target
-
     def reset(self, routes: dict[Key, Route]) -> None:
         """Begin with a new router. Its predecessor may have been killed."""
         with self.lock:
@@ -145,7 +145,33 @@ class Targets:
             self.routes = routes
             self.changed = dict.fromkeys(self.backlogs.values())
 
-    # Both, under the lock.
+    # Both sides.
+
+    def remember(self, key: Key, child: KeyedChild, pid: Pid) -> None:
+        """Let callers send to a process directly, unless they could overtake a cast."""
+        with self.lock:
+            if key not in self.backlogs:
+                self.known[key[0], child] = pid
+                if len(self.known) > MAX_KNOWN:
+                    self.known.popitem(last=False)
+
+    def forget(self, key: Key, child: KeyedChild) -> None:
+        """Forget the process of a key."""
+        with self.lock:
+            self.known.pop((key[0], child), None)
+
+    def learn(self, horde: str, servers: list[Pid]) -> None:
+        """Note which servers own the shards of a horde."""
+        servers = sorted(servers)
+        if servers and self.shards.get(horde, ((),))[0] != servers:
+            self.shards[horde] = servers, owners_among({one: one.node for one in servers})
+
+    def owner(self, key: Key) -> Pid | None:
+        """Return the server that owned the shard of a key when this node last heard of that."""
+        shards = self.shards.get(key[0])
+        return None if shards is None else shards[1][shard_of(key[1])]
+
+    # Under the lock.
 
     def _backlog(self, key: Key, child: KeyedChild) -> Backlog:
         backlog = self.backlogs.get(key)

@@ -22,6 +22,7 @@ CALLBACKS = ("load_state", "save_state")
 HAND_OFF = "otpy key 1"  # begins a hand-off; then come the state, and what is known of its store
 LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeating
 UNREADABLE = "unreadable_row"  # begins the reason of a start that is not
+IGNORED = "ignore"  # the reason of a start whose ``init`` has returned ``IGNORE``
 DELETED = (SHUTDOWN, "deleted")  # the reason with which ``horde.delete`` stops a process
 MAX_TEXT = 200  # characters of a key in messages
 

@@ -6,15 +6,16 @@ from typing import Any, TypeVar, overload
 
 from otpy import gen_server
 from otpy.behaviours._children import start_error
+from otpy.behaviours._handover import call_once, call_waiting
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import decode, encode
-from otpy.horde._key_locator import LOCATOR, possible_hosts
+from otpy.horde._horde import LOCATOR, Name, find
+from otpy.horde._key_locator import MAX_HOPS, hosted, possible_hosts
 from otpy.horde._key_router import cause, router
 from otpy.horde._key_targets import Targets, is_of
 from otpy.horde._key_values import DELETED, KeyedChild, described, identity
 from otpy.horde._machines.routes import Key, Target
 from otpy.horde._saved_key_loop import SavedKeyLoop
-from otpy.horde._supervisor_server import Name, find
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.offload import wait_until
@@ -69,31 +70,42 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
         me = current_for_blocking("horde.call")
     if timeout is not TIMEOUT:
         timeout = in_seconds(timeout)
-    node = me.node
-    began, attempt = node.clock.now(), None
-    try:
-        target = node.own(Targets).known[horde, child]
-    except (KeyError, TypeError):
-        pass
-    else:
+    began, failure = me.node.clock.now(), None
+    if (pid := known_process(me, horde, child)) is not None:
         try:
-            return gen_server.call(target.pid, request, timeout, ONCE)
+            return call_once(me, gen_server.call, pid, request, timeout, ONCE)
         except CallExit as error:
-            attempt = target, error
-    return call_through_router(me, horde, child, request, timeout, began, attempt)
+            failure = error
+    return find_and_call(me, horde, child, request, timeout, began, failure)
 
 
-def call_through_router(
+def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
+    """Return the process that a key had when this node last looked for it."""
+    try:
+        return me.node.own(Targets).known.get((horde, child))
+    except TypeError:  # it is no key, which ``find_and_call`` explains
+        return None
+
+
+def find_and_call(
     me: Process,
     horde: Name,
     child: KeyedChild,
     request: Any,
     timeout: float | None,
     began: float,
-    attempt: tuple[Target, CallExit] | None,
+    failure: CallExit | None,
 ) -> Any:
-    """Go on with a call whose process is not known, or whose first ``attempt`` has failed."""
-    return _Request(me, "call", horde, child, (request,), timeout, began).send(attempt)
+    """Go on with a call whose process is not known, or whose first attempt has failed."""
+    search = _Request(me, "call", horde, child, (request,), timeout, began)
+    if failure is not None:
+        with_request(failure, search.called)
+        if not isinstance(failure, NotHandled):
+            raise maybe_handled(failure) from failure.__cause__
+        if failure.final:
+            raise failure from None
+        search.is_repeated = True
+    return call_waiting(gen_server.call, search.find, request, timeout, search.called, began=began)
 
 
 def cast(horde: Name, child: KeyedChild, request: Any) -> None:
@@ -185,9 +197,9 @@ def stored_keys(
 def process_of(horde: str, child: KeyedChild) -> Pid:
     """Wait for the process of a key, which starts if there is none. Raises as ``call``."""
     me = current()
-    target = _Request(me, "call", horde, child, (), None, me.node.clock.now()).find(None, True)
-    assert target is not None
-    return target.pid
+    pid = _Request(me, "call", horde, child, (), None, me.node.clock.now()).find()
+    assert pid is not None
+    return pid
 
 
 def _check_stored(function: str, cls: type) -> None:
@@ -228,8 +240,12 @@ def _key(me: Process, horde: Name, child: KeyedChild) -> Key:
     return key
 
 
+class _NoProcess(Exception):
+    """Ends the attempts to stop a key that does not run."""
+
+
 class _Request:
-    """A request that needs the router, because the process of its key is unknown or has ended."""
+    """A request that must look for the process of its key."""
 
     def __init__(
         self,
@@ -242,7 +258,8 @@ class _Request:
         began: float,
     ) -> None:
         check_timeout(timeout)
-        self.node, self.child, self.arguments = me.node, child, arguments
+        self.node, self.child, self.targets = me.node, child, me.node.own(Targets)
+        self.is_repeated = False  # True once a process was found that did not handle it
         self.key = _key(me, horde, child)
         self.called = ("horde", function, (horde, child, *arguments, timeout))
         self.deadline = None if timeout is None else began + timeout
@@ -251,49 +268,93 @@ class _Request:
         """Return the seconds until the timeout."""
         return None if self.deadline is None else max(0.0, self.deadline - self.node.clock.now())
 
-    def send(self, attempt: tuple[Target, CallExit] | None) -> Any:
-        """Call the process, again and again while it is certain that none has handled the call."""
-        while True:
-            failed = None if attempt is None else self._unhandled_by(*attempt)
-            target = self.find(failed, starts=True)
-            assert target is not None
-            if attempt is not None and target is failed:  # it runs, and has refused the request
-                raise with_request(attempt[1], self.called) from None
-            try:
-                return gen_server.call(target.pid, self.arguments[0], self.left(), ONCE)
-            except CallExit as error:
-                attempt = target, error
-
     def stop(self, reason: Any, starts: bool) -> None:
         """Stop the process, or its successor if it moves meanwhile."""
-        target = self.find(None, starts)
-        while target is not None:
+
+        def find() -> Pid:
+            if (pid := self.find(starts)) is None:
+                raise _NoProcess
+            return pid
+
+        def attempt(pid: Pid, _request: None, timeout: float | None, _proof: int) -> None:
             try:
-                return gen_server.stop(target.pid, reason, self.left())
+                gen_server.stop(pid, reason, timeout)
             except CallExit as error:
-                has_moved = is_shutdown(error.reason) or is_word(error.reason, NOPROC)
-                if not has_moved and not self.has_ended(target, error):
-                    raise with_request(error, self.called) from None
-                target = self.find(target, starts)
+                if is_shutdown(error.reason) or is_word(error.reason, NOPROC):  # it has moved
+                    raise NotHandled(error.reason) from None
+                raise
+
+        with suppress(_NoProcess):
+            call_waiting(attempt, find, None, self.left(), self.called)
+        self.targets.forget(self.key, self.child)
+
+    def find(self, starts: bool = True) -> Pid | None:
+        """Wait for the process of the key. Without ``starts``, return None if it has none."""
+        key, targets = self.key, self.targets
+        is_repeated, self.is_repeated = self.is_repeated, True
+        if is_repeated:
+            targets.forget(key, self.child)
+        has_casts = key in targets.backlogs or key in targets.routes
+        match None if has_casts else self._ask_servers(starts):
+            case (str("found"), Pid() as pid):
+                targets.remember(key, self.child, pid)
+                return pid
+            case (str("absent"),):
+                return None
+            case (str("failed"), _, failure) if failure is not None:
+                raise self._error(failure)
+            case (str("pending" | "failed"), str() as why, *_):
+                return self._ask_router(starts, is_repeated, why)
+            case _:
+                return self._ask_router(starts, is_repeated, None)
+
+    def _ask_servers(self, starts: bool) -> Any:
+        """Return the answer of the server that should know the key, or None if there is none."""
+        (name, identity), found = self.key, hosted(self.node, self.key[0])
+        server = self.targets.owner(self.key) if found is None else found.server_for(identity)
+        if server is None:
+            return None
+        if found is not None:
+            found.has_keys = True  # for a listing right after this request
+        for _ in range(MAX_HOPS):
+            try:
+                request = ("locate", identity, None, starts)
+                answer = gen_server.call(server, request, self.left(), ONCE)
+            except CallTimeout:
+                return "pending", f"it is starting or moving, or {server.node} does not answer"
+            except CallExit:
+                break
+            if answer[0] != "ask":
+                return answer
+            server = answer[1]
+            if found is None:
+                self.targets.learn(name, answer[2])
         return None
 
-    def find(self, failed: Target | None, starts: bool) -> Target | None:
-        """Wait for the process of the key; ``failed`` has not handled the request."""
-        request = ("find", self.key, self.child, failed, starts)
-        try:
-            answer = gen_server.call(router(self.node), request, self.left())
-        except CallTimeout:
-            error = NotHandledTimeout("timeout", self.called)
-            why = cause(self.node, self.key)
-            error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
-            raise error from None
-        if answer is None or isinstance(answer, Target):
-            return answer
-        if is_tuple(answer) and answer[0] == MAILBOX_FULL:
-            refused = NotHandled(answer, self.called)
-            refused.final = True
-            raise refused
-        raise self._start_error(answer[1]) if is_tuple(answer) else ChildError(answer)
+    def _ask_router(self, starts: bool, is_repeated: bool, why: str | None) -> Pid | None:
+        if why is None or self.left() != 0:
+            request = ("find", self.key, self.child, is_repeated, starts)
+            try:
+                answer = gen_server.call(router(self.node), request, self.left())
+            except CallTimeout:
+                why = cause(self.node, self.key, why)
+            else:
+                if answer is None or isinstance(answer, Target):
+                    return None if answer is None else answer.pid
+                raise self._error(answer)
+        error = NotHandledTimeout("timeout", self.called)
+        error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
+        error.final = True
+        raise error
+
+    def _error(self, failure: Any) -> Exception:
+        if not is_tuple(failure):
+            return ChildError(failure)
+        if failure[0] != MAILBOX_FULL:
+            return self._start_error(failure[1])
+        refused = NotHandled(failure, self.called)
+        refused.final = True
+        return refused
 
     def _start_error(self, reason: Any) -> StartError:
         error = start_error(reason)
@@ -304,24 +365,3 @@ class _Request:
             f"{described(self.key[0], self.child)} did not start, because {error.pid!r} has its "
             "name; the process of a key needs no name, or one of its own: name=lambda key: ...",
         )
-
-    def has_ended(self, target: Target, error: CallExit) -> bool:
-        """Return whether a request failed because its node was lost after the process had ended.
-
-        The process has then never had the request, because its end would have failed it first.
-        """
-        if not (is_tuple(error.reason) and error.reason[:1] == ("nodedown",)):
-            return False
-        with suppress(CallExit):
-            gen_server.call(router(self.node), ("sync",))  # it has been notified before the caller
-        return target.ended
-
-    def _unhandled_by(self, target: Target, error: CallExit) -> Target:
-        """Return the target of a failed attempt if another one may follow, or raise the error."""
-        with_request(error, self.called)
-        if isinstance(error, NotHandled):
-            if error.final:
-                raise error from None
-        elif not self.has_ended(target, error):
-            raise maybe_handled(error) from error.__cause__
-        return target

@@ -7,8 +7,8 @@ from otpy.inspection.names import item
 from otpy.runtime.node import Node
 
 if TYPE_CHECKING:
+    from otpy.horde._horde import Hordes
     from otpy.horde._registry_server import Registries
-    from otpy.horde._supervisor_server import Hordes
 
 
 def hordes(node: Node, found: "Hordes", own: bool) -> Iterator[dict[str, Any]]:
@@ -21,8 +21,9 @@ def hordes(node: Node, found: "Hordes", own: bool) -> Iterator[dict[str, Any]]:
             "horde",
             leads=False,
             members=sorted(pid.node for pid in horde.members()),
-            children=states.count("running"),
-            here=len(horde.children.local),
+            children=states.count("running") + len(horde.keys),
+            keys=len(horde.keys),  # of those children, the ones that only this node lists
+            here=len(horde.children.local) + len(horde.keys),
             given_up=states.count("given_up"),
         )
 

@@ -23,6 +23,7 @@ keys that wait for a working store do count, because more of them would only slo
 """
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -97,8 +98,13 @@ class Moves:
     """The moves of one server, whose process calls all methods."""
 
     def __init__(
-        self, children: Children, reports: Reports, hand_off_timeout: float | None
+        self,
+        children: Children,
+        reports: Reports,
+        hand_off_timeout: float | None,
+        enter: Callable[[Tenure], None],
     ) -> None:
+        self.enter = enter  # gives a key its entry
         self.node = current().node
         self.children = children
         self.reports = reports
@@ -164,17 +170,28 @@ class Moves:
                 if self.hand_off_timeout is not None:
                     move.since = self.node.clock.now()  # ``hand_off`` has that time again
                 self.suspended.append(move)
+        else:
+            self._child_ended(move, message.reason)
+        return True
+
+    def key_ended(self, key: Key, reason: Any) -> bool:
+        """Handle the end of a key without a runner; return whether its move has caused that."""
+        move = self.all.get(key)
+        if move is not None and move.phase == "stopping":
+            self._child_ended(move, reason)
             return True
+        return move is not None and move.killed and self.runner_ended(key)
+
+    def _child_ended(self, move: Move, reason: Any) -> None:
         if move.tenure.saving is not None and not move.has_finished:
             if self.saves_after_kill.pop(move, False):
                 _, ref = process.spawn_monitor(move.tenure.saving.flush_after_kill, green=True)
                 self.by_ref[ref], move.killed = move, True
-                return True
+                return
             move.collected = move.tenure.unsaved()
-        if _has_ended_by_itself(move, message.reason):
-            move.finished = not wants_restart(move.tenure.spec.restart, message.reason)
+        if _has_ended_by_itself(move, reason):
+            move.finished = not wants_restart(move.tenure.spec.restart, reason)
         self._end(move)
-        return True
 
     def take_over(self) -> list[Move]:
         """Return and forget the moves whose children have stopped."""
@@ -266,13 +283,15 @@ class Moves:
             if not move.save_secured and saving.job in saving.queue.running:  # a callback hangs
                 move.save_secured = True
                 if (data := move.tenure.unsaved()) is not None:
+                    self.enter(move.tenure)
                     self.children.secure(move.tenure.key, data)
 
     def _check_stopping(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
-            if move.why != "no_quorum":
+            if move.why != "no_quorum" and (move.loop is None or move.loop.proc.alive):
+                self.enter(move.tenure)
                 self.children.secure(key, data)
         if is_late or waited >= limit > 0:
             if is_key and not move.keeps_state:
@@ -293,7 +312,14 @@ class Moves:
     def _take(self, move: Move) -> None:
         """Take a child from its runner if that is idle, and ask it for its state."""
         tenure, node = move.tenure, self.node
-        runner, pid = node.procs.get(tenure.runner) if tenure.runner else None, tenure.pid
+        if tenure.runner is None:  # a key whose parent is the server
+            proc = None if tenure.started_as is None else node.procs.get(tenure.started_as)
+            if proc is not None and (loop := proc.server) is not None:
+                move.loop = loop
+                move.loop.hurry()
+                _stop(move)
+            return
+        runner, pid = node.procs.get(tenure.runner), tenure.pid
         ref = None if pid is None else process.monitor(pid)
         proc = None if pid is None else node.procs.get(pid)
         dead = pid is not None and proc is None and node.is_here(pid)
@@ -385,9 +411,9 @@ def _hand_off(move: Move) -> Any:
 
 
 def _stop(move: Move) -> None:
-    """Ask a child to shut down, in the name of its runner, which is its parent."""
+    """Ask a child to shut down, in the name of its parent."""
     tenure, node = move.tenure, current().node
-    if move.phase == "over" or tenure.pid is None or tenure.runner is None:
+    if move.phase == "over" or tenure.pid is None:
         return
     move.since = node.clock.now()
     move.phase = "stopping"
@@ -397,12 +423,15 @@ def _stop(move: Move) -> None:
     elif proc is None:
         process.exit(tenure.pid, SHUTDOWN)
     else:
-        proc.submit(Leave(tenure.runner, tenure.pid, SHUTDOWN, tenure.spec.shutdown_timeout))
+        parent = tenure.runner or tenure.table.me
+        proc.submit(Leave(parent, tenure.pid, SHUTDOWN, tenure.spec.shutdown_timeout))
 
 
 def kill(tenure: Tenure) -> None:
     """Kill a child and its runner. The child may trap exits, or be in its ``init``."""
     node = current().node
+    if tenure.runner is None and tenure.pid is not None:
+        process.exit(tenure.pid, KILL)
     runner = None if tenure.runner is None else node.procs.get(tenure.runner)
     if runner is None:
         return

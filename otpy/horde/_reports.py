@@ -6,8 +6,10 @@ their number and an example.
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 
 from otpy.crdt._machines.replicated_map import Key
+from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._events import child_text
 from otpy.horde._key_queue import StoreQueue
 from otpy.horde._key_values import described
@@ -17,6 +19,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.unreadable import Unread
 from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
 
 LOG = logger("otpy.supervisor")
 PROBLEM_DELAY = 2.0  # seconds for which children may fail or wait before that is a problem
@@ -73,6 +76,9 @@ class Reports:
                 LOG.log(level, "%s", line)
 
     def _name(self, key: Key) -> str:
+        if type(key) is bytes:
+            with suppress(DecodeError):
+                return class_name(decode(key)[0])
         entry = self.children.entry(key)
         known = entry is not None and entry.spec
         return child_text(self.children.spec(key, entry)) if entry and known else "an ended one"

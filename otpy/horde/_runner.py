@@ -18,7 +18,7 @@ of the child.
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
 
 from otpy import process, sys
 from otpy.behaviours._children import (
@@ -38,7 +38,16 @@ from otpy.dynamic_supervisor import ID
 from otpy.gen_server import GenServer
 from otpy.horde._key_values import LOAD_FAILED, UNREADABLE
 from otpy.horde._registry_server import Registries
-from otpy.horde._tenure import TENURE, ChildName, Tenure, callback, is_standby, tenure_of
+from otpy.horde._tenure import (
+    TENURE,
+    ChildName,
+    Outcome,
+    Report,
+    Tenure,
+    callback,
+    is_standby,
+    tenure_of,
+)
 from otpy.runtime._current import current
 from otpy.runtime._term import TermPerChild
 from otpy.runtime.logger import logger
@@ -60,25 +69,6 @@ MAX_QUIET_CHECKS = 7  # of a name, in about a second; then the wait counts as a 
 VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
 ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
 AGAIN = ("$again",)
-Outcome = Literal[
-    "started",  # the pid, and the names
-    "waits",  # the cause, as text
-    "paused",  # the reason; the child has exceeded ``max_restarts``
-    "contests",  # the key of the child that holds the name
-    "finished",
-    "failed",  # the reason
-    "gave_up",  # the reason
-    "may_move",  # the child's answer to an offer
-]
-
-
-@dataclass(frozen=True, slots=True)
-class Report:
-    """A message of a runner to its parent."""
-
-    tenure: Tenure
-    outcome: Outcome
-    value: Any = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,9 +117,9 @@ class Runner(InternalServer[Running]):
     def children(self, state: Running) -> list[Child]:
         return [state.child]
 
-    def init(self, arg: tuple[Pid, Tenure, bool, Rules]) -> Any:
+    def init(self, arg: tuple[Pid, Tenure, bool, Rules, tuple[Any, ...]]) -> Any:
         process.flag(trap_exit=True)
-        parent, tenure, again, rules = arg
+        parent, tenure, again, rules, ended = arg
         self._otpy_reports_as, spec = rules.horde, tenure.spec
         process.put(TENURE, tenure)
         me = current()
@@ -138,10 +128,15 @@ class Runner(InternalServer[Running]):
         child = Child(spec.id if is_hashable(spec.id) else ID, spec.restart, spec=spec)
         child.backoff = backoff_of(option, DEFAULT_BACKOFF)
         state = Running(parent, tenure, child, again, rules, option is not None)
-        return Ok(state, continue_="start")
+        return Ok(state, continue_=ended)
 
     def handle_continue(self, continue_arg: Any, state: Running) -> Any:
-        return self._idle(state, self._start(state))
+        if not continue_arg:
+            return self._idle(state, self._start(state))
+        child, clock = state.child, current().node.clock  # a key has ended that had no runner
+        child.pid, child.starts = state.tenure.pid, 1
+        child.since = clock.now() - (clock.wall() - state.tenure.born)
+        return self._idle(state, self._exited(state, *continue_arg))
 
     def handle_info(self, message: Any, state: Running) -> Any:
         return self._idle(state, self._handle(message, state)) if state.tenure.enter() else None
@@ -401,5 +396,5 @@ def handed_over(default: Any = None) -> Any:
     if hasattr(loop, "handed_off"):  # the process of a key may also begin with a saved state
         return loop.handed_over(default)
     tenure = tenure_of(me)
-    value = None if tenure is None else tenure.handed_over
+    value = None if tenure is None or type(tenure.key) is bytes else tenure.handed_over
     return default if value is None else value

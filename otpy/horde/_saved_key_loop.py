@@ -49,6 +49,7 @@ OUTDATED, SUPERSEDED = (SHUTDOWN, "outdated"), (SHUTDOWN, "superseded")
 BATCH_TIME = 0.1  # seconds after which no further message joins those that share a save
 LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to move, repeats its save
 LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
+FIRST_REQUEST_TIME = 1.0  # seconds for which ``max_running_keys`` spares a process without one
 ALARM_PAUSES = Backoff(1.0, 300.0)  # after a failure of ``handle_alarm``
 ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
 
@@ -341,6 +342,16 @@ class SavedKeyLoop(KeyLoop):
 
     def _has_work(self) -> bool:
         return self._until_alarm() < ALARM_IS_NEAR or KeyLoop._has_work(self)
+
+    def evict(self) -> bool:
+        """Let the process stop as an idle one, unless it has work. The server calls this."""
+        is_unused = self.last_request == self.proc.born  # its first request may be on the way
+        if is_unused and self.now() - self.last_request < FIRST_REQUEST_TIME:
+            return False
+        if self.proc.is_busy or self.suspended or self.saving.pause or self._has_work():
+            return False
+        self.proc.put(Step(self._stop_idle))
+        return True
 
     def _stop_idle(self) -> Any:
         return self._then(

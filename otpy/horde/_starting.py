@@ -5,8 +5,8 @@ from typing import Any
 from otpy import gen_server, process
 from otpy.behaviours._children import start_error
 from otpy.behaviours.child_spec import ChildSpec, check_not_elected
+from otpy.horde._horde import NOT_READABLE, Horde
 from otpy.horde._registry_server import Registries
-from otpy.horde._supervisor_server import NOT_READABLE, Horde
 from otpy.horde._values import named_spec, stored_spec
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
@@ -35,6 +35,11 @@ def add_child(
         if all(one.node in unable for one in found.able()):
             break
     return started(me.node, ok, value)
+
+
+def add_encoded(found: Horde, key: bytes, spec: bytes) -> Pid | None:
+    """Do as ``add_child`` for a key that this node cannot read, and so will decline."""
+    return started(current().node, *_start(found, key, spec, None, found.pid.node, None))
 
 
 def started(node: Node, ok: bool, value: Any) -> Pid | None:

@@ -1,7 +1,8 @@
-"""The dynamic supervisors of a horde on one node, and the server process of each of them.
+"""The server process of a horde's dynamic supervisor on one node.
 
 ``_machines/supervisor.py`` decides which children run here. Each of them has a runner
-(``_runner.py``), so the server itself never waits for a child.
+(``_runner.py``), so the server itself never waits for a child. ``_key_host.py`` has the keys of
+``horde.call``, most of which need neither a runner nor that machine.
 
 A message only marks children as changed. When the server has caught up with its mailbox, it
 *settles* a batch of them: it compares, starts and stops, and sends all changes in one message. A
@@ -12,10 +13,9 @@ import logging
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cache, partial
-from itertools import islice
+from itertools import chain, islice
 from math import inf
-from typing import TYPE_CHECKING, Any, Literal
-from weakref import WeakValueDictionary
+from typing import Any
 
 from otpy import gen_server, process
 from otpy.behaviours import results
@@ -30,16 +30,20 @@ from otpy.crdt.replica import TICK_MESSAGE
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode
 from otpy.horde import _events, _listing, _moves
 from otpy.horde._child_names import ChildNames
-from otpy.horde._choosing import Choosing, Function, Question
+from otpy.horde._choosing import Choosing, Question
 from otpy.horde._farewell import Farewell
-from otpy.horde._key_queue import StoreQueue
-from otpy.horde._key_table import Table
+from otpy.horde._horde import NOT_READABLE, Horde, Hordes, Options
+from otpy.horde._key_finder import Finder
+from otpy.horde._key_host import STOPPED_COPY, KeyHost
+from otpy.horde._key_shards import Shards
+from otpy.horde._key_start import completed
+from otpy.horde._key_values import IGNORED
 from otpy.horde._machines.entries import FINAL, Entry, name_epoch
-from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
+from otpy.horde._machines.liveness import CHILDREN_TIMEOUT
+from otpy.horde._machines.shards import shard_of
 from otpy.horde._machines.supervisor import (
     Children,
     Choose,
-    Distribution,
     Dropped,
     Gone,
     May,
@@ -47,29 +51,23 @@ from otpy.horde._machines.supervisor import (
     Stop,
 )
 from otpy.horde._moves import Move, Moves
-from otpy.horde._outdated import HordeReplica
 from otpy.horde._registry_server import Registries
 from otpy.horde._reports import Reports
-from otpy.horde._runner import Report, Rules, runner_for
-from otpy.horde._tenure import ChildName, Tenure
+from otpy.horde._runner import Rules, runner_for
+from otpy.horde._tenure import ChildName, Report, Tenure, tenure_of
 from otpy.horde._values import named_spec
 from otpy.runtime._current import current
 from otpy.runtime._deadline import RECORDING, SAVING
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
-from otpy.runtime.node import Node
-from otpy.runtime.process_state import Call, From, Process
-from otpy.terms.defaults import NET_TICKTIME
-from otpy.terms.errors import NotRegistered, NotSendable, ReceiveTimeout, StartError
+from otpy.runtime.process_state import Call, From
+from otpy.terms.errors import NotSendable, ReceiveTimeout, StartError
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp, Response
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown
-
-if TYPE_CHECKING:
-    from otpy.horde._key_alarms import Waker
 
 LOG = logger("otpy.supervisor")
 SETTLED_AT_ONCE = 500  # children that are compared before the server reads its mailbox again
@@ -78,88 +76,10 @@ LARGE_HAND_OFF = 2**20  # bytes: such a hand-off gets a message of its own
 MOVES_AT_ONCE = 10  # children that are moved at a time by an active redistribution
 MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked again
 TIMER_SLACK = 0.01  # seconds, so that a time has surely passed when its timer fires
-STORE_CONCURRENCY = 16  # calls of ``load_state`` and ``save_state`` that run at a time
 COMPARE = ("$compare",)
 SETTLE = ("$settle",)
-CHANGES = ("start_child", "restart_child", "terminate_child", "sync")  # refused during a stop
-NOT_READABLE = "not_readable"  # begins the reason if a node has not loaded a child's module
-Name = str | type
-
-
-@dataclass(frozen=True, slots=True)
-class Options:
-    """The checked options of a dynamic supervisor."""
-
-    name: Name
-    max_restarts: int
-    max_seconds: float
-    max_children: int | None
-    takeover_after: float
-    redistribution: Literal["passive", "active"]
-    distribution: Literal["hash", "least_loaded"] | Function
-    quorum: tuple[str, ...] | None = None
-    net_ticktime: float = NET_TICKTIME
-    backoff: Any = None
-    idle_timeout: float | None = None
-    save_interval: float | None = None
-    limit_moves: bool = True
-    distribute_moves: bool = True
-    hand_off_timeout: float | None = None
-    table: Table | None = field(default=None, repr=False)
-    store_concurrency: int = STORE_CONCURRENCY
-
-
-class Horde:
-    """The data of a supervisor that its server shares with the processes of the node."""
-
-    def __init__(self, options: Options, me: Process) -> None:
-        self.options = options
-        self.pid = me.pid
-        name = local_key(options.name)
-        self.replica = HordeReplica(me, name, f"the horde {name}")
-        given = options.distribution if options.distribute_moves else "hash"
-        distribution: Distribution = "function" if callable(given) else given
-        room = options.max_children if options.limit_moves else None
-        self.children = Children(self.replica.map, me.pid, distribution, room)
-        self.liveness = Liveness(
-            self.replica.exchange, options.takeover_after, options.quorum, options.net_ticktime
-        )
-        self.watched: dict[Key, Pid] = {}  # children, each with a process that awaits its changes
-        self.store = StoreQueue(me, options.table, options.store_concurrency)
-        self.waker: Waker | None = None
-        self.checked_states: dict[type, int] = {}  # of keys: how many were encoded as a test
-
-    def members(self) -> list[Pid]:
-        """Return the servers within reach, this one included."""
-        return self.liveness.members()
-
-    def able(self) -> list[Pid]:
-        """Return the servers that take children."""
-        return self.children.able(self.members())
-
-    def first_owner(self, spec: bytes, able: list[Pid]) -> Pid | None:
-        """Return the server that a built-in distribution chooses for a new child."""
-        return self.children.best(spec, able, self.options.distribution == "least_loaded")
-
-    def away(self, now: float) -> list[str]:
-        """Return the nodes whose servers are out of reach, and may still count as running."""
-        away, timeout = self.replica.exchange.away.copy(), self.liveness.timeout
-        return [pid.node for pid, (_, since) in away.items() if now - since < timeout]
-
-
-class Hordes:
-    """The dynamic supervisors of hordes on one node."""
-
-    def __init__(self) -> None:
-        self.table: WeakValueDictionary[str, Horde] = WeakValueDictionary()
-
-
-def find(node: Node, name: Name) -> Horde:
-    """Return the supervisor with this name. Raises ``NotRegistered``."""
-    found = node.own(Hordes).table.get(name if type(name) is str else local_key(name))
-    if found is None or found.pid not in node.procs:
-        raise NotRegistered(f"unknown horde.dynamic_supervisor: {shown(name)}")
-    return found
+CHANGES = ("start_child", "restart_child", "terminate_child", "sync", "enter")  # refused in a stop
+QUESTIONS = ("locate", "vote")  # are answered during a stop, too
 
 
 @dataclass(slots=True)
@@ -169,8 +89,11 @@ class State:
     horde: Horde
     rules: Rules
     reports: Reports
-    moves: Moves
     names: ChildNames
+    moves: Moves = field(init=False)
+    keys: KeyHost = field(init=False)
+    shards: Shards = field(init=False)
+    finder: Finder = field(init=False)
     choosing: Choosing = field(default_factory=Choosing)
     tenures: dict[Key, Tenure] = field(default_factory=dict[Key, Tenure], repr=False)
     runners: dict[Pid, Tenure] = field(default_factory=dict[Pid, Tenure], repr=False)
@@ -186,6 +109,31 @@ class State:
     staying: dict[Key, float] = field(default_factory=dict[Key, float])  # until when
     asked_with: list[Pid] = field(default_factory=list[Pid])  # the members at a redistribution
 
+    def __post_init__(self) -> None:
+        self.keys, self.shards, self.finder = KeyHost(self), Shards(self), Finder(self)
+        timeout = self.horde.options.hand_off_timeout
+        self.moves = Moves(self.horde.children, self.reports, timeout, self.keys.enter)
+
+    def start_runner(self, tenure: Tenure, again: bool, ended: tuple[Any, ...] = ()) -> None:
+        """Give a child its runner. ``ended`` has the exit reason of a key that has had none."""
+        argument = self.horde.pid, tenure, again, self.rules, ended
+        tenure.runner = gen_server.start_link(runner_for(tenure), argument)
+        self.runners[tenure.runner] = self.tenures[tenure.key] = tenure
+        self.keys.eviction.others += type(tenure.key) is not bytes
+
+    def forget(self, key: Key) -> None:
+        """Forget a child that has stopped, and its runner."""
+        runner, eviction = self.tenures.pop(key).runner, self.keys.eviction
+        if runner is not None:
+            del self.runners[runner]
+        self.moves.pop(key)
+        eviction.others -= type(key) is not bytes
+        eviction.stopping.discard(key)
+        if key in self.horde.keys:
+            self.keys.release(key)
+        else:
+            self.changed[key] = None
+
 
 class HordeServer(InternalServer[State]):
     """The server of a dynamic supervisor on one node."""
@@ -196,10 +144,11 @@ class HordeServer(InternalServer[State]):
     log = LOG
     title = "Horde.DynamicSupervisor"
 
-    def children(self, state: State) -> list[Child]:
+    def children(self, state: State) -> Iterable[Child]:
         procs = current().node.procs
         loops = [getattr(procs.get(pid), "server", None) for pid in list(state.runners)]
-        return [one.child for loop in loops if (one := getattr(loop, "state", None)) is not None]
+        running = [getattr(loop, "state", None) for loop in loops]
+        return chain((one.child for one in running if one is not None), state.keys.children())
 
     def init(self, arg: Options) -> Any:
         process.flag(trap_exit=True)
@@ -218,14 +167,28 @@ class HordeServer(InternalServer[State]):
         name = local_key(arg.name)
         rules = Rules(arg.max_restarts, arg.max_seconds, arg.backoff, longest_stop, name)
         reports = Reports(name, children, horde.store)
-        moves = Moves(children, reports, arg.hand_off_timeout)
-        return Ok(State(horde, rules, reports, moves, ChildNames(me.node, children)))
+        state = State(horde, rules, reports, ChildNames(me.node, children))
+        self._settle_later(state)
+        return Ok(state)
 
     # Requests.
 
     def handle_call(self, request: Any, from_: From, state: State) -> Any:
         children = state.horde.children
         match as_request(request):
+            case (str("locate"), bytes() as identity, dead, start):
+                state.finder.ask(from_, identity, dead, start)
+                if not state.changed:
+                    return NoReply()
+            case (str("vote"), bytes() as identity, str() as claimant):
+                reply(from_, state.shards.old.vote(identity, claimant))
+            case (str("enter"), Pid() as pid):
+                proc = current().node.procs.get(pid)
+                tenure = None if proc is None else tenure_of(proc)
+                if tenure is not None and state.tenures.get(tenure.key) is tenure:
+                    state.keys.enter(tenure)
+                    self._settle(state)
+                return Reply(None)
             case (str("start_child"), key, bytes(), _, _):
                 state.early[key] = request, from_
             case (str("terminate_child"), key):
@@ -279,12 +242,11 @@ class HordeServer(InternalServer[State]):
         for (_, key, spec, node, named), from_ in early.values():
             able = [one for one in horde.able() if node in (None, one.node)]
             owner = horde.first_owner(spec, able)
-            old = horde.children.entry(key)  # the key of ``horde.call`` may have been used before
             if refusal is not None and type(key) is not bytes:
                 reply(from_, (False, ("start", ("outdated_node", refusal))))
             elif not horde.liveness.has_quorum():
                 reply(from_, (False, "quorum_not_met"))
-            elif old is not None and old.state not in ("given_up", "ended"):
+            elif type(key) is bytes and not _may_add_key(state, key):
                 reply(from_, (False, "already_present"))
             elif owner is None:
                 reply(from_, (False, "no_alive_nodes" if node is None else "not_a_member"))
@@ -314,19 +276,33 @@ class HordeServer(InternalServer[State]):
     def handle_info(self, message: Any, state: State) -> Any:
         match message:
             case Report(tenure):
-                if state.tenures.get(tenure.key) is tenure:
-                    self._reported(state, message)
+                if state.tenures.get(tenure.key) is not tenure:
+                    return None
+                is_start = type(tenure.key) is bytes and message.outcome == "started"
+                if is_start and not state.keys.started(tenure, message.value[0]):
+                    return None  # the usual start of a key changes nothing that others know
+                self._reported(state, message)
+            case Exit(Pid() as pid, reason) if pid in state.keys.direct:
+                state.keys.exited(pid, reason)
             case Exit(Pid() as pid, _):
                 if pid not in state.runners:
                     return None
                 key = state.runners[pid].key
                 if not state.moves.runner_ended(key):
-                    self._forget(state, key)
+                    state.forget(key)
                     state.horde.children.stopped(key)
             case Down() | Response() if state.moves.handle(message):
                 pass
             case Down(ref) if ref in state.choosing.batches:
                 self._chosen(state, message)
+            case Down(ref, _, reason) if ref in state.finder.adders:
+                state.finder.added(ref, reason)
+            case (str("shards"), Pid() as sender, body):
+                state.shards.inbox.append((sender, body))
+            case (str("$askers"),):
+                state.finder.tick()
+            case (str("$wake"),):
+                pass
             case (str("$settle"),):
                 state.settles = False
                 self._settle(state)
@@ -348,6 +324,7 @@ class HordeServer(InternalServer[State]):
     def _replicated(self, state: State, message: Any, keys: list[Key]) -> None:
         horde = state.horde
         horde.children.changed(keys)
+        keys = state.shards.replicated(keys)
         of_children = [key for key in keys if type(key) is not tuple]
         state.names.learn(of_children)
         state.changed.update(dict.fromkeys(of_children))
@@ -375,6 +352,8 @@ class HordeServer(InternalServer[State]):
         children.forget(now, members, max(losses, default=None))
         children.join()
         state.names.check(state.tenures)
+        state.shards.contest()
+        state.keys.eviction.tick()
         if horde.waker is not None:
             horde.waker.start()  # again, if it was killed
         if horde.options.redistribution == "active":
@@ -387,9 +366,18 @@ class HordeServer(InternalServer[State]):
     def _reported(self, state: State, message: Report) -> None:
         horde, tenure, value = state.horde, message.tenure, message.value
         children, key = horde.children, tenure.key
+        if message.outcome in ("waits", "contests", "paused", "gave_up"):
+            state.keys.enter(tenure)  # so that all nodes list it as failing
         entry = children.entry(key)
         state.changed[key] = None
         match message.outcome:
+            case "failed" | "finished" | "gave_up" if key in horde.keys:
+                if tenure.data is not None:
+                    state.reports.lost(key, "its start was ignored", logging.WARNING)
+                reason = value if message.outcome == "failed" else IGNORED
+                state.keys.finished(tenure, None if tenure.started_as else ("start", reason))
+            case "started" | "waits" | "contests" if key in horde.keys:
+                pass
             case "started":
                 self._started(state, key, *value)
             case "waits":
@@ -405,14 +393,14 @@ class HordeServer(InternalServer[State]):
             case "paused":
                 _events.refused(horde, key, value)
             case "gave_up":
-                self._forget(state, key)
+                state.forget(key)
                 _events.refused(horde, key, value)
                 children.gave_up(key, _reason(value), reason_text(value))
             case "failed":
-                self._forget(state, key)
+                state.forget(key)
                 children.finished(key, _reason(value))
             case "finished":
-                self._forget(state, key)
+                state.forget(key)
                 if entry is not None and entry.hand_off is not None:
                     state.reports.lost(key, "its start was ignored", logging.WARNING)
                 children.finished(key, encode(("ended", entry and entry.pid)))
@@ -434,18 +422,14 @@ class HordeServer(InternalServer[State]):
             state.reports.count(loser, text)
             state.changed[loser] = None
 
-    def _forget(self, state: State, key: Key) -> None:
-        """Forget the runner of a child that has stopped."""
-        runner = state.tenures.pop(key).runner
-        if runner is not None:
-            del state.runners[runner]
-        state.moves.pop(key)
-        state.changed[key] = None
-
     def _moved(self, state: State, move: Move) -> None:
         """Pass on a child that has stopped for a move."""
         horde, key, data = state.horde, move.tenure.key, move.data
-        self._forget(state, key)
+        if type(key) is bytes and state.keys.moved(move):
+            if horde.rows.packed_bytes >= LARGE_HAND_OFF:
+                self._flush(state)
+            return
+        state.forget(key)
         if move.finished:
             horde.children.finished(key)
             return
@@ -479,6 +463,7 @@ class HordeServer(InternalServer[State]):
         horde, now = state.horde, current().node.clock.now()
         children, members = horde.children, horde.members()
         gone = cache(partial(horde.liveness.gone, now=now))
+        has_news = bool(state.shards.inbox) or state.may != "start"
         self._follow_quorum(state, now)
         state.moves.advance()
         for move in state.moves.take_over():
@@ -487,11 +472,13 @@ class HordeServer(InternalServer[State]):
             state.moves.end_runners()
         if state.compare_all:
             self._compare_all(state, members, gone, now)
+        has_more = state.shards.settle(gone, now)
         if state.early:
             self._add(state)
         keys = _next_batch(state)
+        with_entries = [key for key in keys if key not in horde.keys]
         questions: list[Question] = []
-        for effect in children.reconcile(keys, members, gone, state.may):
+        for effect in children.reconcile(with_entries, members, gone, state.may):
             match effect:
                 case Start(key, entry):
                     self._start(state, key, entry)
@@ -505,12 +492,13 @@ class HordeServer(InternalServer[State]):
         state.moves.advance()
         leaves = horde.pid in children.leaving and not state.tenures
         self._flush(state, ask=bool(state.starts or state.ends or children.unconfirmed or leaves))
+        state.shards.send()
         if state.starts or state.ends:
             self._answer(state)
-        for key in keys if horde.watched else ():
-            if (watcher := horde.watched.get(key)) is not None:
-                process.send(watcher, ("$changed", horde.replica.name, key))
-        if state.changed or state.moves.over:
+        askers = state.finder.askers
+        for key in (*keys, *islice(askers, SETTLED_AT_ONCE * has_news)) if askers else ():
+            state.finder.check(key)
+        if state.changed or state.moves.over or has_more:
             self._settle_later(state)
 
     def _flush(self, state: State, ask: bool = False) -> None:
@@ -518,6 +506,7 @@ class HordeServer(InternalServer[State]):
         if state.has_names:
             state.has_names = False
             current().node.own(Registries).flush()
+        state.horde.rows.write(process.make_ref)
         state.horde.replica.flush(ask)
 
     def _follow_quorum(self, state: State, now: float) -> None:
@@ -535,6 +524,7 @@ class HordeServer(InternalServer[State]):
             state.changed.update(dict.fromkeys(children.unconfirmed))
         if state.may == "stop" and before != "stop":
             state.changed.update(dict.fromkeys(children.local))
+            self._move(state, horde.keys, "no_quorum")
         if state.may == "start":
             state.compare_all = state.compare_all or before != "start"
             waiters, state.quorum_waiters = state.quorum_waiters, []
@@ -557,7 +547,7 @@ class HordeServer(InternalServer[State]):
                     state.moves.kill(move)
         able = children.able(members)
         if able and horde.pid not in able:  # this node is no member any more
-            self._move(state, [key for key, stops in children.local.items() if not stops], "move")
+            self._move(state, _staying(state), "move")
 
     def _start(self, state: State, key: Key, entry: Entry) -> None:
         horde = state.horde
@@ -567,18 +557,15 @@ class HordeServer(InternalServer[State]):
             return
         try:
             spec, handed_over = _read(children, key, entry)
-            epoch = name_epoch(entry, horde.pid.node)
+            epoch = name_epoch(entry.spec, horde.pid.node, entry.facts.born, entry.epoch)
             tenure = Tenure(key, spec, children, epoch, entry.data, handed_over)
-            argument = horde.pid, tenure, not entry.is_new, state.rules
-            pid = gen_server.start_link(runner_for(tenure), argument)
+            state.start_runner(tenure, not entry.is_new)
         except (DecodeError, StartError) as error:
-            if entry.is_new:
+            if entry.is_new and type(key) is not bytes:
                 children.finished(key, _reason((NOT_READABLE, str(error), horde.pid.node)))
             else:
                 self._decline(state, key, error)
             return
-        tenure.runner = pid
-        state.runners[pid] = state.tenures[key] = tenure
         if not entry.facts.born and (named := named_spec(spec)) is not None:
             children.named.setdefault(key, named)  # otpy 0.2 has added the child
         if entry.facts.moved is not None:
@@ -601,18 +588,17 @@ class HordeServer(InternalServer[State]):
             return
         if why == "owned_elsewhere" and entry is not None and entry.owner is not None:
             _events.given_up_for(state.horde, tenure.spec, entry.owner.node)
-            text = "has stopped its copy of %s, such as %s, because another node runs it, too"
-            state.reports.count(key, text)
-        if tenure.starting:
-            _moves.kill(tenure)  # it waits for the child's ``init``, which may never end
-        elif tenure.runner is not None:
-            process._shut_down(tenure.runner)
+            state.reports.count(key, STOPPED_COPY)
+        state.keys.dismiss(tenure)
 
     # Placing.
 
     def _move(self, state: State, keys: Iterable[Key], why: _moves.Why) -> None:
         for key in keys:
-            state.horde.children.local[key] = True
+            if key not in state.horde.keys:
+                state.horde.children.local[key] = True
+            elif state.tenures[key].is_dismissed:
+                continue
             state.moves.add(state.tenures[key], why)
 
     def _redistribute(self, state: State, most: int | None) -> None:
@@ -629,6 +615,7 @@ class HordeServer(InternalServer[State]):
         state.staying = {key: until for key, until in state.staying.items() if until > now}
         keys = [key for key in keys if key not in state.staying]
         self._move(state, keys[: most and max(0, most - len(state.moves.all))], "offer")
+        self._move(state, state.shards.misplaced(most is not None), "offer")
 
     def _ask_again(self, state: State, able: list[Pid]) -> None:
         children = state.horde.children
@@ -644,7 +631,7 @@ class HordeServer(InternalServer[State]):
         if key in state.choosing.keys:
             return []
         try:
-            return [(key, decode_exact(children.spec(key, children.entries[key][1])), nodes)]
+            return [(key, _spec(children, key, children.entries[key][1]), nodes)]
         except DecodeError as error:
             self._decline(state, key, error)
             return []
@@ -675,7 +662,7 @@ class HordeServer(InternalServer[State]):
         """Stop the children, and give each of them to the others as soon as it has stopped."""
         horde, now = state.horde, current().node.clock.now
         children = horde.children
-        farewell = Farewell(state.reports.title, children, horde.replica.exchange, state.moves)
+        farewell = Farewell(state.reports.title, horde, state.moves)
         deadline = current().node.deadline
         deadline.keep(horde.pid)
         state.moves.until = deadline.end_of(SAVING, horde.pid)
@@ -687,8 +674,8 @@ class HordeServer(InternalServer[State]):
         early, state.early = state.early, {}
         for _, from_ in early.values():
             reply(from_, (False, "shutting_down"))
-        must_move = [key for key, stops in children.local.items() if not stops]
-        self._move(state, [*must_move, *state.moves.all], "move")
+        state.keys.pass_on_resting()
+        self._move(state, [*_staying(state), *state.moves.all], "move")
         state.compare_all = True
         try:
             self._settle(state)
@@ -703,6 +690,7 @@ class HordeServer(InternalServer[State]):
             farewell.report()
         for move in state.moves.all.values():  # the deadline has left no time for them
             state.moves.kill(move)
+        state.finder.close()
         state.moves.end_runners()
         horde.store.close()
 
@@ -712,10 +700,27 @@ class HordeServer(InternalServer[State]):
             message = process.receive(where=_is_served, timeout=timeout)
         except ReceiveTimeout:
             return
-        if isinstance(message, Call):
-            reply(message.from_, (False, "shutting_down"))
-        else:
+        if not isinstance(message, Call):
             self.handle_info(message, state)
+        elif message.request[0] in QUESTIONS:
+            self.handle_call(message.request, message.from_, state)
+        else:
+            reply(message.from_, (False, "shutting_down"))
+
+
+def _may_add_key(state: State, identity: bytes) -> bool:
+    """Return whether a key is still missing, and still for this server to add."""
+    entry = state.horde.children.entry(identity)
+    if entry is not None and entry.state not in ("given_up", "ended"):
+        return False
+    is_here = identity in state.tenures or identity in state.horde.resting
+    return not is_here and state.shards.may_start(identity)
+
+
+def _staying(state: State) -> list[Key]:
+    """Return the children that are not to stop yet. The keys of a shard then share a parcel."""
+    keys = sorted((key for key in state.horde.keys if key not in state.moves.all), key=shard_of)
+    return keys + [key for key, stops in state.horde.children.local.items() if not stops]
 
 
 def _next_batch(state: State) -> list[Key]:
@@ -738,14 +743,17 @@ def _next_batch(state: State) -> list[Key]:
 
 def _is_served(message: Any) -> bool:
     if isinstance(message, Call):
-        return any(as_request(message.request)[:1] == (word,) for word in CHANGES)
+        return any(as_request(message.request)[:1] == (word,) for word in CHANGES + QUESTIONS)
     return isinstance(message, (Report, Response, Exit, Down, tuple, NodeUp, NodeDown))
+
+
+def _spec(children: Children, key: Key, entry: Entry) -> ChildSpec:
+    return completed(decode_exact(children.spec(key, entry)))
 
 
 def _read(children: Children, key: Key, entry: Entry) -> tuple[ChildSpec, Any]:
     """Return the specification and the hand-off of a child. Raises ``DecodeError``."""
-    spec = decode_exact(children.spec(key, entry))
-    return spec, None if entry.data is None else decode_exact(entry.data)
+    return _spec(children, key, entry), None if entry.data is None else decode_exact(entry.data)
 
 
 def _why_unreadable(children: Children, key: Key) -> str | None:

@@ -7,7 +7,7 @@ it: for the hand-off, and because the names that they take during a start are th
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.crdt._machines.replicated_map import Key
@@ -40,12 +40,19 @@ class Tenure:
     name_epoch: int
     data: bytes | None = field(repr=False)  # the hand-off, until the child has started with it
     handed_over: Any = field(repr=False)  # its value
-    runner: Pid | None = None
+    runner: Pid | None = None  # a key may have none
     pid: Pid | None = None  # of the child, while the runner is idle
     starting: bool = True  # until the start function returns
     names: tuple[ChildName, ...] = ()
     refused: ChildName | None = None  # the name that the latest start did not get
     saving: "Saving | None" = None  # of the latest process of a key with a saved state
+    is_dismissed: bool = False  # True once the server has asked it to stop for good
+    # Only keys use these.
+    born: float = 0.0  # when it started on this node, by the wall clock
+    started_as: Pid | None = None  # the process of its latest start that the server knows
+    start_error: Any = None  # of a start without a runner, if the exit reason is another one
+    is_active: bool = False  # True if it may have work without a request
+    winner: Pid | None = None  # the process on another node for which it is dismissed
     _user: str | None = "runner"  # who acts on the child: "runner", "server", or nobody
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
@@ -73,6 +80,27 @@ class Tenure:
             return self._user == "server"
 
 
+Outcome = Literal[
+    "started",  # the pid, and the names
+    "waits",  # the cause, as text
+    "paused",  # the reason; the child has exceeded ``max_restarts``
+    "contests",  # the key of the child that holds the name
+    "finished",
+    "failed",  # the reason
+    "gave_up",  # the reason
+    "may_move",  # the child's answer to an offer
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """A message to the server from a runner, or from a key that has none."""
+
+    tenure: Tenure
+    outcome: Outcome
+    value: Any = None
+
+
 def tenure_of(proc: Process) -> Tenure | None:
     """Return the tenure of the child to which a process belongs, if there is one."""
     procs = proc.node.procs
@@ -81,6 +109,9 @@ def tenure_of(proc: Process) -> Tenure | None:
         if above is not None and above.dictionary and TENURE in above.dictionary:
             found: Tenure = above.dictionary[TENURE]
             return found
+        of_key: Tenure | None = getattr(above and above.server, "tenure", None)
+        if of_key is not None:
+            return of_key
     return None
 
 

@@ -38,20 +38,15 @@ from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
 from otpy.horde._choosing import Function as Choose
+from otpy.horde._horde import LOCATOR, STORE_CONCURRENCY, Horde, Name, Options, find
 from otpy.horde._key_alarms import Waker
-from otpy.horde._key_locator import LOCATOR, Locator, start_on_demand
+from otpy.horde._key_listing import keys_everywhere
+from otpy.horde._key_locator import Locator, start_on_demand
 from otpy.horde._key_table import table_at
 from otpy.horde._machines.entries import FINAL, Entry, claim
 from otpy.horde._runner import handed_over
 from otpy.horde._starting import add_child, started
-from otpy.horde._supervisor_server import (
-    STORE_CONCURRENCY,
-    Horde,
-    HordeServer,
-    Name,
-    Options,
-    find,
-)
+from otpy.horde._supervisor_server import HordeServer
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
@@ -97,6 +92,7 @@ class HordeOptions(TypedDict, total=False):
     hand_off_timeout: Seconds | None
     store: Store | None
     store_concurrency: int
+    max_running_keys: int | None
 
 
 class DynamicSupervisor:
@@ -129,6 +125,7 @@ def start_link(
     hand_off_timeout: Seconds | None = None,
     store: Store | None = None,
     store_concurrency: int = STORE_CONCURRENCY,
+    max_running_keys: int | None = None,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -159,7 +156,7 @@ def start_link(
     ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss. That side
     keeps their state in case the majority returns.
 
-    Four options apply to the processes of keys (``horde.call``):
+    Five options apply to the processes of keys (``horde.call``):
 
     - ``store`` is the URL of an SQLite, PostgreSQL or MySQL database, or a function that returns
       it. Its table ``otpy_keys`` has the state of each key whose class has no ``save_state``.
@@ -168,6 +165,8 @@ def start_link(
     - At most ``store_concurrency`` calls of ``load_state`` and ``save_state`` run at a time on this
       node. The ``store`` needs at most two connections.
     - A process stops when it has had no request for ``idle_timeout``, and has no timer pending.
+    - If this node runs more than ``max_running_keys``, the least recently used ones stop as if they
+      were idle. Keys without a saved state count, but do not stop.
 
     Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; ``StartError`` if a
     connected node runs this horde on otpy 0.2; in a coroutine ``WouldBlockLoop``.
@@ -208,6 +207,8 @@ def start_link(
         )
     if not is_whole(store_concurrency, 1):
         raise BadArgument(f"store_concurrency={shown(store_concurrency)}; expected an int above 0")
+    if max_running_keys is not None and not is_whole(max_running_keys, 1):
+        raise BadArgument(f"max_running_keys={shown(max_running_keys)}; expected an int above 0")
     options = Options(
         name,
         max_restarts,
@@ -226,6 +227,7 @@ def start_link(
         hand_off,
         None if store is None else table_at(store, local_key(name)),
         store_concurrency,
+        max_running_keys,
     )
     start_on_demand(me.node, LOCATOR, Locator)
     pid = gen_server.start_link(HordeServer, options, name=name)
@@ -333,6 +335,10 @@ def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None
             key = next(iter(children.claims.get(_claim_of(child), ())), None)
         if key is not None:
             return key
+        for server in found.members() if found.has_keys else ():
+            has_shards = server == found.pid or server in found.directory.others
+            if has_shards and isinstance(child, Pid) and server.node == child.node:
+                gen_server.call(server, ("enter", child), timeout)  # a key may have no entry yet
         gen_server.call(found.pid, ("sync",), timeout)  # the server may not have read its entry yet
     raise ChildError("not_found")
 
@@ -364,12 +370,30 @@ def failing_children(horde: Name) -> list[FailingChild]:
 
 
 def which_children(horde: Name) -> list[ChildInfo]:
-    """Return a row for each child of all nodes; every id is "undefined". This asks no other node.
+    """Return a row for each child of all nodes; every id is "undefined".
 
     The pid is None for a child that is being started, pauses, or was given up. A child of a lost
     node has its old pid until it runs again.
+
+    Only a horde with keys asks the other nodes, and lists the keys of those within reach. It warns
+    of a node that does not answer in 5 s. In a coroutine, use the function of ``aio``, because this
+    one then blocks the event loop.
     """
-    found = find(current().node, horde)
+    node = current().node
+    found = find(node, horde)
+    groups = keys_everywhere(node, found, with_pids=True)
+    rows = _with_entries(found)
+    for group in groups:
+        try:
+            code = decode(group.code)
+        except DecodeError:  # its module is not loaded here
+            code = "dynamic"
+        pids = [*group.pids, *[None] * (group.total - group.running)]
+        rows += [ChildInfo("undefined", pid, group.type, code) for pid in pids]
+    return rows
+
+
+def _with_entries(found: Horde) -> list[ChildInfo]:
     rows: list[ChildInfo] = []
     for key, (_, entry) in list(found.children.entries.items()):
         if entry.state in ("ending", "ended"):
@@ -391,11 +415,17 @@ def _was_lost(entry: Entry) -> bool:
 
 
 def count_children(horde: Name) -> ChildCount:
-    """Return the numbers of children, running children, supervisors and workers of all nodes."""
-    rows = which_children(horde)
-    supervisors = sum(row.type == "supervisor" for row in rows)
-    active = sum(row.pid is not None for row in rows)
-    return ChildCount(len(rows), active, supervisors, len(rows) - supervisors)
+    """Return the numbers of children, running children, supervisors and workers of all nodes.
+
+    It asks other nodes as ``which_children`` does.
+    """
+    node = current().node
+    found = find(node, horde)
+    counts = [(x.type, x.total, x.running) for x in keys_everywhere(node, found, with_pids=False)]
+    counts += [(row.type, 1, row.pid is not None) for row in _with_entries(found)]
+    total, active = sum(one[1] for one in counts), sum(one[2] for one in counts)
+    supervisors = sum(one[1] for one in counts if one[0] == "supervisor")
+    return ChildCount(total, active, supervisors, total - supervisors)
 
 
 def members(horde: Name) -> list[str]:

@@ -101,6 +101,8 @@ def _add(found: dict[Any, dict[str, Any]], node: str, item: dict[str, Any]) -> N
     known["seen_by"].append(node)
     if item["kind"] in PARTS:
         known[EXTENTS[item["kind"]][0]] += item[EXTENTS[item["kind"]][0]]
+    elif item["kind"] == "horde":
+        known["children"] += item.get("keys", 0)
     if item["node"] == node:  # the holder's own node knows more than the others
         known.update(item)
 

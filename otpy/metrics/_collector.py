@@ -1,6 +1,7 @@
 """The metrics of one node: counted from its events, and read from its records at each scrape."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import islice
 from typing import Any
 
 import otpy
@@ -255,9 +256,9 @@ class Metrics:
                 continue
             server: Any = proc.server
             state = getattr(server, "state", None)
-            children: list[Child] = [] if state is None else server.module.children(state)
+            children: Iterable[Child] = [] if state is None else server.module.children(state)
             static = isinstance(state, Restarts)
-            for child in children if static else children[:1]:
+            for child in children if static else islice(children, 1):
                 self._child_started(about_child(proc, child) | {"restart": False})
                 held = self._global_name(child) if static else None
                 if held is not None:

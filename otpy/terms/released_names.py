@@ -225,6 +225,7 @@ MERGED = {
     "otpy.distribution.peer": "otpy.distribution.connection",
     "otpy.distribution.views": "otpy.distribution.membership",
     "otpy.election._beam_store": "otpy.beam._election",
+    "otpy.horde._machines.claims": "otpy.horde._upgrade",
     "otpy.machines.auto_connect": "otpy.distribution._machines.dialing",
     "otpy.machines.dynamic": "otpy.behaviours._machines.supervision",
     "otpy.machines.global_effects": "otpy.global_._machines.names",

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from otpy.horde._farewell import FAREWELL_TIMEOUT, RETURN_TIMEOUT, STATE_TIMEOUT, Farewell
+from otpy.horde._machines.key_rows import KeyRows
 
 STOPPED, CHANGES = 100.0, 1
 
@@ -27,7 +28,9 @@ def time_left(hand_off, peers=(), informed=(), leaving=(), unanswered=(), lost_a
         unanswered=unanswered,
         away={ago: (None, STOPPED - ago) for ago in lost_ago},
     )
-    farewell = Farewell("the horde", children, exchange, None)
+    replica = SimpleNamespace(exchange=exchange)
+    horde = SimpleNamespace(children=children, replica=replica, keys={}, rows=KeyRows(None))
+    farewell = Farewell("the horde", horde, None)
     farewell.time_left(STOPPED)
     return farewell.time_left(STOPPED + 0.5)
 

@@ -2,7 +2,6 @@
 
 from otpy import self_pid
 from otpy.horde._key_targets import Targets
-from otpy.horde._machines.routes import NO_LIMIT, Route, Target
 from otpy.runtime._current import current
 from tests.horde.carts import Cart
 
@@ -10,16 +9,16 @@ KEY, CHILD = ("carts", b"ann"), (Cart, "ann")
 
 
 def test_a_call_cannot_overtake_a_cast_that_the_process_has_not_taken(node):
-    targets, route, target = Targets(), Route(KEY, CHILD, NO_LIMIT), Target(self_pid(), 1)
-    targets.remember(route, target)
+    targets, pid = Targets(), self_pid()
+    targets.remember(KEY, CHILD, pid)
     targets.cast(current(), KEY, CHILD, b"cast")
     assert not targets.known
-    targets.remember(route, target)  # the router has not seen the cast
+    targets.remember(KEY, CHILD, pid)  # the router has not seen the cast
     assert not targets.known
     targets.take(targets.backlogs[KEY])
     targets.settle(node, KEY, routed=1)
-    targets.remember(route, target)
+    targets.remember(KEY, CHILD, pid)
     assert not targets.known
     targets.settle(node, KEY, routed=0)
-    targets.remember(route, target)
-    assert targets.known == {("carts", CHILD): target}
+    targets.remember(KEY, CHILD, pid)
+    assert targets.known == {("carts", CHILD): pid}

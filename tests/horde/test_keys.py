@@ -403,13 +403,18 @@ def test_a_short_split_starts_no_second_process_and_loses_no_cast(shop, seed):
     assert [sorted(s.call(A, "items", key)) for key in range(10)] == [[b"a", b"b", b"c"]] * 10
 
 
-@pytest.mark.parametrize("cls", [Cart, SavedCart])
+class RestartedSaved(SavedCart, restart="transient"):
+    pass
+
+
+@pytest.mark.parametrize("cls", [Cart, SavedCart, Restarted, RestartedSaved])
 def test_a_long_split_loses_no_state_of_keys_that_only_their_own_side_has_used(shop, cls):
     s = shop(cls)
     homes = {key: s.places(key)[0] for key in range(12)}
+    s.sim.let_pass(0.1)
     s.sim.partition([A], [B, C])
     s.sim.let_pass(20.0)
-    assert len(processes(s.sim)) == 24
+    assert len(processes(s.sim)) == (12 if cls in (Cart, SavedCart) else 24)
     for key, home in homes.items():
         s.call(home, 1, key)
     s.sim.heal()
@@ -502,7 +507,7 @@ def test_ticks_go_on_after_a_crash_without_a_request(shop, caplog):
 def test_a_request_to_a_killed_node_is_not_sent_again(shop, caplog):
     s = shop(SavedCart)
     home, other, _ = s.places()
-    s.call(other, 1)
+    s.cast(other, 1)
     begun = s.begin(other, ("slow", 1.0, 2))
     s.sim.let_pass(0.1)
     s.cast(other, 3)
@@ -550,7 +555,7 @@ def test_no_request_is_lost_to_an_idle_stop(shop, cls):
     assert (items, processes(s.sim)) == ([*range(120)], [])
     assert 10 < version < 60
     for one in s.sim.nodes.values():
-        assert (one.own(Targets).known, one.own(Targets).routes) == ({}, {})
+        assert one.own(Targets).routes == {}
 
 
 def test_a_process_that_owes_a_reply_is_not_idle(shop):

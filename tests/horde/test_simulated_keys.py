@@ -14,16 +14,18 @@ import pytest
 
 from otpy import MaybeHandled, NotHandled, Ok, OtpyError, Reply, horde, process
 from otpy.distribution.codec import decode
-from otpy.horde import _key_locator
+from otpy.horde import dynamic_supervisor
 from otpy.horde._key_alarms import Waker
 from otpy.horde._key_loop import KeyLoop
+from otpy.horde._key_shards import Shards
 from otpy.horde._key_sqlite import twin_of
 from otpy.horde._machines.routes import Routes
+from otpy.horde._machines.shards import Directory
 from otpy.simulation.faults import KINDS
 from tests.horde.carts import Cart, SavedCart, Store, processes, start
 from tests.horde.stored_shop import URL
 from tests.horde.stored_shop import batches as batches
-from tests.testing.searches import Search, breaks_within
+from tests.testing.searches import NAMES, Search, breaks_within
 
 pytestmark = [pytest.mark.usefixtures("quiet_log", "batches"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_KEYS_SEEDS", "3"))
@@ -182,6 +184,84 @@ def short_splits_lose_nothing(sim):
     clients.check("answered", "cast")
 
 
+class LoneCart(Cart):
+    """It notes if its key has another process on a node that is not paused."""
+
+    sim, doubled = None, None
+
+    def init(self, key):
+        paused = self.sim.sched.drawn.paused
+        running = [node for one, node in processes(self.sim) if one == key]
+        if sum(self.sim.nodes[node] not in paused for node in running) > 1:
+            self.doubled.append((self.sim.elapsed, key, running))
+        return Ok([])
+
+
+class ListeningCart(LoneCart):
+    def handle_info(self, message, items):
+        pass
+
+
+class LingeringCart(LoneCart):
+    """It has a runner, and gets an entry while it stops."""
+
+    def __init__(self):
+        self.seconds = 0.15
+
+    def terminate(self, reason, items):
+        process.sleep(self.seconds)
+
+
+def lone_clients(sim, pause):
+    LoneCart.sim, LoneCart.doubled = sim, []
+    return Clients(sim, (LoneCart, ListeningCart, LingeringCart)[sim.seed % 3], pause)
+
+
+def hordes_that_come_and_go_at_once_lose_nothing(sim):
+    """Hordes stop and start without waiting for each other, but one always stays."""
+
+    def restart(pause):
+        dynamic_supervisor.stop("carts")
+        process.sleep(pause)
+        start_unsupervised()
+
+    sim.wait(sim.meshed)
+    clients = lone_clients(sim, 0.02)
+    draw = clients.draw
+    for number in range(8):
+        restarts = {}
+        for name in draw.sample(sim.names, draw.randrange(1, len(sim.names))):
+            clients.let_pass(draw.choice((0.0005, 0.002, 0.02)))
+            restarts[name] = sim.call(name, process.spawn, restart, draw.choice((0, 0.001, 0.1)))
+            clients.cast_on_all_nodes(-1 - number)
+        while any(pid in sim.nodes[name].procs for name, pid in restarts.items()):
+            clients.let_pass(0.002)
+        if draw.random() < 0.3:
+            sim.call(draw.choice(sim.names), dynamic_supervisor.redistribute, "carts")
+    clients.check("answered", "cast")
+    assert (set(clients.outcomes.values()), LoneCart.doubled) == ({"answered", "cast"}, [])
+
+
+def start_unsupervised():
+    def keep(starter):
+        process.send(starter, dynamic_supervisor.start_link(name="carts"))
+        process.sleep(float("inf"))
+
+    process.spawn(keep, process.self_pid())
+    process.receive()
+
+
+def with_a_quorum_no_key_runs_twice(sim):
+    clients = lone_clients(sim, 1.0)
+    while sim.calm > sim.sched.clock.time:
+        clients.let_pass(2.0)
+    sim.heal()
+    sim.wait(sim.meshed)
+    clients.let_pass(5.0)
+    clients.check()
+    assert LoneCart.doubled == []
+
+
 FAULTS = Search(
     saved_items_outlast_every_fault,
     partial(start, idle_timeout=3.0),
@@ -198,11 +278,15 @@ STORED = Search(
 )
 DEPLOYS = Search(deploys_lose_and_fail_nothing, start, faults=0)
 SPLITS = Search(short_splits_lose_nothing, start, faults=0)
+CHURN = Search(
+    hordes_that_come_and_go_at_once_lose_nothing, start_unsupervised, 0, nodes=(*NAMES, "d@sim")
+)
+QUORUM = Search(with_a_quorum_no_key_runs_twice, partial(start, quorum=NAMES, takeover_after=1), 5)
 
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize(
-    "search", [FAULTS, STORED, DEPLOYS, SPLITS], ids=lambda one: one.test.__name__
+    "search", [FAULTS, STORED, DEPLOYS, SPLITS, CHURN, QUORUM], ids=lambda one: one.test.__name__
 )
 def test_the_promises_hold(search):
     assert search.run(range(SEEDS)) == SEEDS
@@ -220,7 +304,12 @@ def nothing_is_handed_over(monkeypatch):
 
 
 def each_side_adds_keys(monkeypatch):
-    monkeypatch.setattr(_key_locator.Claims, "obstacle", lambda *_: None)
+    follow = Shards._follow
+    monkeypatch.setattr(Shards, "_follow", lambda self, gone: follow(self, lambda _: True))
+
+
+def grants_list_no_keys(monkeypatch):
+    monkeypatch.setattr(Directory, "hosts", lambda self, identity: [])
 
 
 def no_key_is_woken(monkeypatch):
@@ -241,6 +330,8 @@ def the_store_ignores_versions(monkeypatch):
     [
         (casts_are_not_sent_again, SPLITS),
         (each_side_adds_keys, SPLITS),
+        (each_side_adds_keys, QUORUM),
+        (grants_list_no_keys, CHURN),
         (nothing_is_handed_over, DEPLOYS),
         (no_key_is_woken, STORED),
         (the_store_ignores_versions, FAULTS),

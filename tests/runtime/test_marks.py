@@ -470,7 +470,8 @@ OWN_WORK = {
     "ra._system.System.handle_info",
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
     *("horde._key_alarms.Waker.start", "horde._key_queue.StoreQueue._employ"),
-    *("horde._key_locator.Locator.handle_call", "horde._moves.Moves.handle"),
+    *("horde._key_locator.Locator.handle_call", "horde._moves.Moves._child_ended"),
+    *("horde._key_host.KeyHost.start", "horde._key_listing.keys_everywhere"),
     *("testing._cluster_node._serve", "testing._drill_node.start"),
 }
 # The functions that have a thread of the pool work for a process. That is never interrupted.

@@ -5,6 +5,9 @@ from otpy.horde import dynamic_supervisor as _sync
 
 _wrap = _wrappers.Wrappers("horde.dynamic_supervisor")
 
+count_children = _wrap.awaited(_sync.count_children)
+"""Return the numbers of children, running children, supervisors and workers of all nodes."""
+
 redistribute = _wrap.awaited(_sync.redistribute)
 """Move the children of this node that belong on others, now that these have joined."""
 
@@ -29,7 +32,11 @@ terminate_child = _wrap.awaited(_sync.terminate_child)
 wait_for_quorum = _wrap.awaited(_sync.wait_for_quorum)
 """Return when children may run on this node. Raises ``CallTimeout``."""
 
+which_children = _wrap.awaited(_sync.which_children)
+"""Return a row for each child of all nodes; every id is "undefined"."""
+
 __all__ = [
+    "count_children",
     "redistribute",
     "restart_child",
     "set_members",
@@ -38,5 +45,6 @@ __all__ = [
     "stop",
     "terminate_child",
     "wait_for_quorum",
+    "which_children",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

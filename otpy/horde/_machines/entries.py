@@ -137,13 +137,13 @@ def claim(registry: str, key: Any) -> bytes:
     return blake2b(repr((registry, key)).encode("utf-8", "replace"), digest_size=12).digest()
 
 
-def name_epoch(entry: Entry, node: str) -> int:
+def name_epoch(spec: bytes, node: str, born: float, epoch: int = 0) -> int:
     """Return the epoch with which a child registers its names on a node.
 
     In a conflict a registry then prefers the older of two children. Of two copies of one child it
     prefers the copy that the supervisors prefer, or else each would end another one.
     """
     latest = (1 << AGE_BITS) - 1
-    age = latest - min(latest, max(0, int(entry.facts.born * AGE_TICKS)))
-    epoch = min(max(0, entry.epoch), (1 << EPOCH_BITS) - 1)
-    return (age << EPOCH_BITS | epoch) << SCORE_BITS | score(entry.spec, node)[0]
+    age = latest - min(latest, max(0, int(born * AGE_TICKS)))
+    epoch = min(max(0, epoch), (1 << EPOCH_BITS) - 1)
+    return (age << EPOCH_BITS | epoch) << SCORE_BITS | score(spec, node)[0]

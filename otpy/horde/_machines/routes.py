@@ -15,7 +15,7 @@ and the process answers a *greeting*. Rules:
    ahead. ``_key_targets.py`` applies the other limits before a cast gets here.
 """
 
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -28,6 +28,7 @@ Key = tuple[str, bytes]  # the name of the horde, and the encoded class and key
 QueueLimit = tuple[float, str]  # ``max_queue`` and ``overflow``
 NO_LIMIT: QueueLimit = (float("inf"), "wait")
 MAX_UNACKNOWLEDGED = 1_000  # casts that are on their way to one process
+MAX_IDLE_ROUTES = 10_000  # that keep their targets for later casts
 SENT_SHARE = 0.1  # of ``max_queue``, that may be on its way with "drop_oldest"
 FIRST_PAUSE = 0.05  # seconds between the first two attempts to locate a process
 LONGEST_PAUSE = 2.0  # seconds
@@ -116,6 +117,13 @@ class Watch:
 
 
 @dataclass(slots=True)
+class Unwatch:
+    """Stop monitoring the target of a route that is dropped."""
+
+    target: Target
+
+
+@dataclass(slots=True)
 class Post:
     """Send a process a cast, or without a ``body`` a greeting."""
 
@@ -152,24 +160,25 @@ class Lost:
     ends: Pid | None = None
 
 
-Effect = Locate | Watch | Post | Answer | Dropped | Lost
+Effect = Locate | Watch | Unwatch | Post | Answer | Dropped | Lost
 Effects = list[Effect]
 
 
 class Routes:
     """The machine of a router.
 
-    ``nodes(horde)`` returns the nodes that may run a horde, and ``limit(child)`` the limit of a key
+    ``nodes(key)`` returns the nodes that may run its horde, and ``limit(child)`` the limit of a key
     whose process has not stated one yet.
     """
 
     def __init__(
-        self, nodes: Callable[[str], Sequence[str]], limit: Callable[[Any], QueueLimit]
+        self, nodes: Callable[[Key], Sequence[str]], limit: Callable[[Any], QueueLimit]
     ) -> None:
         self.nodes = nodes
         self.limit = limit
         self.routes: dict[Key, Route] = {}
         self.busy: dict[Route, None] = {}  # the routes with casts or waiters
+        self.idle: OrderedDict[Route, Target] = OrderedDict()  # the others, the oldest first
         self.count = 0  # numbers the casts and the targets
 
     # Requests of this node.
@@ -195,16 +204,15 @@ class Routes:
         return [lost, *self._advance(route, now)]
 
     def find(
-        self, key: Key, child: Any, caller: Any, failed: Target | None, starts: bool, now: float
+        self, key: Key, child: Any, caller: Any, is_repeated: bool, starts: bool, now: float
     ) -> Effects:
-        """Let a caller wait for the process. ``failed`` has not handled the caller's request."""
+        """Let a caller wait for the process. The limit refuses no request that is repeated."""
         route = self._route(key, child)
         size, overflow = route.limit
-        if starts and failed is None and route.length >= size and overflow in ("refuse", "exit"):
+        if starts and not is_repeated and route.length >= size and overflow in ("refuse", "exit"):
             return [Answer(route, caller, (MAILBOX_FULL, size)), *self.lost(key, child, 1, now)]
         route.waiters.append(Waiter(caller, self.count, starts))
-        doubted = failed is not None and failed is route.target and route.ready
-        return (self._greet(route, now) if doubted else []) + self._advance(route, now)
+        return self._advance(route, now)
 
     def _route(self, key: Key, child: Any) -> Route:
         route = self.routes.get(key)
@@ -322,18 +330,25 @@ class Routes:
                 effects += self._release(
                     route, route.target, lambda one: first is None or one.after < first
                 )
+        self.idle.pop(route, None)
         if route.has_casts or route.waiters:
             self.busy[route] = None
             if route.target is None and route.asked is None and now >= route.due:
                 effects += self._locate(route, now)
         else:
             self.busy.pop(route, None)
-            if route.target is None and route.asked is None:
+            if route.target is not None:
+                self.idle[route] = route.target
+            elif route.asked is None:
                 del self.routes[route.key]
+            if len(self.idle) > MAX_IDLE_ROUTES:
+                oldest, target = self.idle.popitem(last=False)
+                del self.routes[oldest.key]
+                effects.append(Unwatch(target))
         return effects
 
     def _locate(self, route: Route, now: float) -> Effects:
-        route.asked = next((x for x in self.nodes(route.key[0]) if x not in route.tried), None)
+        route.asked = next((x for x in self.nodes(route.key) if x not in route.tried), None)
         if route.asked is None:
             route.tried.clear()
             route.no_host = True

@@ -118,6 +118,20 @@ class Children(Table):
         epoch = 0 if old is None else old.epoch + 1
         self._put(key, Entry(spec, epoch, owner, "assigned", facts=Facts(time)))
 
+    def add_key(
+        self,
+        key: bytes,
+        spec: bytes,
+        named: bytes | None,
+        time: float,
+        data: bytes | None,
+        origin: tuple[str, str] | None = None,
+    ) -> None:
+        """Add a key that has run without an entry: as an own one, or with an ``origin`` as free."""
+        self.add(key, spec, self.me, named, time)
+        entry = replace(self.entries[key][1], data=data, facts=Facts(time, True, moved=origin))
+        self._put(key, entry if origin is None else replace(entry, owner=None, state="free"))
+
     def terminate(self, key: Key) -> bool:
         """End a child permanently; return whether there is such a child."""
         entry = self.entry(key)

@@ -71,6 +71,11 @@ class Table:
         found = self.entries.get(key)
         return None if found is None else found[1]
 
+    def is_listed(self, key: Key) -> bool:
+        """Return whether a child has an entry, and has not ended."""
+        found = self.entries.get(key)
+        return found is not None and found[1].state != "ended"
+
     def spec(self, key: Key, entry: Entry) -> bytes:
         """Return the specification of a child, with the names of its fields if they are known."""
         return self.named.get(key, entry.spec)

@@ -247,7 +247,7 @@ def test_an_ended_child_does_not_return_with_a_lost_node_while_its_key_is_kept(a
 
 def test_a_registry_prefers_the_older_child_then_the_later_copy_then_the_hordes_node():
     def rank(born, epoch, pid=A):
-        return name_epoch(Entry(b"x", epoch, pid, "running", facts=Facts(born)), pid.node)
+        return name_epoch(b"x", pid.node, born, epoch)
 
     ranks = [rank(born, epoch) for born in (1e30, 2e9 + 1, 2e9, 0.0) for epoch in (0, 1, 2, 10**9)]
     assert ranks == sorted(set(ranks))

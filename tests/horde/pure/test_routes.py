@@ -6,6 +6,7 @@ from otpy.horde._machines.routes import (
     CAST_TIMEOUT,
     FIRST_PAUSE,
     LONGEST_PAUSE,
+    MAX_IDLE_ROUTES,
     NO_LIMIT,
     SILENCE_TIMEOUT,
     Answer,
@@ -14,6 +15,7 @@ from otpy.horde._machines.routes import (
     Lost,
     Post,
     Routes,
+    Unwatch,
 )
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION
@@ -26,7 +28,7 @@ class Router:
     """The machine with one route and a clock."""
 
     def __init__(self, limit=NO_LIMIT):
-        self.machine = Routes({"carts": ["a", "b"]}.get, lambda _: limit)
+        self.machine = Routes(lambda _: ["a", "b"], lambda _: limit)
         self.limit, self.now = limit, 1000.0
 
     @property
@@ -39,8 +41,8 @@ class Router:
     def cast(self, *bodies):
         return [one for body in bodies for one in self.machine.cast(KEY, None, body, self.now)]
 
-    def find(self, failed=None, starts=True):
-        return self.machine.find(KEY, None, "caller", failed, starts, self.now)
+    def find(self, again=False, starts=True):
+        return self.machine.find(KEY, None, "caller", again, starts, self.now)
 
     def connect(self, pid=FIRST, taken=0):
         return self.do("located", pid) + self.do("acknowledged", taken, True, self.limit)
@@ -116,13 +118,17 @@ def test_a_silent_process_is_greeted_and_then_gets_its_casts_again():
     assert posted(router.do("acknowledged", 0, True, NO_LIMIT)) == [b"1", b"2"]
 
 
-def test_a_process_that_has_failed_its_callers_is_greeted_once_before_they_get_it_again():
+def test_the_oldest_idle_route_is_dropped_and_a_busy_one_is_not():
     router = connected()
-    target = router.route.target
-    assert router.find(failed=target) == [Post(target, 0, 0, None)]
-    assert router.find(failed=target) == []
-    answers = router.do("acknowledged", 0, True, NO_LIMIT)
-    assert [one.value for one in answers] == [target, target]
+    router.cast(b"1")
+    machine, dropped = router.machine, []
+    for number in range(MAX_IDLE_ROUTES + 2):
+        (locate,) = machine.find(("carts", number), None, "caller", False, True, 0.0)
+        machine.located(locate.route, FIRST, 0.0)
+        effects = machine.acknowledged(locate.route, 0, True, NO_LIMIT, 0.0)
+        dropped += [one for one in effects if isinstance(one, Unwatch)]
+    assert (len(dropped), len(machine.routes)) == (2, MAX_IDLE_ROUTES + 1)
+    assert list(machine.routes)[:2] == [KEY, ("carts", 2)]
 
 
 def test_each_node_is_asked_once_before_a_pause():
@@ -184,7 +190,7 @@ def test_a_full_route_refuses_a_new_call_but_not_a_lookup_or_a_repeated_call():
     router.cast(b"1", b"2")
     route = router.route
     assert router.find() == [Answer(route, "caller", (MAILBOX_FULL, 2)), Lost(route, 1)]
-    assert counted(Lost, router.find(starts=False) + router.find(failed=route.target)) == []
+    assert counted(Lost, router.find(starts=False) + router.find(again=True)) == []
 
 
 @pytest.mark.parametrize(("reason", "lost"), [((MAILBOX_FULL, 2), [2]), (("crash", 2), [])])

@@ -1,0 +1,100 @@
+"""The rows that keys without an entry have in a horde's replicated map.
+
+- A *parcel* has keys of one shard that have stopped for a move, with their hand-offs. The owner of
+  the shard takes them and deletes the row. Until then, the parcel outlives any single node.
+- A key that works without requests, for example on a timer, has a row that says so. If its node is
+  lost, the owner of its shard starts it again. Other keys wait for their next request.
+
+Nodes of otpy 0.3 pass these rows on, and ignore them.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+import msgspec
+
+from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
+from otpy.horde._machines.shards import Identities, shard_of
+from otpy.terms.values import is_tuple
+
+PARCEL = "parcel"  # begins the key of a row whose value is a shard and the encoded keys
+ACTIVE = "active"  # begins the key of a row that ends with the identity of an active key
+
+
+class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A key between two processes. ``origin`` is its last node, and why it has left."""
+
+    identity: bytes
+    data: bytes | None  # the hand-off
+    is_unsaved: bool  # True if that has changes which its store lacks
+    origin: tuple[str, str] | None
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(list[Moved]).decode
+
+
+class KeyRows:
+    """The rows as one supervisor knows them."""
+
+    def __init__(self, replicated: ReplicatedMap) -> None:
+        self.map = replicated
+        self.parcels: dict[Key, int] = {}  # the shard of each
+        self.active: Identities = {}
+        self.packing: dict[int, list[Moved]] = {}  # by shard, until ``write``
+        self.packed_bytes = 0
+
+    def changed(self, keys: Iterable[Key]) -> list[Key]:
+        """Read rows again that changes of other nodes have named; return the other keys."""
+        others: list[Key] = []
+        for key in keys:
+            if not is_tuple(key) or key[0] not in (PARCEL, ACTIVE):
+                others.append(key)
+            elif not (versions := self.map.versions(key)):
+                self.parcels.pop(key, None)
+                self.active.pop(key[1], None)
+            elif key[0] == PARCEL:
+                self.parcels[key] = versions[0].value[0]
+            else:
+                self.active[key[1]] = None
+        return others
+
+    def set_active(self, identity: bytes, is_active: bool) -> bool:
+        """Add or remove the row of an active key; return whether that has changed the map."""
+        if is_active == (identity in self.active):
+            return False
+        if is_active:
+            self.active[identity] = None
+            self.map.put((ACTIVE, identity), True)
+        else:
+            del self.active[identity]
+            self.map.delete((ACTIVE, identity))
+        return True
+
+    def pack(self, moved: Moved) -> None:
+        """Add a key to the next parcel of its shard."""
+        self.packing.setdefault(shard_of(moved.identity), []).append(moved)
+        self.packed_bytes += len(moved.data or b"")
+
+    def write(self, unique: Callable[[], Any]) -> None:
+        """Put the packed keys into the map. ``unique`` returns a value that no node has used."""
+        packing, self.packing, self.packed_bytes = self.packing, {}, 0
+        for shard, keys in packing.items():
+            key = PARCEL, unique()
+            self.parcels[key] = shard
+            self.map.put(key, (shard, _encode(keys)))
+
+    def take(self, shards: int) -> Iterator[Moved]:
+        """Remove the parcels of a set of shards, and yield their keys."""
+        for key in [key for key, shard in self.parcels.items() if shards >> shard & 1]:
+            yield from self._read(key)
+            del self.parcels[key]
+            self.map.delete(key)
+
+    def waiting(self) -> Iterator[Moved]:
+        """Yield the keys of all parcels."""
+        for key in self.parcels:
+            yield from self._read(key)
+
+    def _read(self, key: Key) -> list[Moved]:
+        return _decode(self.map.versions(key)[0].value[1])
