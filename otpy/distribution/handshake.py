@@ -36,6 +36,7 @@ from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
+WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
 DIGESTS = "digests"  # it reads the frames N, S and L
 SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_machines/shards.py``
 UNDERSTOOD = (
@@ -47,6 +48,7 @@ UNDERSTOOD = (
     DIGESTS,
     LIMITS,
     SHARDS,
+    WHOLE_VALUES,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

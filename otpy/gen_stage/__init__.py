@@ -45,7 +45,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import Seconds, in_seconds, is_whole
+from otpy.terms.values import ByName, Seconds, in_seconds, is_whole
 
 S = TypeVar("S")
 T = TypeVar("T")
@@ -66,7 +66,7 @@ class SubscriptionOptions(TypedDict, total=False):
     batch: tuple[int, Seconds] | None
     rate: tuple[int, Seconds] | None
     partition: Any
-    selector: Any
+    selector: ByName[Any]
     extra: dict[str, Any]
 
 
@@ -394,7 +394,7 @@ class _GreenFromEnumerable(_FromEnumerable, green=True):
 
 
 def from_enumerable(
-    events: Iterable[Any],
+    events: ByName[Iterable[Any]],
     *,
     name: Any = None,
     green: bool = False,

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 
 from otpy import gen_server, process
 from otpy.behaviours._children import start_error
-from otpy.behaviours._internal_server import reply
 from otpy.distribution.codec import DecodeError, decode
+from otpy.gen_server import reply
 from otpy.horde._horde import Horde
 from otpy.horde._key_start import encoded_spec, key_spec
 from otpy.horde._key_values import IGNORED, LOAD_FAILED

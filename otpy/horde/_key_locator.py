@@ -10,9 +10,10 @@ from typing import Any, NamedTuple
 
 from otpy import gen_server, process
 from otpy.behaviours._departure import Departures
-from otpy.behaviours._internal_server import InternalServer, as_request, reply
+from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.gen_server import reply
 from otpy.horde._horde import Horde, find
 from otpy.horde._key_finder import STARTING
 from otpy.horde._key_listing import keys_here

@@ -4,7 +4,6 @@ Its main thread has the conversation with the owner, and the child exits when th
 A further thread waits for the conversations of guests, and starts a thread for each.
 """
 
-import atexit
 import faulthandler
 import gc
 import importlib
@@ -18,9 +17,18 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from otpy.peer import _callbacks, _forwarding, _loading, _output, _system
+from otpy.peer import (
+    _callbacks,
+    _context,
+    _forwarding,
+    _loading,
+    _output,
+    _surroundings,
+    _system,
+    _way_out,
+)
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
-from otpy.peer._fork_server import DUMP_SIGNAL
+from otpy.peer._fork_server import DUMP_SIGNAL, INTERRUPT_SIGNAL
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
 from otpy.runtime.frames import frames_of_task, user_places
@@ -29,6 +37,7 @@ from otpy.runtime.interrupt import frames_of
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NodeForked, ProcessExit
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import SHUTDOWN
 
 if TYPE_CHECKING:
     from otpy.peer._coroutines import Coroutines
@@ -48,7 +57,8 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     faulthandler.enable(faults)
     faulthandler.register(DUMP_SIGNAL, faults, chain=True)
     _system.prefer_for_oom_kill()
-    _loading.adopt(plan)
+    _way_out.leave_stops_to_parent()
+    _surroundings.adopt(plan)
     child = Child(Wire(socket.socket(fileno=control)), plan)
     _output.redirect(child.notify, streams, plan["levels"])
     if plan["forwards"]:
@@ -57,8 +67,20 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
         threading.Thread(target=child.accept, name="otpy-guests", daemon=True).start()
     except RuntimeError as error:
         child.handlers = dict.fromkeys(child.handlers, partial(_refuse, str(error)))
-    child.serve(socket.socket(fileno=first))
-    vars(atexit)["_run_exitfuncs"]()
+    with suppress(ProcessExit):
+        signal.signal(INTERRUPT_SIGNAL, _interrupt)
+        child.serve(socket.socket(fileno=first))
+        signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
+    child.here.talk = None
+    closes = list(reversed(child.owned.values()))
+    if loop := vars(child).get("coroutines"):  # a callback ends first; ``close`` may need the rest
+        closes.insert(0 if loop.oldest_task() else len(closes), loop.cancel_all)
+    _way_out.leave(closes, child.callbacks)
+
+
+def _interrupt(*_: object) -> NoReturn:
+    signal.signal(INTERRUPT_SIGNAL, signal.SIG_DFL)
+    raise ProcessExit(SHUTDOWN)
 
 
 def _refuse(why: str, *_: object) -> NoReturn:
@@ -82,7 +104,9 @@ class Child(Side):
         self._max_memory: int | None = plan["max_memory"]
         self._modules = _loading.Modules(plan)
         self._is_fork = False  # True in a process that code of the user has forked
-        self.handlers |= {"function": self._function, **_callbacks.Callbacks(self).handlers}
+        self.owned: dict[int, Callable[[], Any]] = {}  # what closes each resource, by its ``id``
+        self.callbacks = _callbacks.Callbacks(self)
+        self.handlers |= {"function": self._function, **self.callbacks.handlers}
         os.register_at_fork(after_in_child=self._forked)
 
     def _forked(self) -> None:
@@ -127,8 +151,8 @@ class Child(Side):
         self.here.talk = None
         talk.wire.close()
 
-    def open(self, talk: Conversation, value: Packed) -> Any:
-        return self._modules.open(talk, value)
+    def find(self, talk: Conversation, module: str, name: str) -> Any:
+        return self._modules.find(talk, module, name)
 
     def run(self, function: Callable[..., Any], *args: Any) -> Any:
         """Call code of the user, and wait for its result if it is a coroutine function."""
@@ -153,12 +177,10 @@ class Child(Side):
         self, talk: Conversation, value: Packed, pid: list[Any], wanted: bool, timed: bool
     ) -> Result:
         talk.pid = Pid(*pid[1:])
-        function, args, keywords = self.open(talk, value)
-        if not callable(function):
-            function = self._modules.find(talk, *function)
+        function, args, variables = self.open(talk, value)
         if timed:
             self.notify(("began",))
-        result = self.run(partial(function, **keywords) if keywords else function, *args)
+        result = _context.with_variables(variables, self.run, function, *args)
         _output.flush()
         return (), pack(result, "result") if wanted else NOTHING
 

@@ -8,8 +8,10 @@ import subprocess
 import sys
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
+from otpy.behaviours.isolation import pinned, pinned_file
 from otpy.peer._wire import Wire, pack
 
 ANSWER_TIMEOUT = 60.0  # seconds for the server to start, to fork or to end
@@ -42,12 +44,12 @@ class ForkServer:
         ours, theirs = socket.socketpair()
         self._control = Wire(ours)
         self._lock = threading.Lock()
-        path = [os.fspath(folder) for folder in sys.path]
+        path = [pinned(os.fspath(folder)) for folder in sys.path]
         arguments = json.dumps([path, list(preload), theirs.fileno(), contains])
         flags: list[str] = vars(subprocess)["_args_from_interpreter_flags"]()
         with theirs:
             self._process = subprocess.Popen(
-                [*prefix, sys.executable, *flags, "-P", "-c", START, arguments],
+                [*prefix, pinned_file(sys.executable), *flags, "-P", "-c", START, arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
@@ -93,6 +95,13 @@ class ForkServer:
             raise
         return Forked(pid, status, self.pid)
 
+    def retire(self) -> None:
+        """Have the server fork no more, and end with its last child."""
+        with suppress(OSError):  # it has ended
+            self._control.send(())
+        # The thread reaps it, and keeps this object, whose end would kill the children.
+        threading.Thread(target=lambda: self._process.wait(), name="otpy-peer", daemon=True).start()
+
     def close(self) -> None:
         """End the server, and every child that is left."""
         self._control.shut_down()
@@ -115,6 +124,11 @@ class Forked:
     def kill(self) -> None:
         """Have the child killed, without waiting. This never hits a process that got its pid."""
         self.status.shut_down(socket.SHUT_WR)
+
+    def signal_after(self, *alarms: tuple[float, int]) -> None:
+        """Have the child get each signal after so many seconds, if it still runs then."""
+        with suppress(OSError):  # it has ended, or is being killed
+            self.status.send([(seconds, int(number)) for seconds, number in alarms])
 
     def wait(self, timeout: float | None = None) -> Ending:
         """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""

@@ -7,6 +7,7 @@ nothing special. Its callback object is a *stand-in*: an instance of the user's 
 
 from collections.abc import Callable
 from functools import wraps
+from math import inf
 from types import MethodType
 from typing import Any, NoReturn
 
@@ -14,19 +15,22 @@ import msgspec
 
 from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.behaviours._handover import decline
+from otpy.behaviours._internal_server import refuse
 from otpy.behaviours._server_loop import Loop
+from otpy.behaviours.isolation import shutdown_of
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
 from otpy.peer import _callbacks as results
-from otpy.peer._program import Program, StartLimit
+from otpy.peer._program import PATIENCE, Program, StartLimit
 from otpy.peer._wire import NOTHING, Packed, Text, or_text, pack
-from otpy.runtime._current import current
+from otpy.runtime._current import current, may_wait
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import limit_of
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed
 from otpy.runtime.marks import handles_message
+from otpy.runtime.offload import blocking
 from otpy.runtime.process_state import Call, Cast, From, Process, System, Timed
 from otpy.runtime.reports import MAX_TEXT, called
 from otpy.runtime.threads import ThreadProcess
@@ -51,13 +55,19 @@ def seal(item: Any) -> Any:
         if type_of(item.request) not in IMMUTABLE and type_of(item.request) is not Sealed:
             item.request = Sealed(item.request, pack(item.request))
         return item
-    return item if kind in IMMUTABLE else pack(item).open()
+    if kind in IMMUTABLE:
+        return item
+    try:
+        copy = pack(item).open  # a slow ``__setstate__`` must not hold a scheduler
+        return blocking(copy) if current().kind == "green" and may_wait() else copy()
+    except DecodeError as error:
+        raise NotSendable("message", str(error)) from None
 
 
 class IsolatedLoop(Loop):
     """The loop of an isolated server. Raises ``StartError`` for what cannot reach the child."""
 
-    __slots__ = ("changing", "item", "program", "sealed", "start_timeout")
+    __slots__ = ("changing", "item", "program", "sealed", "start_timeout", "workers")
 
     def __init__(
         self,
@@ -74,6 +84,7 @@ class IsolatedLoop(Loop):
         self.item: Any = None  # that is being handled
         self.sealed: Sealed | None = None
         self.changing = False
+        self.workers = getattr(getattr(current().server, "module", None), "_otpy_pool_size", None)
         try:
             pack(kind, "class")
         except NotSendable:
@@ -128,9 +139,10 @@ class IsolatedLoop(Loop):
             )
             limit = StartLimit(seconds, text)
         try:
-            program = self.program = Program(proc, kind._otpy_isolation.max_memory, limit=limit)
+            program = Program(proc, kind._otpy_isolation.max_memory, True, limit, self.workers)
         except StartError as error:
             raise ProcessExit(error.reason) from None
+        self.program, program.shutdown = program, shutdown_of(kind) or program.shutdown
         program.doing, program.take_back = self._doing, self._take_back
         result = self._result("init", (proc.pid, kind._otpy_is_async), packed)
         program.started()
@@ -164,7 +176,7 @@ class IsolatedLoop(Loop):
         if self.program is None or not self.program.runs or self.starter is not None:
             return {"state": None}  # ``init`` has not returned one
         sendable = {key: or_text(value) for key, value in status.items()}
-        changed: dict[str, Any] = self._request("format_status", (why,), pack(sendable))[1]
+        changed: dict[str, Any] = self._request("format_status", (why,), pack(sendable))
         return changed
 
     def _hand_off(self, _state: Any) -> Any:
@@ -194,25 +206,33 @@ class IsolatedLoop(Loop):
             return self._unread(str(error))
         return self._result(what, fields, packed)
 
-    def _request(self, what: str, fields: tuple[Any, ...], value: Packed) -> tuple[list[Any], Any]:
+    def _request(self, what: str, fields: tuple[Any, ...] = (), value: Packed = NOTHING) -> Any:
         assert self.program is not None
-        return self.program.request(what, fields, value)
+        return self.program.request(what, fields, value).value.open()
 
     def _result(self, what: str, fields: tuple[Any, ...], packed: Packed) -> Any:
         """Run a callback in the child, and return its result without the state."""
-        head, value = self._request(what, fields, packed)
-        kind = head[1]
+        assert self.program is not None
+        frame = self.program.request(what, fields, packed)
+        kind = frame.head[1]
         if kind == results.OTHER:
-            return value
+            return frame.value.open()
         if kind == results.STOP:
-            return Stop(value)
-        if kind == results.STOP_AND_REPLY:
-            return Stop(value[0], reply=value[1])
+            return Stop(frame.value.open())
         if kind == results.UNREADABLE:
-            return self._unread(value)
-        timeout, then = head[2], UNSET if head[3] is None else _opened(head[3])
-        if kind == results.REPLY:
-            return Reply(value, UNSET, timeout, then)
+            return self._unread(frame.value.open())
+        timeout, has_then, why = frame.head[2:]
+        then = self._request("get_then") if has_then else UNSET
+        try:
+            reply = frame.value.open()
+        except DecodeError as error:
+            reply, why = None, f"the reply cannot be read: {error}"
+        if why is not None:
+            refuse(self.item.from_, ("not_sendable", why))
+        if kind == results.STOP_AND_REPLY:
+            return Stop(then, reply=reply if why is None else UNSET)
+        if kind == results.REPLY and why is None:
+            return Reply(reply, UNSET, timeout, then)
         return (Ok if kind == results.OK else NoReply)(IN_CHILD, timeout, then)
 
     def _unread(self, why: str) -> NoReply[Any]:
@@ -254,7 +274,7 @@ class IsolatedLoop(Loop):
             return None  # it is a standby
         if self.changing or current() is not self.proc:
             return IN_CHILD  # the callback that is to get it has it already
-        return self._request("get_state", (), NOTHING)[1]
+        return self._request("get_state", (), NOTHING)
 
     def replace_state(self, state: Any) -> None:
         if state is not IN_CHILD and self.program is not None:
@@ -288,7 +308,7 @@ class IsolatedLoop(Loop):
 
     def _close(self) -> None:
         if self.program is not None:
-            self.program.close(graceful=self.proc.alive)
+            self.program.close(PATIENCE if isinstance(self.item, Call) else inf)
 
     def _init_failed(self, error: BaseException) -> NoReturn:
         self._close()
@@ -315,14 +335,6 @@ def _as_method(function: Callable[..., Any], like: Any, instance: Any) -> Method
         return function(*args)
 
     return MethodType(method, instance)
-
-
-def _opened(data: bytes) -> Any:
-    """Return the argument of ``continue_``, which only reports show."""
-    try:
-        return Packed(data).open()
-    except DecodeError:
-        return IN_CHILD
 
 
 def seal_mailbox(proc: Process) -> None:

@@ -11,7 +11,8 @@ raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task.await_(...)`` ther
 
 - A task is linked and monitored before it runs. It begins with a copy of its starter's context
   variables, unless it runs on another node. To run a plain function without them, start it as
-  ``task.async_(contextvars.Context().run, fn, *args)``.
+  ``task.async_(contextvars.Context().run, fn, *args)``. An isolated task gets only those that can
+  be named and copied.
 - Nothing from a task arrives after ``await_`` has timed out, or after ``shutdown`` or ``ignore``.
 - If the owner ends, its tasks end. Those of ``task_supervisor.async_nolink`` and
   ``task_supervisor.async_stream_nolink`` are not linked, and go on.
@@ -41,7 +42,15 @@ from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, SHUTDOWN, is_word, same_reason
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
+from otpy.terms.values import (
+    CalledBack,
+    CalledForEffect,
+    Iterated,
+    Seconds,
+    in_seconds,
+    is_tuple,
+    is_whole,
+)
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -67,7 +76,7 @@ def async_(
     max_memory: int | None = ...,
 ) -> Task[T]: ...
 def async_(
-    fn: Callable[..., Any],
+    fn: CalledBack[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     isolated: bool = False,
@@ -90,7 +99,7 @@ def async_(
 
 
 def start(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     max_queue: int | None = None,
@@ -104,7 +113,7 @@ def start(
 
 
 def start_link(
-    fn: Callable[..., Any],
+    fn: CalledForEffect[Callable[..., Any]],
     *args: Any,
     green: bool = False,
     max_queue: int | None = None,
@@ -294,8 +303,8 @@ def completed(result: T) -> Task[T]:
 
 
 def async_stream(
-    enumerable: Iterable[A],
-    fn: Callable[..., T],
+    enumerable: Iterated[Iterable[A]],
+    fn: CalledBack[Callable[..., T]],
     *args: Any,
     max_concurrency: int | None = None,
     ordered: bool = True,

@@ -42,7 +42,6 @@ from tests.peer.servers import (
     os_pid,
     segfault,
     start_programs,
-    unsendable,
 )
 
 SIGNAL = "the OS process was ended by a signal: "
@@ -57,7 +56,7 @@ def down(ref):
     ("order", "reason", "place"),
     [
         ((segfault,), Crash("SIGSEGV", f"{SIGNAL}Segmentation fault"), "in segfault"),
-        ((kill_itself, int(signal.SIGTERM)), Crash("SIGTERM", f"{SIGNAL}Terminated"), ""),
+        ((kill_itself, int(signal.SIGALRM)), Crash("SIGALRM", f"{SIGNAL}Alarm clock"), ""),
         ((os._exit, 0), Crash("ExitCode", "the OS process exited with code 0"), ""),
         ((leak, 160), TOO_MUCH, ""),
         ((leak_and_wait, 160), TOO_MUCH, "in leak"),
@@ -76,11 +75,6 @@ def test_the_exit_reason_says_what_happened(forks, caplog, order, reason, place)
     (report,) = [one for one in caplog.records if one.levelname == "ERROR"]
     assert reason.message in report.getMessage()
     assert order[0].__name__ in report.getMessage()
-
-
-def test_a_reply_that_cannot_be_sent_is_the_servers_mistake(forks):
-    with pytest.raises(CallExit, match="NotSendable"):
-        ask(gen_server.start(Server, None), unsendable)
 
 
 @pytest.mark.parametrize("state", ["idle", "suspended", "waiting in otpy"])

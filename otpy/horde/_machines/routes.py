@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy.terms._overflow import admission
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION, is_word
 from otpy.terms.values import is_tuple
@@ -185,13 +186,12 @@ class Routes:
 
     def cast(self, key: Key, child: Any, body: bytes, now: float) -> Effects:
         """Queue a cast."""
-        route = self._route(key, child)
+        route, count = self._route(key, child), 0
         self.count += 1
-        route.queued.append(QueuedCast(self.count, body, now))
-        (size, overflow), count = route.limit, 0
-        while overflow == "drop_oldest" and route.length > size and len(route.queued) > 1:
+        while route.queued and admission(route.length, *route.limit) == "evict":
             route.queued.popleft()
             count += 1
+        route.queued.append(QueuedCast(self.count, body, now))
         effects: Effects = [Lost(route, count)] if count else []
         return effects + self._advance(route, now)
 
@@ -209,7 +209,7 @@ class Routes:
         """Let a caller wait for the process. The limit refuses no request that is repeated."""
         route = self._route(key, child)
         size, overflow = route.limit
-        if starts and not is_repeated and route.length >= size and overflow in ("refuse", "exit"):
+        if starts and not is_repeated and admission(route.length, size, overflow) == "refuse":
             return [Answer(route, caller, (MAILBOX_FULL, size)), *self.lost(key, child, 1, now)]
         route.waiters.append(Waiter(caller, self.count, starts))
         return self._advance(route, now)
