@@ -26,6 +26,7 @@ BOUNDED = {
     "events.KeptEvent": "MAX_EVENTS",
     "events.LateEvent": "MAX_EVENTS",
     "Exchange.unmet": "WRITTEN_OFF_TIME",
+    "Liveness.absent": "WRITTEN_OFF_TIME",
     "MemberState.proposed": "KEPT_SOURCES",
     "MemberState.sources": "KEPT_SOURCES",
     "Names.ended": "MAX_FREED_NAMES",

@@ -14,7 +14,12 @@ reach a majority all the same, or this one may have been the one that was cut of
 
 from collections.abc import Iterable
 
-from otpy.crdt._machines.exchange import LAST_CHANGES_TIMEOUT, Exchange
+from otpy.crdt._machines.exchange import (
+    ABSENCE_TIMEOUT,
+    LAST_CHANGES_TIMEOUT,
+    WRITTEN_OFF_TIME,
+    Exchange,
+)
 from otpy.horde._machines.supervisor import May
 from otpy.horde._machines.table import LOST
 from otpy.terms.pid import Pid
@@ -101,7 +106,9 @@ class Liveness:
         self.absent = {
             one
             for one in (*before, *exchange.away, *lost)
-            if exchange.absent_since(one, now) is not None and exchange.ended_at(one, now) is None
+            if (since := exchange.absent_since(one, now)) is not None
+            and now - since < WRITTEN_OFF_TIME - ABSENCE_TIMEOUT  # before the exchange forgets it
+            and exchange.ended_at(one, now) is None
         }
         if before or self.absent:
             self.divided_at = now
