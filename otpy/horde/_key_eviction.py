@@ -42,9 +42,9 @@ class Eviction:
 
     def check(self) -> None:
         """Ask keys to stop until the others are within the limit."""
+        now = self.node.clock.now()  # read once, so that even a slow pass is not repeated
         while self.excess > 0:
             if not self.oldest:
-                now = self.node.clock.now()
                 if now < self.sorts_at:
                     return
                 self.sorts_at = now + len(self.tenures) * SORT_PAUSE_PER_KEY

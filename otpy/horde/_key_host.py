@@ -8,6 +8,7 @@ them. Until then it is one process, linked to the server, of which no other node
 | a runner | its class has a name or code for its start; it is to be restarted |
 | an entry on all nodes | it keeps failing, holds a name of a registry, or is slow to stop |
 | both, from its start | the horde places or counts each child; a member runs otpy 0.3 |
+| an entry, until it moves | no node takes keys, so that its shard has no owner |
 
 A key that has moved here *rests* until a request needs it or its turn to start comes.
 """

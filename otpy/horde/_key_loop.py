@@ -140,7 +140,8 @@ class KeyLoop(Loop):
         takes_messages = cls.handle_info is not UNEXPECTED or cls._otpy_every is not None
         is_known = proc.name or self.name or proc.monitored_by or len(proc.links or ()) > 1
         is_restarted = self.tenure.spec.restart != "temporary"
-        return takes_messages or self.continued or is_restarted or bool(is_known)
+        has_work = self.continued or queue_length(proc) or proc.node.timers.has_any(proc.pid)
+        return takes_messages or is_restarted or bool(has_work or is_known)
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         if self.parent != self.supervisor.pid:

@@ -64,11 +64,13 @@ class Shards:
         self.placed_among: list[Pid] | None = None  # the owners for which no key is misplaced
         self.searched = 0  # the shards in which no active key is missing
         self.lost: str | None = None  # the node that was lost last
+        self.leaving: set[Pid] = set()  # the map may forget them before their end is known here
+        self.is_stranded = False  # True while no node that ``set_members`` names is within reach
 
     @property
     def needs_entries(self) -> bool:
         """True if each key must have an entry."""
-        return self.places_each or bool(self.old.pids)
+        return self.places_each or self.is_stranded or bool(self.old.pids)
 
     def may_start(self, identity: bytes) -> bool:
         """Return whether it is certain that no other node has a key, or starts it."""
@@ -141,16 +143,18 @@ class Shards:
         horde, me = self.horde, self.horde.pid
         children, exchange = horde.children, horde.replica.exchange
         others: dict[Pid, object] = {peer.pid: peer.met_at for peer in exchange.peers.values()}
+        self.leaving = self.leaving & self.directory.known | children.leaving.keys()
         absent = [*self.directory.known, *exchange.away]
         if horde.options.quorum is not None:  # a node that this one has never met may run keys
             absent += [pid for pid, room in children.joined.items() if type(room) is int]
         for pid in sorted({*absent} - {me, *others}):
-            has_left = pid in children.leaving and pid in exchange.ended
-            if not gone(pid) and (not has_left or exchange.awaits(pid)):
+            has_left = pid in self.leaving and pid in exchange.ended and not exchange.awaits(pid)
+            if not (gone(pid) or has_left or horde.liveness.was_gone(pid)):
                 others[pid] = None
         known = [me, *others]
         self.old.remove_from(others)
         owners = children.able([me, *others]) or ([me, *others] if self.old.pids else [])
+        self.is_stranded = not owners and me not in self.leaving
         # A node that was named late has another name in its own pids.
         servers = {one: self.node.name if one == me else one.node for one in owners}
         if not horde.liveness.has_quorum():
@@ -160,7 +164,7 @@ class Shards:
 
     def _report_loss(self, pid: Pid, identities: Identities) -> None:
         self.searched, self.lost = 0, pid.node
-        if pid in self.horde.children.leaving:
+        if pid in self.leaving:
             packed = {moved.identity for moved in self.rows.waiting()} if identities else ()
             for identity in identities:
                 if identity not in packed and not self.state.keys.has(identity):
@@ -234,4 +238,5 @@ class Shards:
             self.placed_among = self.directory.owners
         busy = {*state.moves.all, *state.staying}
         free = (key for key in keys if owner(key) in others and key not in busy)
+        free = (key for key in free if not self.horde.keys[key].starting)  # a move may kill those
         return list(islice(free, MOVES_AT_ONCE if is_limited else None))

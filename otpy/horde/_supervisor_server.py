@@ -290,6 +290,7 @@ class HordeServer(InternalServer[State]):
                     return None
                 key = state.runners[pid].key
                 if not state.moves.runner_ended(key):
+                    state.keys.enter(state.runners[pid])  # so that it starts again, like any child
                     state.forget(key)
                     state.horde.children.stopped(key)
             case Down() | Response() if state.moves.handle(message):

@@ -112,6 +112,12 @@ class Timers:
             timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
         return any(one and one.setter is not None and one.period is None for one in timers)
 
+    def has_any(self, pid: Pid) -> bool:
+        """Return whether user code has set a timer to a process, periodic or not."""
+        with self.lock:
+            timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
+        return any(one and one.setter is not None for one in timers)
+
     def forget(self, pid: Pid) -> None:
         """Drop the timers to a pid, because the process has died."""
         if pid not in self.by_pid:

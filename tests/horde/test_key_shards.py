@@ -2,6 +2,7 @@
 
 from collections import Counter
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,10 +12,12 @@ from otpy import (
     MaybeHandled,
     Ok,
     aio,
+    gen_server,
     horde,
     process,
     self_pid,
     task,
+    timer,
 )
 from otpy.distribution.codec import DecodeError
 from otpy.horde import (
@@ -25,6 +28,7 @@ from otpy.horde import (
     dynamic_supervisor,
 )
 from otpy.horde._horde import find
+from otpy.horde._key_eviction import Eviction
 from otpy.horde._key_targets import MAX_KNOWN, Targets
 from otpy.horde._key_values import identity
 from otpy.horde._machines.shards import owners_among, shard_of
@@ -58,6 +62,21 @@ class Continuing(Cart):
 class Ticking(Cart, every=100.0):
     def handle_tick(self, items):
         pass
+
+
+class Timed(Cart):
+    def init(self, key):
+        timer.apply_interval(100.0, gen_server.cast, self_pid(), 0)
+        return Ok([])
+
+
+class Casting(Cart):
+    def init(self, key):
+        gen_server.cast(self_pid(), None)
+        return Ok([])
+
+    def handle_cast(self, request, items):
+        items += [request] if request else []
 
 
 class OwnSpec(Cart):
@@ -239,7 +258,7 @@ def test_a_slow_key_holds_up_no_other_of_its_shard_even_in_a_move(shop, cls):
     assert s.call(other, "pid", key).node != home
 
 
-@pytest.mark.parametrize("cls", [Cart, Listening, Continuing, Ticking, OwnSpec])
+@pytest.mark.parametrize("cls", [Cart, Listening, Continuing, Ticking, OwnSpec, Timed, Casting])
 def test_the_keys_of_a_killed_node_start_unasked_if_they_may_have_work(shop, cls, caplog):
     s = shop(cls)
     stopped, *lost = [key for key, pid in fill(s).items() if pid.node == B]
@@ -289,6 +308,74 @@ def test_keys_save_and_stop_when_their_server_is_killed(shop, caplog):
     assert (processes(s.sim), Store.rows) == ([], {"ann": ([1], 1)})
     assert isinstance(hanging[0], MaybeHandled)
     assert "'bob' of the horde carts has not stopped in time" in errors(caplog)[-1]
+
+
+def test_a_restart_beside_a_node_that_a_majority_has_lost_delays_no_key(shop, caplog):
+    s = shop(quorum=NODES)
+    s.sim.kill(C)
+    s.sim.let_pass(25.0)
+    fill(s)
+    s.stop_node(A)
+    s.sim.wait(lambda: s.sim.nodes[A].state == "stopped")
+    s.sim.kill(A)
+    s.sim.restart(A)
+    assert [s.call(B, 2, key, timeout=3.0) for key in KEYS] == [[1, 2]] * len(KEYS)
+    s.sim.let_pass(25.0)
+    assert "has lost" not in caplog.text
+
+
+def test_a_node_that_has_returned_to_the_majority_is_waited_for_again(shop):
+    s = shop(quorum=NODES)
+    s.sim.partition([A], [B, C])
+    s.sim.let_pass(35.0)
+    s.sim.heal()
+    s.sim.wait(s.sim.meshed)
+    s.sim.let_pass(2.0)
+    key = next(key for key, pid in fill(s).items() if pid.node == A)
+    s.sim.kill(A)
+    s.sim.let_pass(0.1)
+    begun = s.begin(B, 2, key)
+    assert s.sim.wait(lambda: begun) > 20.0
+
+
+def test_a_graceful_stop_is_no_loss_if_the_map_forgets_the_node_early(shop, caplog):
+    s = shop(SlowToStop)
+    fill(s)
+    leaver = find(s.sim.nodes[C], "carts").pid
+    s.stop_node(C)
+    s.sim.let_pass(0.9)
+    del find(s.sim.nodes[B], "carts").children.leaving[leaver]  # as if A had seen its end first
+    s.sim.let_pass(8.0)
+    assert "has lost" not in caplog.text
+
+
+def test_running_keys_are_found_while_no_member_is_there(shop):
+    s = shop()
+    fill(s)
+    s.sim.call(A, dynamic_supervisor.set_members, "carts", ["later@sim"])
+    s.sim.let_pass(0.1)
+    assert [s.call(B, 2, key) for key in KEYS] == [[1, 2]] * len(KEYS)
+
+
+def test_a_redistribution_kills_no_key_in_its_init(shop):
+    s = shop(SlowToStart, process_redistribution="active")
+    owner = find(s.sim.nodes[A], "carts").directory.owner(identity((SlowToStart, "ann"))).node
+    others = sorted({*NODES} - {owner})
+    s.sim.call(A, dynamic_supervisor.set_members, "carts", others)
+    s.sim.let_pass(0.1)
+    s.begin(A, 1)
+    s.sim.let_pass(0.1)
+    s.sim.call(A, dynamic_supervisor.set_members, "carts", NODES)
+    s.sim.let_pass(5.0)
+    assert processes(s.sim)[0][1] in others
+
+
+def test_a_key_whose_runner_is_killed_starts_again(shop):
+    s = shop(OwnInit)
+    pid = s.call(A, "pid")
+    s.sim.call(A, process.exit, s.sim.nodes[pid.node].procs[pid].server.parent, "kill")
+    s.sim.let_pass(1.0)
+    assert processes(s.sim) == [("ann", pid.node)]
 
 
 # Keys with entries.
@@ -443,3 +530,10 @@ def test_a_node_remembers_a_bounded_number_of_processes():
     for key in range(MAX_KNOWN + 5):
         targets.remember(("carts", b""), (Cart, key), None)
     assert (len(targets.known), next(iter(targets.known))) == (MAX_KNOWN, ("carts", (Cart, 5)))
+
+
+def test_a_slow_search_for_keys_to_stop_is_not_repeated_at_once():
+    seconds = iter(range(10))
+    node = SimpleNamespace(clock=SimpleNamespace(now=seconds.__next__))
+    Eviction(node, {key: SimpleNamespace(started_as=None) for key in KEYS}, 1).check()
+    assert list(seconds)

@@ -10,6 +10,8 @@ reach a majority all the same, or this one may have been the one that was cut of
    need to notice that and to follow rule 1.
 3. A supervisor is gone when a majority within reach says so. It cannot have had a majority in that
    time, because two majorities have a node in common.
+4. That verdict is recorded for the directory of keys, until its supervisor returns and deletes it.
+   Otherwise each restart of a voter would hold up the keys until there is a new one.
 """
 
 from collections.abc import Iterable
@@ -21,7 +23,7 @@ from otpy.crdt._machines.exchange import (
     Exchange,
 )
 from otpy.horde._machines.supervisor import May
-from otpy.horde._machines.table import LOST
+from otpy.horde._machines.table import GONE, LEAVING, LOST
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
@@ -98,6 +100,16 @@ class Liveness:
         lost = tuple(sorted(one for one in set(supervisors) if self._is_lost(one, now)))
         if lost != self._announced(exchange.me):
             exchange.map.put((LOST, exchange.me), lost)
+        for one in lost:
+            is_new = not self.was_gone(one) and exchange.ended_at(one, now) is None
+            if is_new and exchange.map.versions((LEAVING, one)) and self.gone(one, now):
+                exchange.map.put((GONE, one), True)
+        if self.was_gone(exchange.me):
+            exchange.map.delete((GONE, exchange.me))
+
+    def was_gone(self, pid: Pid) -> bool:
+        """Return whether a majority has found a supervisor gone, which has not returned since."""
+        return bool(self.exchange.map.versions((GONE, pid)))
 
     def note_absences(self, supervisors: Iterable[Pid], now: float) -> None:
         """Note which supervisors may run children without this one knowing."""

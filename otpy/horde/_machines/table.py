@@ -36,6 +36,7 @@ TOMBSTONE_TIME = 24 * 3600.0  # seconds for which an ended child's key is kept f
 MAX_TOMBSTONES = 100_000  # keys
 LEAVING = "leaving"  # begins the key of a supervisor: True if it stops, else its ``max_children``
 LOST = "lost"  # begins the key of the supervisors that one has lost: see ``liveness.py``
+GONE = "gone"  # begins the key of a supervisor that a majority has lost: see ``liveness.py``
 MEMBERS = ("members", None)  # the key of the list of nodes that may have children
 UNLIMITED = -1
 LOAD = ("free", "assigned", "running", "ending")  # the states of the entries in ``owned``
@@ -271,6 +272,7 @@ class Table:
         """Remove the keys of a supervisor that has ended."""
         self.map.delete((LEAVING, pid))
         self.map.delete((LOST, pid))
+        self.map.delete((GONE, pid))
         self._read_supervisor(pid)
 
 
