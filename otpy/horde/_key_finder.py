@@ -42,6 +42,7 @@ LASTING_REFUSALS = ("max_children", "not_a_member")  # of a supervisor; callers 
 TICK = ("$askers",)
 ABSENT = ("absent",)
 STARTING = "its process is starting or moving"
+ENDED = ("failed", "its process has ended right after its start", None)
 Answer = tuple[Any, ...]
 
 
@@ -59,6 +60,7 @@ class Asker:
     start: bool
     since: float
     has_seen_failure: bool = False
+    has_had_start: bool = False  # a second start for it must wait for the router's pause
 
 
 class Finder:
@@ -174,10 +176,15 @@ class Finder:
         if not (starts or old):
             self._answer(identity, ABSENT)
             return
+        if any(one.has_had_start for one in askers):
+            self._answer(identity, ENDED)
+            return
         if not (state.shards.needs_entries or self.horde.children.is_listed(identity)):
             with suppress(DecodeError):
                 child = decode(identity)
                 if not state.keys.class_of(child).needs_entry:
+                    for one in askers:
+                        one.has_had_start = one.start
                     state.keys.start(identity, child)
                     return
         _, ref = process.spawn_monitor(_add, self.horde, identity, starts, [*old], green=True)
@@ -196,7 +203,7 @@ class Finder:
         has_answer = is_tuple(reason) and reason[:1] == (SHUTDOWN,)
         answer = reason[1] if has_answer else _failure(reason)
         if answer is None and not self.horde.children.is_listed(identity):
-            answer = ("failed", "its process has ended right after its start", None)
+            answer = ENDED
         if answer is not None:
             askers = self.askers.get(identity, [])
             self._answer(identity, answer, [x for x in askers if answer != ABSENT or not x.start])

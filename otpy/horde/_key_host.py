@@ -27,6 +27,7 @@ from otpy.distribution.codec import DecodeError, decode, decode_exact
 from otpy.horde import _events, _moves
 from otpy.horde._horde import Horde
 from otpy.horde._key_eviction import Eviction
+from otpy.horde._key_router import router
 from otpy.horde._key_start import KeyClass, encoded_spec, start_directly
 from otpy.horde._key_values import KeyedChild, described
 from otpy.horde._machines.entries import name_epoch
@@ -95,6 +96,7 @@ class KeyHost:
             self.guard = guard.pid
             guard.start()
             state.shards.note_use()
+            router(self.node)  # so that a stop of the node waits for casts from ``terminate``
         if moved is not None and moved.origin is not None:
             _events.taken_over(self.horde, spec, *moved.origin)
         try:

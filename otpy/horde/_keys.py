@@ -261,6 +261,7 @@ class _Request:
         self.node, self.child, self.targets = me.node, child, me.node.own(Targets)
         self.is_repeated = False  # True once a process was found that did not handle it
         self.key = _key(me, horde, child)
+        router(me.node)  # a stopping node waits only for the casts of a router that ran before
         self.called = ("horde", function, (horde, child, *arguments, timeout))
         self.deadline = None if timeout is None else began + timeout
 

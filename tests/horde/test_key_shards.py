@@ -10,7 +10,9 @@ from otpy import (
     BadArgument,
     ChildError,
     MaybeHandled,
+    NotHandled,
     Ok,
+    Stop,
     aio,
     gen_server,
     horde,
@@ -376,6 +378,30 @@ def test_a_key_whose_runner_is_killed_starts_again(shop):
     s.sim.call(A, process.exit, s.sim.nodes[pid.node].procs[pid].server.parent, "kill")
     s.sim.let_pass(1.0)
     assert processes(s.sim) == [("ann", pid.node)]
+
+
+class Fleeting(Continuing):
+    def handle_continue(self, arg, items):
+        Store.rows[self_pid()] = None
+        return Stop("normal") if len(Store.rows) < 20 else None
+
+
+def test_a_key_that_ends_right_after_its_start_starts_again_only_after_pauses(shop):
+    with pytest.raises(NotHandled):
+        shop(Fleeting).call(A, 1, timeout=5.0)
+
+
+class Parting(Cart):
+    def terminate(self, reason, items):
+        horde.cast("carts", (Cart, "ann"), 1)
+
+
+def test_the_first_cast_of_a_node_may_come_from_a_key_that_stops_with_it(shop):
+    s = shop(Parting)
+    sent = [1 for pid in fill(s).values() if pid.node == B]
+    s.stop_node(B)
+    s.sim.let_pass(1.0)
+    assert s.sim.call(A, horde.call, "carts", (Cart, "ann"), "items") == sent
 
 
 # Keys with entries.
