@@ -43,6 +43,7 @@ from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
 R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
 HOST_PAUSE = 0.2  # seconds between two searches for a node that has the store
+DIRECT_ATTEMPTS = 3  # later ones use the router, which pauses for a key that keeps ending
 Timeout = Seconds | None
 ONCE: Any = Proof.ANY
 
@@ -104,7 +105,7 @@ def find_and_call(
             raise maybe_handled(failure) from failure.__cause__
         if failure.final:
             raise failure from None
-        search.is_repeated = True
+        search.attempts = 1
     return call_waiting(gen_server.call, search.find, request, timeout, search.called, began=began)
 
 
@@ -259,7 +260,7 @@ class _Request:
     ) -> None:
         check_timeout(timeout)
         self.node, self.child, self.targets = me.node, child, me.node.own(Targets)
-        self.is_repeated = False  # True once a process was found that did not handle it
+        self.attempts = 0  # processes that were found, and did not handle it
         self.key = _key(me, horde, child)
         router(me.node)  # a stopping node waits only for the casts of a router that ran before
         self.called = ("horde", function, (horde, child, *arguments, timeout))
@@ -292,11 +293,11 @@ class _Request:
     def find(self, starts: bool = True) -> Pid | None:
         """Wait for the process of the key. Without ``starts``, return None if it has none."""
         key, targets = self.key, self.targets
-        is_repeated, self.is_repeated = self.is_repeated, True
+        is_repeated, self.attempts = self.attempts > 0, self.attempts + 1
         if is_repeated:
             targets.forget(key, self.child)
         has_casts = key in targets.backlogs or key in targets.routes
-        match None if has_casts else self._ask_servers(starts):
+        match None if has_casts or self.attempts > DIRECT_ATTEMPTS else self._ask_servers(starts):
             case (str("found"), Pid() as pid):
                 targets.remember(key, self.child, pid)
                 return pid

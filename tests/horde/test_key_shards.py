@@ -380,15 +380,21 @@ def test_a_key_whose_runner_is_killed_starts_again(shop):
     assert processes(s.sim) == [("ann", pid.node)]
 
 
-class Fleeting(Continuing):
-    def handle_continue(self, arg, items):
+class Fleeting(Cart):
+    def init(self, seconds):
+        return Ok([], continue_=float(seconds))
+
+    def handle_continue(self, seconds, items):
+        if seconds:
+            process.sleep(seconds)
         Store.rows[self_pid()] = None
         return Stop("normal") if len(Store.rows) < 20 else None
 
 
-def test_a_key_that_ends_right_after_its_start_starts_again_only_after_pauses(shop):
+@pytest.mark.parametrize("seconds", ["0", "0.02"])
+def test_a_key_that_ends_right_after_its_start_starts_again_only_after_pauses(shop, seconds):
     with pytest.raises(NotHandled):
-        shop(Fleeting).call(A, 1, timeout=5.0)
+        shop(Fleeting).call(A, 1, seconds, timeout=5.0)
 
 
 class Parting(Cart):
