@@ -20,6 +20,8 @@ from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from otpy import process
 from otpy.behaviours._children import ended_badly, note_end, note_start, report
 from otpy.behaviours._machines.supervision import Child, is_demotion, wants_restart
@@ -248,7 +250,9 @@ class KeyHost:
             return True
         why = "stopped" if self.me.pid in children.leaving else "redistributed"
         is_unsaved = data is not None and tenure.saving is not None
-        self.rows.pack(Moved(tenure.key, data, is_unsaved, (self.node.name, why)))
+        held_by = self.node.name if move.why == "no_quorum" else None
+        origin = None if held_by else (self.node.name, why)
+        self.rows.pack(Moved(tenure.key, data, is_unsaved, origin, held_by))
         self.state.forget(tenure.key)
         return True
 
@@ -262,14 +266,17 @@ class KeyHost:
 
     def pass_on_resting(self) -> None:
         """Put the resting keys back into parcels, because no key may run here."""
+        held_by = self.node.name if self.state.may == "stop" else None
         for moved in list(self.resting.values()):
-            self.rows.pack(moved)
+            self.rows.pack(replace(moved, held_by=held_by))
             self.release(moved.identity)
 
     def receive(self, moved: Moved) -> None:
         """Let a key of a ready shard rest here."""
         identity, directory = moved.identity, self.horde.directory
-        if self.has(identity):
+        # The majority may have used the key and stopped it. A store would refuse the old state.
+        is_outdated = not moved.is_unsaved and self.state.shards.was_replaced(moved.held_by)
+        if is_outdated or self.has(identity):
             self._drop(moved)
             return
         self.resting[identity] = moved

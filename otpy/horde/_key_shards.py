@@ -15,6 +15,7 @@ from otpy.horde._key_loop import KeyLoop
 from otpy.horde._machines.key_rows import ACTIVE, Moved
 from otpy.horde._machines.shards import Claim, Grant, Identities, Release, shard_of
 from otpy.horde._machines.supervisor import Gone
+from otpy.horde._machines.table import GONE
 from otpy.horde._reports import LOG
 from otpy.horde._upgrade import OldMembers
 from otpy.runtime._current import current
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
 TAG = "shards"  # begins each message; then come its sender and its body
 MOVES_AT_ONCE = 1_000  # keys that are moved in a second by an active redistribution
+RETURN_TIME = 30.0  # seconds in which the parcels of a node that was gone have been taken
 Rank = tuple[bool, float, str, Pid]  # of a process: whether it has a state, its start, its node
 
 
@@ -65,6 +67,7 @@ class Shards:
         self.searched = 0  # the shards in which no active key is missing
         self.lost: str | None = None  # the node that was lost last
         self.leaving: set[Pid] = set()  # the map may forget them before their end is known here
+        self.returning: dict[str, float] = {}  # nodes that were found gone, and until when
         self.is_stranded = False  # True while no node that ``set_members`` names is within reach
 
     @property
@@ -77,15 +80,28 @@ class Shards:
         is_ready = self.directory.is_ready(identity, self.node.clock.now())
         return self.state.may == "start" and is_ready and not self.directory.hosts(identity)
 
+    def was_replaced(self, node: str | None) -> bool:
+        """Return whether a node has just returned from a split in which it lost its shards."""
+        if node is None:
+            return False
+        is_gone = any(
+            x.node == node and self.horde.liveness.was_gone(x) for x in self.directory.known
+        )
+        return is_gone or self.node.clock.now() < self.returning.get(node, 0.0)
+
     def replicated(self, keys: list[Key]) -> list[Key]:
         """Handle changes of other nodes in the map; return those that are not rows of keys."""
         children, rows = self.horde.children, self.rows
         others = rows.changed(keys)
-        for key in keys:  # both cases follow a long split
+        for key in keys:  # all cases follow a long split
             if type(key) is bytes and children.is_listed(key):
                 version, entry = children.entries[key]
                 self.state.keys.give_way(key, version.replica.node, entry.pid)
                 rows.set_active(key, False)
+            elif is_tuple(key) and key[0] == GONE:
+                now = self.node.clock.now()
+                self.returning = {x: until for x, until in self.returning.items() if until > now}
+                self.returning[key[1].node] = now + RETURN_TIME
             elif is_tuple(key) and key[0] == ACTIVE:
                 own = self.horde.keys.get(key[1])
                 if own is not None and own.is_active and not children.is_listed(own.key):

@@ -287,17 +287,31 @@ def test_after_a_split_each_key_keeps_the_copy_that_was_used_or_else_the_later_o
     assert [s.call(A, "items", key) for key in (both, *one_side)] == [[2]] + [[1]] * len(one_side)
 
 
-def test_the_keys_of_a_minority_stop_and_return_with_their_state(shop, caplog):
-    s = shop(quorum=NODES)
-    used, *kept = [key for key, pid in fill(s).items() if pid.node == A]
+@pytest.mark.parametrize("seed", range(3))
+def test_the_state_of_a_minority_does_not_return_after_a_takeover(shop, caplog, seed):
+    s = shop(seed=seed, quorum=NODES)
+    used, stopped, *_ = [key for key, pid in fill(s).items() if pid.node == A]
     s.sim.partition([A], [B, C])
     s.sim.let_pass(0.1)
-    assert s.call(B, 2, used, timeout=60.0) == [2]
+    assert s.call(B, 2, used, timeout=60.0) == s.call(B, 2, stopped) == [2]
+    s.sim.call(B, horde.stop, "carts", (Cart, stopped))
     assert A not in {node for _, node in processes(s.sim)}
+    s.sim.let_pass(40.0 * seed)
     s.sim.heal()
-    assert [s.call(A, "items", key) for key in (used, *kept)] == [[2]] + [[1]] * len(kept)
+    assert [s.call(A, "items", key) for key in (used, stopped)] == [[2], []]
     s.sim.let_pass(3.0)
-    assert "has lost the state of 1 child" in caplog.text
+    assert "has lost the state of" in caplog.text
+
+
+def test_keys_return_with_their_state_if_no_side_had_the_quorum(shop):
+    s = shop(quorum=NODES)
+    fill(s)
+    s.sim.partition([A], [B, C])
+    s.sim.partition([B], [C])
+    s.sim.let_pass(10.0)
+    assert processes(s.sim) == []
+    s.sim.heal()
+    assert [s.call(A, 2, key) for key in KEYS] == [[1, 2]] * len(KEYS)
 
 
 def test_keys_save_and_stop_when_their_server_is_killed(shop, caplog):

@@ -28,6 +28,7 @@ class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
     data: bytes | None  # the hand-off
     is_unsaved: bool  # True if that has changes which its store lacks
     origin: tuple[str, str] | None
+    held_by: str | None = None  # the node that has stopped it for lack of a quorum
 
 
 _encode = msgspec.msgpack.Encoder().encode
