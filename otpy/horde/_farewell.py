@@ -7,6 +7,7 @@ from logging import WARNING
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._horde import Horde
 from otpy.horde._key_values import HAND_OFF, key_text
+from otpy.horde._machines.key_rows import Moved
 from otpy.horde._moves import Moves
 from otpy.horde._reports import LOG, counted
 
@@ -22,6 +23,7 @@ class Farewell:
     def __init__(self, title: str, horde: Horde, moves: Moves) -> None:
         self.title = title
         self.children, self.rows = horde.children, horde.rows
+        self.resting, self.directory = horde.resting, horde.directory
         self.exchange = horde.replica.exchange
         self.moves = moves
         self.total = len(horde.children.local) + len(horde.keys)
@@ -30,16 +32,21 @@ class Farewell:
 
     def _states(self) -> int:
         entries = sum(entry.hand_off is not None for _, entry in self.children.entries.values())
-        return entries + sum(moved.data is not None for moved in self.rows.waiting())
+        return entries + sum(moved.data is not None for moved in self._moved_keys())
+
+    def _moved_keys(self) -> Iterator[Moved]:
+        yield from self.rows.waiting()
+        yield from self.resting.values()  # that are to get entries for members of otpy 0.3
 
     def _is_known(self, to_leaving: bool) -> bool:
         """Return whether a peer has seen all own changes; one that stops counts only on request."""
         exchange = self.exchange
         latest = exchange.map.seen(exchange.me)
-        return any(
+        return not self.resting and any(
             peer.seen.get(exchange.me, 0) >= latest
             for peer in exchange.peers.values()
             if to_leaving or peer.pid not in self.children.leaving
+            if peer.pid in self.directory.others or not self.rows.parcels  # 0.3 takes no parcels
         )
 
     def time_left(self, now: float) -> float:
@@ -67,7 +74,7 @@ class Farewell:
                 LOG,
                 f"{self.title} ran out of time while it stopped: {self.total - len(left)} of its "
                 f"{counted(self.total)} have moved, and {len(left)} start elsewhere without their "
-                "state",
+                "unsaved state",
             )
         states = 0 if self._is_known(to_leaving=False) else self._states()
         if not states:
@@ -83,7 +90,7 @@ class Farewell:
 
     def _unsaved_keys(self) -> Iterator[str]:
         """Yield the keys whose hand-offs have changes that their store lacks."""
-        for moved in self.rows.waiting():
+        for moved in self._moved_keys():
             if moved.is_unsaved:
                 with suppress(DecodeError):
                     cls, key = decode(moved.identity)

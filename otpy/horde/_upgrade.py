@@ -7,6 +7,8 @@ others have agreed that the key is new. So while there is such a member:
 2. The owner of a shard asks the old members before it adds a key.
 3. A server agrees to an old member's new key if it neither has the key nor is about to add it.
 4. While any member is out of reach, it neither adds a key nor agrees to one.
+5. Old members ignore parcels. So if all other servers stop, they keep their shards, and do not end
+   before the keys of all parcels have entries (``_farewell.py``).
 
 When the last old member has left, each key drops its entry at its next move or end.
 """

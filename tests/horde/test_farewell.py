@@ -30,6 +30,7 @@ def time_left(hand_off, peers=(), informed=(), leaving=(), unanswered=(), lost_a
     )
     replica = SimpleNamespace(exchange=exchange)
     horde = SimpleNamespace(children=children, replica=replica, keys={}, rows=KeyRows(None))
+    horde.resting, horde.directory = {}, SimpleNamespace(others=peers)
     farewell = Farewell("the horde", horde, None)
     farewell.time_left(STOPPED)
     return farewell.time_left(STOPPED + 0.5)
