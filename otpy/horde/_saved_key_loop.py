@@ -375,6 +375,8 @@ class SavedKeyLoop(KeyLoop):
 
     def _finish(self, reason: Any) -> None:
         """Save for the last time, and encode what is still unsaved for a successor."""
+        # The wrapper makes a cycle, which would keep the state in memory until a full collection.
+        self.handle_call = self.module.handle_call
         saving, failure, outage = self.saving, None, None
         deletes = self.state_counts and (
             self.deletes or (is_shutdown(reason) and reason == DELETED)

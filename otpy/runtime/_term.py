@@ -153,7 +153,18 @@ class TermPerChild(Term):
     def admit(self, starter: Process, proc: Process) -> None:
         if self.outer is not None:
             self.outer.admit(starter, proc)
-        proc.term = Term(proc, self.name)
+        proc.term = ChildTerm(proc, self.name)
+
+
+class ChildTerm(Term):
+    """The term of such a child. They end by the thousand, so they leave no cycle to collect."""
+
+    __slots__ = ()
+
+    def remove(self, dead: Process) -> None:
+        Term.remove(self, dead)
+        if dead is self.holder and dead is THREAD.proc and not _runs_code(dead):
+            dead.term = self.outer
 
 
 def outwards(term: Term | None) -> Iterator[Term]:

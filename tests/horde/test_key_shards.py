@@ -1,5 +1,7 @@
 """Where keys start and how they move, although only their own node knows them."""
 
+import gc
+import weakref
 from collections import Counter
 from functools import partial
 from types import SimpleNamespace
@@ -34,6 +36,7 @@ from otpy.horde._key_eviction import Eviction
 from otpy.horde._key_targets import MAX_KNOWN, Targets
 from otpy.horde._key_values import identity
 from otpy.horde._machines.shards import owners_among, shard_of
+from otpy.runtime._term import ChildTerm
 from otpy.terms.pid import Pid
 from otpy.testing import ClusterSimulation, eventually
 from tests.horde.carts import AsyncCart, Cart, SavedCart, Store, ThreadCart, processes, start
@@ -555,6 +558,20 @@ def test_the_limit_stops_no_key_that_would_lose_something(shop):
     s.begin(A, "later", 3)
     s.sim.let_pass(10.0)
     assert (running(s), Store.rows) == ([0, 2, 3], {1: ([1], 1)})
+
+
+def test_a_saved_key_that_stops_is_freed_without_a_garbage_collection(node, tmp_path):
+    dynamic_supervisor.start_link(name="carts", store=f"sqlite:///{tmp_path}/keys.db")
+    gc.disable()
+    try:
+        pid = horde.call("carts", (Cart, 0), "pid")
+        server = weakref.ref(node.procs[pid].server.module)
+        horde.stop("carts", (Cart, 0))
+        eventually(lambda: horde.call("carts", (Cart, 1), 1) and server() is None, 30.0)
+        terms = [one for one in gc.get_objects() if type(one) is ChildTerm]
+        assert not any(one.holder.node is node and one.holder.pid == pid for one in terms)
+    finally:
+        gc.enable()
 
 
 def test_the_limit_holds_when_keys_move(shop):
