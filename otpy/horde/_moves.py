@@ -288,6 +288,8 @@ class Moves:
 
     def _check_stopping(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
+        if move.has_finished and not move.loop.proc.alive:
+            return  # the news of its end waits in the mailbox of a busy server
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
             if move.why != "no_quorum" and (move.loop is None or move.loop.proc.alive):

@@ -721,6 +721,8 @@ def _may_add_key(state: State, identity: bytes) -> bool:
 
 def _staying(state: State) -> list[Key]:
     """Return the children that are not to stop yet. The keys of a shard then share a parcel."""
+    if len(state.moves.all) == len(state.tenures):
+        return []
     keys = sorted((key for key in state.horde.keys if key not in state.moves.all), key=shard_of)
     return keys + [key for key, stops in state.horde.children.local.items() if not stops]
 
