@@ -1,8 +1,6 @@
 """One ``otpy run`` with thousands of saved keys, beside a PostgreSQL with its default settings."""
 
 import os
-import subprocess
-import sys
 import time
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -12,6 +10,7 @@ import pytest
 
 from otpy.distribution.codec import decode
 from tests.drills.many_keys import PATIENT, TABLE
+from tests.drills.programs import answer, otpy_run
 from tests.election.servers import postgres
 
 pytestmark = [
@@ -39,31 +38,15 @@ def stored(server, kind):
     return [decode(state) for (state,) in server.sql("SELECT state FROM otpy_keys")]
 
 
-@contextmanager
 def running(server, kind, folder, interval=0):
     """Run ``many_keys.py``, with its warnings in the file "log"; give it and its node's pid."""
     store = server.url() if table_of(kind) == "otpy_keys" else ""
-    env = os.environ | {"URL": server.url(), "STORE": store, "INTERVAL": str(interval)}
-    env |= {"OTPY_DIRECTORY": str(folder / "nodes"), "OTPY_LOG_LEVEL": "warning"}
-    command = [sys.executable, "-m", "otpy", "run", "tests.drills.many_keys:children"]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with (
-        (folder / "log").open("w") as log,
-        subprocess.Popen(command, env=env, stderr=log, **pipes) as program,
-    ):
-        try:
-            yield program, answer(program)
-        finally:
-            program.kill()
-            print((folder / "log").read_text()[-4000:], file=sys.stderr)
+    variables = {"URL": server.url(), "STORE": store, "INTERVAL": interval}
+    return otpy_run("tests.drills.many_keys:children", folder / "log", **variables)
 
 
 def change(program, kind, keys, callers=50):
     print(kind, keys, callers, file=program.stdin, flush=True)
-
-
-def answer(program):
-    return int(program.stdout.readline())
 
 
 @pytest.mark.parametrize("kind", ["Threaded", *KINDS])
