@@ -36,6 +36,7 @@ TOMBSTONE_TIME = 24 * 3600.0  # seconds for which an ended child's key is kept f
 MAX_TOMBSTONES = 100_000  # keys
 LEAVING = "leaving"  # begins the key of a supervisor: True if it stops, else its ``max_children``
 LOST = "lost"  # begins the key of the supervisors that one has lost: see ``liveness.py``
+GONE = "gone"  # begins the key of a supervisor that a majority has lost: see ``liveness.py``
 MEMBERS = ("members", None)  # the key of the list of nodes that may have children
 UNLIMITED = -1
 LOAD = ("free", "assigned", "running", "ending")  # the states of the entries in ``owned``
@@ -70,6 +71,11 @@ class Table:
         """Return the entry that counts."""
         found = self.entries.get(key)
         return None if found is None else found[1]
+
+    def is_listed(self, key: Key) -> bool:
+        """Return whether a child has an entry, and has not ended."""
+        found = self.entries.get(key)
+        return found is not None and found[1].state != "ended"
 
     def spec(self, key: Key, entry: Entry) -> bytes:
         """Return the specification of a child, with the names of its fields if they are known."""
@@ -266,6 +272,7 @@ class Table:
         """Remove the keys of a supervisor that has ended."""
         self.map.delete((LEAVING, pid))
         self.map.delete((LOST, pid))
+        self.map.delete((GONE, pid))
         self._read_supervisor(pid)
 
 
