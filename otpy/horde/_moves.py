@@ -288,7 +288,7 @@ class Moves:
 
     def _check_stopping(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
-        if move.has_finished and not move.loop.proc.alive:
+        if move.has_finished and move.tenure.pid not in self.node.procs:
             return  # the news of its end waits in the mailbox of a busy server
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
