@@ -1,5 +1,6 @@
-"""``aio.horde.call``. A call to a known process avoids the greenlet of ``run_sync``."""
+"""``aio.horde.call``. Its first attempt avoids the costly greenlet of ``run_sync``."""
 
+from contextlib import suppress
 from typing import Any, TypeVar, overload
 
 from otpy.aio import _functions
@@ -7,8 +8,9 @@ from otpy.aio._run import own_process, process
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._requests import Request, Untyped
 from otpy.horde._horde import Name
+from otpy.horde._key_search import ONCE, Search
 from otpy.horde._key_values import KeyedChild
-from otpy.horde._keys import ONCE, TIMEOUT, Timeout, find_and_call, known_process
+from otpy.horde._keys import TIMEOUT, Timeout, find_and_call, known_process
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
@@ -54,11 +56,18 @@ async def call(
     if timeout is not TIMEOUT:
         timeout = check_timeout(timeout)
     began, failure = me.node.clock.now(), None
-    if (pid := known_process(me, horde, child)) is not None:
+    pid, left = known_process(me, horde, child), timeout
+    if pid is None:
+        search = Search(me, "call", horde, child, (request,), timeout, began)
+        with suppress(CallExit):  # ``find_and_call`` asks again
+            for server, question in search.questions(starts=True):
+                search.answer = await _functions.call(server, question, search.left(), ONCE)
+        pid, left = search.found(), search.left()
+    if pid is not None:
         departures, ticket = me.node.own(Departures), None
         try:
             ticket = departures.begin(me.node, pid)
-            return await _functions.call(pid, request, timeout, ONCE)
+            return await _functions.call(pid, request, left, ONCE)
         except CallExit as error:
             failure = error
         finally:

@@ -1,51 +1,43 @@
 """A process for each key: ``horde.call``, ``cast``, ``stop``, ``delete`` and ``stored_keys``."""
 
-from contextlib import suppress
 from math import inf
 from typing import Any, TypeVar, overload
 
 from otpy import gen_server
-from otpy.behaviours._children import start_error
 from otpy.behaviours._handover import call_once, call_waiting
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import decode, encode
-from otpy.horde._horde import LOCATOR, Name, find
-from otpy.horde._key_locator import MAX_HOPS, hosted, possible_hosts
-from otpy.horde._key_router import cause, router
+from otpy.horde._horde import LOCATOR, Name
+from otpy.horde._key_locator import possible_hosts
+from otpy.horde._key_router import router
+from otpy.horde._key_search import ONCE, Search, checked_key
 from otpy.horde._key_targets import Targets, is_of
-from otpy.horde._key_values import DELETED, KeyedChild, described, identity
-from otpy.horde._machines.routes import Key, Target
+from otpy.horde._key_values import DELETED, KeyedChild, identity
 from otpy.horde._saved_key_loop import SavedKeyLoop
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import (
-    AlreadyStarted,
     BadArgument,
     CallExit,
-    CallTimeout,
     ChildError,
     NotHandled,
-    NotHandledTimeout,
     StartError,
     StoreError,
     maybe_handled,
     with_request,
 )
-from otpy.terms.handover import Proof
 from otpy.terms.names import At, local_key
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import MAILBOX_FULL, NOPROC, NORMAL, is_shutdown, is_word
+from otpy.terms.reasons import NOPROC, NORMAL, is_word
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple, is_whole
+from otpy.terms.values import Seconds, in_seconds, is_whole
 
 R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
 HOST_PAUSE = 0.2  # seconds between two searches for a node that has the store
-DIRECT_ATTEMPTS = 3  # later ones use the router, which pauses for a key that keeps ending
 Timeout = Seconds | None
-ONCE: Any = Proof.ANY
 
 
 @overload
@@ -98,7 +90,7 @@ def find_and_call(
     failure: CallExit | None,
 ) -> Any:
     """Go on with a call whose process is not known, or whose first attempt has failed."""
-    search = _Request(me, "call", horde, child, (request,), timeout, began)
+    search = Search(me, "call", horde, child, (request,), timeout, began)
     if failure is not None:
         with_request(failure, search.called)
         if not isinstance(failure, NotHandled):
@@ -130,7 +122,7 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     ``Busy`` where a coroutine would have to wait.
     """
     me = current()
-    key, body = _key(me, horde, child), encode(request)
+    key, body = checked_key(me, horde, child), encode(request)
     router(me.node)
     me.node.own(Targets).cast(me, key, child, body)
 
@@ -143,7 +135,7 @@ def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     saved; a new process then keeps trying.
     """
     me = current_for_blocking("horde.stop")
-    request = _Request(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
+    request = Search(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
     request.stop(NORMAL, starts=False)
 
 
@@ -157,7 +149,7 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
     """
     me = current_for_blocking("horde.delete")
-    request = _Request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
+    request = Search(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
     _check_stored("delete", child[0])
     if isinstance(me.server, SavedKeyLoop) and is_of(me, request.key):
         if me.server.is_ending:
@@ -187,7 +179,7 @@ def stored_keys(
     """
     me = current_for_blocking("horde.stored_keys")
     timeout = check_timeout(timeout)
-    _key(me, horde, (cls, None))
+    checked_key(me, horde, (cls, None))
     _check_stored("stored_keys", cls)
     if not is_whole(limit, 1):
         raise BadArgument(f"limit={shown(limit)}; expected an int above 0")
@@ -198,7 +190,7 @@ def stored_keys(
 def process_of(horde: str, child: KeyedChild) -> Pid:
     """Wait for the process of a key, which starts if there is none. Raises as ``call``."""
     me = current()
-    pid = _Request(me, "call", horde, child, (), None, me.node.clock.now()).find()
+    pid = Search(me, "call", horde, child, (), None, me.node.clock.now()).find()
     assert pid is not None
     return pid
 
@@ -232,138 +224,3 @@ def _ask_table(me: Process, horde: Name, timeout: float | None, *query: Any) -> 
             raise BadArgument(f"the horde {name} has no store=")
         wait_until(me, lambda _: None, min(until, now() + HOST_PAUSE))
     raise StoreError(f"the store of the horde {name} was not reached: {why}")
-
-
-def _key(me: Process, horde: Name, child: KeyedChild) -> Key:
-    key = local_key(horde), identity(child)
-    if me.node.router is None:
-        find(me.node, horde)  # no other node can run it
-    return key
-
-
-class _NoProcess(Exception):
-    """Ends the attempts to stop a key that does not run."""
-
-
-class _Request:
-    """A request that must look for the process of its key."""
-
-    def __init__(
-        self,
-        me: Process,
-        function: str,
-        horde: Name,
-        child: KeyedChild,
-        arguments: tuple[Any, ...],
-        timeout: float | None,
-        began: float,
-    ) -> None:
-        check_timeout(timeout)
-        self.node, self.child, self.targets = me.node, child, me.node.own(Targets)
-        self.attempts = 0  # processes that were found, and did not handle it
-        self.key = _key(me, horde, child)
-        router(me.node)  # a stopping node waits only for the casts of a router that ran before
-        self.called = ("horde", function, (horde, child, *arguments, timeout))
-        self.deadline = None if timeout is None else began + timeout
-
-    def left(self) -> float | None:
-        """Return the seconds until the timeout."""
-        return None if self.deadline is None else max(0.0, self.deadline - self.node.clock.now())
-
-    def stop(self, reason: Any, starts: bool) -> None:
-        """Stop the process, or its successor if it moves meanwhile."""
-
-        def find() -> Pid:
-            if (pid := self.find(starts)) is None:
-                raise _NoProcess
-            return pid
-
-        def attempt(pid: Pid, _request: None, timeout: float | None, _proof: int) -> None:
-            try:
-                gen_server.stop(pid, reason, timeout)
-            except CallExit as error:
-                if is_shutdown(error.reason) or is_word(error.reason, NOPROC):  # it has moved
-                    raise NotHandled(error.reason) from None
-                raise
-
-        with suppress(_NoProcess):
-            call_waiting(attempt, find, None, self.left(), self.called)
-        self.targets.forget(self.key, self.child)
-
-    def find(self, starts: bool = True) -> Pid | None:
-        """Wait for the process of the key. Without ``starts``, return None if it has none."""
-        key, targets = self.key, self.targets
-        is_repeated, self.attempts = self.attempts > 0, self.attempts + 1
-        if is_repeated:
-            targets.forget(key, self.child)
-        has_casts = key in targets.backlogs or key in targets.routes
-        match None if has_casts or self.attempts > DIRECT_ATTEMPTS else self._ask_servers(starts):
-            case (str("found"), Pid() as pid):
-                targets.remember(key, self.child, pid)
-                return pid
-            case (str("absent"),):
-                return None
-            case (str("failed"), _, failure) if failure is not None:
-                raise self._error(failure)
-            case (str("pending" | "failed"), str() as why, *_):
-                return self._ask_router(starts, is_repeated, why)
-            case _:
-                return self._ask_router(starts, is_repeated, None)
-
-    def _ask_servers(self, starts: bool) -> Any:
-        """Return the answer of the server that should know the key, or None if there is none."""
-        (name, identity), found = self.key, hosted(self.node, self.key[0])
-        server = self.targets.owner(self.key) if found is None else found.server_for(identity)
-        if server is None:
-            return None
-        if found is not None:
-            found.has_keys = True  # for a listing right after this request
-        for _ in range(MAX_HOPS):
-            try:
-                request = ("locate", identity, None, starts)
-                answer = gen_server.call(server, request, self.left(), ONCE)
-            except CallTimeout:
-                return "pending", f"it is starting or moving, or {server.node} does not answer"
-            except CallExit:
-                break
-            if answer[0] != "ask":
-                return answer
-            server = answer[1]
-            if found is None:
-                self.targets.learn(name, answer[2])
-        return None
-
-    def _ask_router(self, starts: bool, is_repeated: bool, why: str | None) -> Pid | None:
-        if why is None or self.left() != 0:
-            request = ("find", self.key, self.child, is_repeated, starts)
-            try:
-                answer = gen_server.call(router(self.node), request, self.left())
-            except CallTimeout:
-                why = cause(self.node, self.key, why)
-            else:
-                if answer is None or isinstance(answer, Target):
-                    return None if answer is None else answer.pid
-                raise self._error(answer)
-        error = NotHandledTimeout("timeout", self.called)
-        error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
-        error.final = True
-        raise error
-
-    def _error(self, failure: Any) -> Exception:
-        if not is_tuple(failure):
-            return ChildError(failure)
-        if failure[0] != MAILBOX_FULL:
-            return self._start_error(failure[1])
-        refused = NotHandled(failure, self.called)
-        refused.final = True
-        return refused
-
-    def _start_error(self, reason: Any) -> StartError:
-        error = start_error(reason)
-        if not isinstance(error, AlreadyStarted):
-            return error
-        return StartError(
-            reason,
-            f"{described(self.key[0], self.child)} did not start, because {error.pid!r} has its "
-            "name; the process of a key needs no name, or one of its own: name=lambda key: ...",
-        )
