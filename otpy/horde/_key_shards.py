@@ -5,7 +5,6 @@ the key about the others, and they compare their processes. One with an entry go
 that has had a request or begun with a state; otherwise the later one.
 """
 
-import logging
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
@@ -185,7 +184,8 @@ class Shards:
             for identity in identities:
                 if identity not in packed and not self.state.keys.has(identity):
                     why = f"{pid.node} ended before it had handed it over"
-                    self.state.reports.lost(identity, why, logging.WARNING)
+                    text = "has lost any unsaved state of %s, such as %s: " + why.replace("%", "%%")
+                    self.state.reports.count(identity, text)
         elif self.is_announced:
             text = "%s has lost the node %s, whose keys start again; unsaved state is lost"
             LOG.warning(text, self.state.reports.title, pid.node)

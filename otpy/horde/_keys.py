@@ -66,6 +66,8 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
     began, failure = me.node.clock.now(), None
     if (pid := known_process(me, horde, child)) is not None:
         try:
+            if pid.node == me.pid.node:  # only another node can depart
+                return gen_server.call(pid, request, timeout, ONCE)
             return call_once(me, gen_server.call, pid, request, timeout, ONCE)
         except CallExit as error:
             failure = error

@@ -1,8 +1,8 @@
 """The supervisor of one child of a horde.
 
-Each child has a runner of its own. So a slow or hanging start delays no other child, and a child
-that keeps failing pauses alone. The runner reports to the horde's server, its parent, what becomes
-of the child.
+Each child has a runner of its own, except most keys (``_key_host.py``). So a slow or hanging start
+delays no other child, and a child that keeps failing pauses alone. The runner reports to the
+horde's server, its parent, what becomes of the child.
 
 | the child | the runner |
 |---|---|
