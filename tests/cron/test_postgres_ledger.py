@@ -3,7 +3,7 @@
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -261,8 +261,15 @@ def test_a_connection_that_the_server_has_closed_is_replaced_at_once(place, open
 
 def test_tables_that_were_dropped_are_made_again(place, start, caplog):  # noqa: F811
     start((RARELY, notify(process.self_pid()), {"name": "job"}), poll=0.05)
-    drop = f"SELECT pg_advisory_xact_lock({LOCK_NUMBER}); DROP TABLE {', '.join(TABLES)}"
-    place.sql(drop)
+    tables = ", ".join(TABLES)
+
+    def drop():  # a wait for the tables could deadlock with a reader, which takes no advisory lock
+        with suppress(psycopg.errors.LockNotAvailable):
+            lock = f"SELECT pg_advisory_xact_lock({LOCK_NUMBER}); LOCK TABLE {tables} NOWAIT"
+            place.sql(f"{lock}; DROP TABLE {tables}")
+            return True
+
+    eventually(drop)
     eventually(lambda: "has lost rows" in caplog.text)
     assert cron.run_now("job") == next_slot().id
 
