@@ -36,6 +36,7 @@ ONCE: Any = Proof.ANY
 
 
 def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
+    """Return a key as routers know it. Raises ``BadArgument`` and ``NotRegistered``."""
     key = local_key(horde), identity(child)
     if me.node.router is None:
         find(me.node, horde)  # no other node can run it
@@ -159,7 +160,7 @@ class Search:
                 raise self._error(answer)
         error = NotHandledTimeout("timeout", self.called)
         error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
-        error.final = True
+        error.final = True  # which ends the attempts
         raise error
 
     def _error(self, failure: Any) -> Exception:

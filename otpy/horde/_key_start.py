@@ -133,7 +133,7 @@ def start(horde: str, child: KeyedChild) -> Any:
 
 
 def _loop(found: Horde, tenure: Tenure, module: Any, *arguments: Any) -> KeyLoop:
-    has_callbacks = hasattr(type(module), "save_state")
+    has_callbacks = hasattr(module.__class__, "save_state")
     hand_off: tuple[Any, ...] = tenure.handed_over or ()
     tenure.handed_over = None
     if hand_off and hand_off[0] == SAVED_HAND_OFF:
