@@ -13,6 +13,7 @@ from otpy import (
     process,
     self_pid,
     supervisor,
+    sys,
 )
 from otpy.testing.plugin import Reports
 from tests.conformance.applications import (
@@ -116,6 +117,7 @@ def test_app_09_the_crash_of_a_temporary_application_is_only_reported(
         load("shop", (Bare, "shop"))
         application.start("shop")
         end("shop", "crash")
+        sys.get_state("application_controller")  # it logs after it has updated its tables
 
     run(body)
     [ended] = [text for text in capture_reports.texts if "exited" in text][:1]
