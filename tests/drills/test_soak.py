@@ -11,6 +11,7 @@ import pytest
 
 from otpy.runtime.dead_pids import DeadPids
 from otpy.testing import Drill
+from tests.drills import soak  # noqa: F401 - an error of a node may name its classes
 from tests.drills.census import census, growing
 
 # Replicas forget a node in several steps, and each waits ten minutes for nodes killed meanwhile.

@@ -29,7 +29,9 @@ from otpy.terms.values import is_tuple
 Key = Any
 Vector = dict[Pid, int]
 MAX_EARLY_CHANGES = 100  # changes that wait; the next exchange of vectors replaces those beyond
-MAX_DROPPED_REPLICAS = 100  # numbers of ended replicas without any version that are remembered
+# Numbers of ended replicas without any version that are remembered. Other members may name one for
+# half an hour more, and their changes wait for as long if it is forgotten here.
+MAX_DROPPED_REPLICAS = 1_000
 ALL = float("inf")
 
 
@@ -263,7 +265,9 @@ class ReplicatedMap:
                 self.vector[replica] = number
                 self.dropped.pop(replica, None)
         for replica, number in changes.dropped.items():
-            if number > self.seen(replica):
+            known = self.seen(replica)
+            # A number that was forgotten here must not return, and push out a more recent one.
+            if number > known and (known or len(self.dropped) < MAX_DROPPED_REPLICAS):
                 self.vector.pop(replica, None)
                 self._remember(replica, number)
         for replica, number in changes.floor.items():
