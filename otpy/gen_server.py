@@ -24,8 +24,10 @@ from otpy.behaviours._calls import (
     unsent,
 )
 from otpy.behaviours._handover import call_name
+from otpy.behaviours._methods import refusal, request
 from otpy.behaviours._requests import (
     KINDS,
+    Failure,
     PendingResponse,
     Request,
     RequestId,
@@ -48,9 +50,9 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, start_and_wait
 from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
 from otpy.behaviours.isolation import isolation_of
-from otpy.behaviours.results import CallResult, InitResult, Next, Ok, Stop
+from otpy.behaviours.results import CallResult, InitResult, Next, NoReply, Ok, Reply, Stop
 from otpy.process import Dest
-from otpy.runtime._current import THREAD, current, current_for_blocking
+from otpy.runtime._current import THREAD, current, current_for_blocking, running_task
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import Overflow, limit_options
@@ -128,6 +130,7 @@ class GenServer(CallbackModule, Generic[S]):
         *CallbackModule._otpy_own_options,
     )
     _otpy_every: ClassVar[float | None] = None
+    _otpy_results: ClassVar[tuple[type, ...]] = (Reply, NoReply, Stop)
 
     def __init_subclass__(
         cls,
@@ -168,12 +171,17 @@ class GenServer(CallbackModule, Generic[S]):
 
     def handle_call(self, request: Any, from_: From, state: S, /) -> CallResult[S]:
         """Handle a call: return ``Reply``, ``NoReply`` (and call ``reply`` later) or ``Stop``."""
+        if self._otpy_methods:
+            return refusal(_only_methods(self))
         raise RuntimeError(
             f"attempted to call GenServer {_me()} but no handle_call clause was provided"
         )
 
     def handle_cast(self, request: Any, state: S, /) -> Next[S]:
         """Handle a cast: return ``NoReply``, ``Stop``, or None to keep the state."""
+        if self._otpy_methods:
+            LOG.error("The cast %s is dropped: %s", shown(request), _only_methods(self))
+            return None
         raise RuntimeError(
             f"attempted to cast GenServer {_me()} but no handle_cast clause was provided"
         )
@@ -250,6 +258,11 @@ class GenServer(CallbackModule, Generic[S]):
 
 def _me() -> str:
     return called(current())
+
+
+def _only_methods(server: GenServer[Any]) -> str:
+    name = type(server).__qualname__
+    return "expected " + " or ".join(f"{name}.{method}(...)" for method in server._otpy_methods)
 
 
 # Starting.
@@ -417,7 +430,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
                 raise timed_out(me, pid, server, request, timeout)
     ok, value = me.reply
     me.reply = None
-    if ok:
+    if ok and type(value) is not Failure:
         return value
     raise call_exit(value, server, request, timeout)
 
@@ -439,7 +452,7 @@ def _traced_call(
         tag = me.ask(pid, "call", request, sending.to(pid), wait, deadline)
         left = timeout if deadline is None else deadline - me.node.clock.now()
         ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
-        if ok:
+        if ok and type(value) is not Failure:
             return value
         if value is TIMED_OUT:
             raise timed_out(me, pid, server, request, timeout)
@@ -502,6 +515,20 @@ def _traced_cast(
         if dest is not None:
             signal = CastSignal(me.pid, dest, request, sending.to(dest))
             me.node.delivery.send_signal(me, signal)
+
+
+def caller() -> From:
+    """Return the ``from_`` of the call that this server is handling, to ``reply`` to it later.
+
+    If there is none, as in a cast, a reply to the result is discarded. Raises ``BadArgument``
+    outside of a server's callback, also in a task that the callback has started.
+    """
+    me = current()
+    if not isinstance(me.server, Loop) or running_task() not in (None, getattr(me, "task", None)):
+        raise BadArgument("call gen_server.caller() in the method itself, and pass its result on")
+    if me.handling is None or me.server.starter is me.handling:
+        return From(me.pid, next(me.node.numbers), me.pid)
+    return me.handling
 
 
 def reply(from_: From, value: Any) -> None:
@@ -599,7 +626,7 @@ def multi_call(
             if response is None:
                 break
             _, number = asked.of(response)
-            if response.ok:
+            if response.ok and type(response.value) is not Failure:
                 replies[number] = response.value
     finally:
         if me.alive and not asked.empty:
@@ -619,6 +646,7 @@ __all__ = [
     "RequestIds",
     "abcast",
     "call",
+    "caller",
     "cast",
     "check_response",
     "enter_loop",
@@ -629,6 +657,7 @@ __all__ = [
     "reqids_new",
     "reqids_size",
     "reqids_to_list",
+    "request",
     "send_request",
     "start",
     "start_link",

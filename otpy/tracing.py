@@ -30,6 +30,7 @@ from opentelemetry.trace import Span, SpanKind, Status, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 import otpy
+from otpy.behaviours._methods import MethodCall
 from otpy.runtime.process_state import Call, Process, Timed
 from otpy.runtime.reports import class_of, user_function
 from otpy.runtime.traces import TRACING, Trace
@@ -280,7 +281,7 @@ def _class_at(me: Process, dest: Pid | At) -> str | None:
 
 def _method(kind: str | None, request: Any) -> str:
     """Return the name of a span: the classes of the server and the request, ``shop.Orders/Buy``."""
-    called = type(request).__name__
+    called = request.name if type(request) is MethodCall else type(request).__name__
     return called if kind is None else f"{kind}/{called}"
 
 

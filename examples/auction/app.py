@@ -13,7 +13,7 @@ from typing import Annotated
 
 from fastapi import FastAPI, HTTPException, Query
 
-from examples.auction.auction import Auction, Bid, Lot, Open, Show, children
+from examples.auction.auction import Auction, Lot, children
 from otpy import aio, asgi
 
 YEAR = 365 * 24 * 3600
@@ -23,19 +23,19 @@ app = FastAPI(lifespan=asgi.lifespan(children, strategy="one_for_one", node="auc
 
 @app.put("/auctions/{item}", status_code=204)
 async def open_auction(item: str, seconds: Annotated[float, Query(gt=0, le=YEAR)]) -> None:
-    if not await aio.horde.call("auctions", (Auction, item), Open(seconds)):
+    if not await aio.horde.call("auctions", (Auction, item), Auction.open(seconds)):
         raise HTTPException(409, "the item already has an auction")
 
 
 @app.post("/auctions/{item}/bids", status_code=204)
 async def bid(item: str, bidder: str, price: int) -> None:
-    if not await aio.horde.call("auctions", (Auction, item), Bid(bidder, price)):
+    if not await aio.horde.call("auctions", (Auction, item), Auction.bid(bidder, price)):
         raise HTTPException(409, "the bid is too low, or the auction is not open")
 
 
 @app.get("/auctions/{item}")
 async def show(item: str) -> Lot:
-    lot = await aio.horde.call("auctions", (Auction, item), Show())
+    lot = await aio.horde.call("auctions", (Auction, item), Auction.show())
     if lot.status == "unknown":
         raise HTTPException(404, "the item has no auction")
     return lot

@@ -5,14 +5,13 @@ import time
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from otpy import GenServer, NoReply, Ok, Reply, horde
-from otpy.gen_server import Request
+from otpy import GenServer, Ok, gen_server, horde
 
 STORE = os.environ.get("AUCTION_STORE", "sqlite:///auctions.db")
 children = [horde.child_spec(name="auctions", store=STORE, idle_timeout=60)]
 
 
-@dataclass(frozen=True)
+@dataclass
 class Lot:
     item: str
     status: Literal["unknown", "open", "closed"] = "unknown"
@@ -21,44 +20,33 @@ class Lot:
     price: int = 0
 
 
-@dataclass(frozen=True)
-class Open(Request[bool]):
-    seconds: float
-
-
-@dataclass(frozen=True)
-class Bid(Request[bool]):
-    bidder: str
-    price: int
-
-
-@dataclass(frozen=True)
-class Show(Request[Lot]):
-    pass
-
-
 class Auction(GenServer[Lot], green=True):
     """The auction of one item. The horde saves each change before the reply."""
 
     def init(self, item: str) -> Ok[Lot]:
         return Ok(Lot(item))
 
-    def handle_call(self, request: Open | Bid | Show, from_: object, lot: Lot) -> Reply[Lot]:
-        # After an outage, a late bid can arrive before the overdue alarm.
-        takes_bids = lot.status == "open" and time.time() < lot.ends_at
-        match request:
-            case Open(seconds) if lot.status == "unknown":
-                ends_at = time.time() + seconds
-                horde.set_alarm(seconds)
-                return Reply(True, replace(lot, status="open", ends_at=ends_at))
-            case Bid(bidder, price) if takes_bids and price > lot.price:
-                return Reply(True, replace(lot, bidder=bidder, price=price))
-            case Show():
-                return Reply(lot)
-            case _:
-                return Reply(False)
+    @gen_server.request
+    def open(self, lot: Lot, seconds: float) -> bool:
+        if lot.status != "unknown":
+            return False
+        lot.status, lot.ends_at = "open", time.time() + seconds
+        horde.set_alarm(seconds)
+        return True
 
-    def handle_alarm(self, lot: Lot) -> NoReply[Lot]:
+    @gen_server.request
+    def bid(self, lot: Lot, bidder: str, price: int) -> bool:
+        # After an outage, a late bid can arrive before the overdue alarm.
+        if lot.status != "open" or time.time() >= lot.ends_at or price <= lot.price:
+            return False
+        lot.bidder, lot.price = bidder, price
+        return True
+
+    @gen_server.request
+    def show(self, lot: Lot) -> Lot:
+        return replace(lot)  # a copy, because later bids change the state
+
+    def handle_alarm(self, lot: Lot) -> None:
         # This can run twice, so a real payment would use the item as its idempotency key.
         print(f"{lot.item} goes to {lot.bidder or 'nobody'} for {lot.price}", flush=True)
-        return NoReply(replace(lot, status="closed"))
+        lot.status = "closed"

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from examples.auction.auction import Auction, Bid, Open, Show, children
+from examples.auction.auction import Auction, children
 from otpy import horde, hours, minutes, process, supervisor
 from otpy.testing import ClusterSimulation, Simulation
 
@@ -16,16 +16,16 @@ def ask(request: Any) -> Any:
 def test_the_highest_bid_wins_after_an_hour(capsys: pytest.CaptureFixture[str]) -> None:
     def body() -> None:
         supervisor.start_link(children)
-        assert not ask(Bid("ann", 10))
-        assert ask(Open(hours(1)))
-        assert ask(Bid("ann", 10))
+        assert not ask(Auction.bid("ann", 10))
+        assert ask(Auction.open(hours(1)))
+        assert ask(Auction.bid("ann", 10))
         process.sleep(minutes(55))
-        assert ask(Bid("bob", 20))
-        assert not ask(Bid("ann", 20))
-        assert not ask(Open(hours(1)))
+        assert ask(Auction.bid("bob", 20))
+        assert not ask(Auction.bid("ann", 20))
+        assert not ask(Auction.open(hours(1)))
         process.sleep(minutes(5) + 1)
         assert capsys.readouterr().out == "vase goes to bob for 20\n"
-        assert ask(Show()).status == "closed"
+        assert ask(Auction.show()).status == "closed"
 
     Simulation(seed=1).run(body, limit=hours(2))
 
@@ -33,8 +33,8 @@ def test_the_highest_bid_wins_after_an_hour(capsys: pytest.CaptureFixture[str]) 
 def test_a_late_bid_is_refused_even_if_the_alarm_is_late_too() -> None:
     sim = ClusterSimulation(seed=1, start=lambda: supervisor.start_link(children))
     sim.wait(sim.meshed)
-    assert sim.run(ask, Open(hours(30 * 24)))
+    assert sim.run(ask, Auction.open(hours(30 * 24)))
     sim.jump_clock(hours(30 * 24))
-    assert not sim.run(ask, Bid("ann", 10))
+    assert not sim.run(ask, Auction.bid("ann", 10))
     sim.let_pass(30)
-    assert sim.run(ask, Show()).status == "closed"
+    assert sim.run(ask, Auction.show()).status == "closed"

@@ -13,7 +13,7 @@ from otpy import gen_server, gen_statem, task
 from otpy.aio._run import own_process, persistent_process, process, receiver
 from otpy.behaviours import _calls
 from otpy.behaviours._calls import call_exit
-from otpy.behaviours._requests import Request, Untyped
+from otpy.behaviours._requests import Failure, Request, Untyped
 from otpy.behaviours._start import entered, entered_server
 from otpy.behaviours.results import UNSET
 from otpy.gen_server import GenServer
@@ -117,7 +117,7 @@ async def call(
     if reply is None:
         raise _calls.timed_out(me, dest, server, request, timeout)
     ok, value = reply
-    if ok:
+    if ok and type(value) is not Failure:
         return value
     raise call_exit(value, server, request, timeout)
 

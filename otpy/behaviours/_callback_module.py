@@ -7,6 +7,7 @@ A subclass owns its namespace. So whatever otpy keeps in these classes for itsel
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Literal, Unpack, get_args
 
+from otpy.behaviours._methods import Methods, methods_of
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
 from otpy.behaviours.isolation import Isolation
 from otpy.runtime.arguments import check_flag
@@ -135,6 +136,8 @@ class ChildClass:
     _otpy_takes_name: ClassVar[bool] = False
     _otpy_name: ClassVar[tuple[Any]] = (None,)  # in a tuple, so that a function is no method
     _otpy_hides_state: ClassVar[bool] = False
+    _otpy_methods: ClassVar[Methods] = {}  # the methods that are requests
+    _otpy_results: ClassVar[tuple[type, ...]] = ()  # what these may return besides a plain reply
 
     def __init_subclass__(
         cls,
@@ -165,6 +168,9 @@ class ChildClass:
                 f"{', '.join(most)} or {last}"
             )
         _warn_of_misspelt_start_link(cls)
+        cls._otpy_methods = methods_of(cls)
+        if cls._otpy_methods and not cls._otpy_results:
+            raise BadArgument(f"class {cls.__name__}: @gen_server.request needs a GenServer")
         try:
             cls._otpy_limit = limit_options(max_queue, overflow, cls._otpy_limit)
         except BadArgument as bad:
@@ -257,9 +263,9 @@ class CallbackModule(ChildClass):
             cls._otpy_interrupt = interrupt
         if stall_limit is not None:
             cls._otpy_stall_limit = checked_stall_limit(cls, stall_limit)
-        cls._otpy_is_async = any(
-            is_coroutine_function(getattr(cls, x)) for x in cls._otpy_callbacks()
-        )
+        callbacks = [getattr(cls, name) for name in cls._otpy_callbacks()]
+        callbacks += [method.function for method in cls._otpy_methods.values()]
+        cls._otpy_is_async = any(map(is_coroutine_function, callbacks))
         if cls._otpy_is_async:
             cls._otpy_kind = "async"
         elif kernel:

@@ -4,13 +4,14 @@ from typing import Any
 
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._handover import note_timeout
+from otpy.behaviours._requests import Failure
 from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.names import where
 from otpy.runtime.process_state import Interrupted, Process
-from otpy.terms.errors import CallExit, CallTimeout, NotHandled
+from otpy.terms.errors import CallExit, CallTimeout, NotHandled, maybe_handled
 from otpy.terms.handover import Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -41,8 +42,14 @@ def give_up(me: Process, dest: Pid | At, tag: int) -> None:
     me.node.delivery.send_signal(me, CancelCallSignal(me.pid, dest, me.pid.request(tag)))
 
 
-def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> CallExit:
-    """Return the error for a call that failed with ``reason``."""
+def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> Exception:
+    """Return the error for a call that failed with ``reason``, or whose reply is a ``Failure``."""
+    if type(reason) is Failure:
+        reason = reason.error
+        if isinstance(reason, NotHandled):  # the method's own call failed, so the method has run
+            return maybe_handled(reason)
+        if isinstance(reason, Exception):
+            return reason
     called = ("gen_server", "call", (server, request, timeout))
     if type(reason) is not Unhandled:
         failed = CallExit(reason, called)
@@ -53,7 +60,7 @@ def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> 
     return error
 
 
-def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
+def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> Exception:
     """Return the error for a call whose request was not sent."""
     why = Unhandled(reason, final=reason != NOPROC) if wait else reason
     return call_exit(why, server, request, timeout)

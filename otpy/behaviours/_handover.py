@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy.behaviours._departure import Departures
+from otpy.behaviours._methods import request_name
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.delivery import answer
@@ -147,7 +148,7 @@ def note_timeout(me: Process, dest: Any, server: Any, request: Any, timeout: flo
         "call_timed_out",
         pid=pid_text(me.pid),
         server=pid_text(server) if type(server) is Pid else name_text(server),
-        request=plain(request) if type(request) is str else class_name(type(request)),
+        request=plain(request) if type(request) is str else request_name(request),
         seconds=timeout,
         queued=None if target is None else queue_length(target),
         **{"class": None if kind is None else class_name(kind)},

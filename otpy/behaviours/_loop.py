@@ -20,6 +20,7 @@ from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._holders import allowance_of, is_cluster_wide
 from otpy.behaviours._machines.supervision import is_demotion
+from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._sys_protocol import Debug
 from otpy.runtime._current import is_cancelled
 from otpy.runtime._stalls import Allowance
@@ -171,6 +172,8 @@ def callback_for(item: Any) -> str | None:
     match item:
         case None:
             return None
+        case Call() | Cast() if type(item.request) is MethodCall:
+            return item.request.name
         case Call():
             return "handle_call"
         case Cast():

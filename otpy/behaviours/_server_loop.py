@@ -8,6 +8,7 @@ from otpy.behaviours import _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._holders import allowance_of
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
+from otpy.behaviours._methods import MethodCall, call_method, cast_method
 from otpy.behaviours._ticker import Ticker, stall_time
 from otpy.behaviours.results import (
     UNSET,
@@ -61,6 +62,10 @@ class Loop(BehaviourLoop):
     """The loop of one GenServer."""
 
     __slots__ = ("continuations", "fitted", "handle_call", "handle_cast", "state", "ticker")
+
+    # These take the place of ``handle_call`` and ``handle_cast`` for a decorated method's request.
+    call_method = call_method
+    cast_method = cast_method
 
     def __init__(
         self,
@@ -143,9 +148,10 @@ class Loop(BehaviourLoop):
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         if kind is Cast:
-            callback = self.handle_cast  # calling the local variable avoids a slow method look-up
+            request = item.request
+            callback = self.cast_method if type(request) is MethodCall else self.handle_cast
             try:
-                result: Next[Any] = callback(item.request, self.state)
+                result: Next[Any] = callback(request, self.state)
             except BaseException as error:  # noqa: BLE001 - ends this process, with a report
                 self.crash(error, item)
             if result is None:
@@ -181,7 +187,8 @@ class Loop(BehaviourLoop):
         if isinstance(item, TracedCall):
             work = partial(self._call, item)
         elif isinstance(item, TracedCast):
-            work = partial(self._run, self.handle_cast, item.request, item)
+            callback = self.cast_method if type(item.request) is MethodCall else self.handle_cast
+            work = partial(self._run, callback, item.request, item)
         else:
             message = item.message
             if self.fitted is not None:
@@ -193,9 +200,10 @@ class Loop(BehaviourLoop):
         proc = self.proc
         from_ = item.from_
         proc.handling = from_
-        callback = self.handle_call  # calling the local variable avoids a slow method look-up
+        request = item.request
+        callback = self.call_method if type(request) is MethodCall else self.handle_call
         try:
-            result: CallResult[Any] = callback(item.request, from_, self.state)
+            result: CallResult[Any] = callback(request, from_, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, item)
         if type(result) is Reply and result.timeout is None:  # as ``_call_done``, in less time
@@ -323,3 +331,15 @@ class Loop(BehaviourLoop):
             if rest is not None:
                 await rest
         self.continuations = None
+
+
+class ForwardingLoop(Loop):
+    """The loop of a server that passes all requests on, also those of decorated methods."""
+
+    __slots__ = ()
+
+    def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
+        return self.module.handle_call(request, from_, state)
+
+    def cast_method(self, request: MethodCall, state: Any, /) -> Any:
+        return self.module.handle_cast(request, state)

@@ -14,15 +14,33 @@ A state that is left out stays unchanged. ``timeout`` is seconds or a ``timedelt
 
 import enum
 from collections.abc import Awaitable
-from typing import Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 
 from otpy.terms.values import UNSET as UNSET
-from otpy.terms.values import Seconds, loads_old_pickles
+from otpy.terms.values import Seconds, is_tuple, loads_old_pickles
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
+if TYPE_CHECKING:
+    import typing_extensions
+
+    R_co = typing_extensions.TypeVar("R_co", covariant=True, default=Any)
+else:
+    R_co = TypeVar("R_co", covariant=True)  # defaults need Python 3.13
+
+
+class _WithReply:
+    """Makes the type of the reply optional at run time: ``Reply[S]`` is ``Reply[S, Any]``."""
+
+    __slots__ = ()
+
+    def __class_getitem__(cls, types: Any) -> Any:
+        given: Any = types if is_tuple(types) else (types,)
+        generic: Any = super()
+        lacks_reply = len(given) == 1 and cls in (Reply, Stop)
+        return generic.__class_getitem__((*given, Any) if lacks_reply else given)
 
 
 class Ok(msgspec.Struct, Generic[S_co], gc=False):
@@ -34,10 +52,10 @@ class Ok(msgspec.Struct, Generic[S_co], gc=False):
     hibernate: bool = False
 
 
-class Reply(msgspec.Struct, Generic[S_co], gc=False):
-    """Answer the call with ``reply``."""
+class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
+    """Answer the call with ``reply``. Its type is ``Reply[State]`` or ``Reply[State, Answer]``."""
 
-    reply: Any
+    reply: R_co
     state: S_co = UNSET
     timeout: Seconds | None = None
     continue_: Any = UNSET
@@ -53,12 +71,12 @@ class NoReply(msgspec.Struct, Generic[S_co], gc=False):
     hibernate: bool = False
 
 
-class Stop(msgspec.Struct, Generic[S_co], gc=False):
+class Stop(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
     """Run ``terminate``, then send the ``reply``, if there is one, and end with ``reason``."""
 
     reason: Any
     state: S_co = UNSET
-    reply: Any = UNSET
+    reply: R_co = UNSET
 
 
 @loads_old_pickles

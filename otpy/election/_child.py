@@ -12,6 +12,7 @@ from otpy.behaviours import _children
 from otpy.behaviours._handover import decline
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
@@ -65,7 +66,7 @@ def start_link(election: Election, spec: ChildSpec, *extra: Any) -> Pid:
     return gen_server.start_link(Candidate, (election, spec, extra))
 
 
-class CandidateLoop(LeaderLoop):
+class CandidateLoop(LeaderLoop, ForwardingLoop):
     """The loop of a candidate, whose election is an argument and not a class option."""
 
     __slots__ = ()

@@ -92,6 +92,7 @@ class GenStage(GenServer[S], Generic[S]):
     """
 
     _otpy_loop = StageLoop
+    _otpy_results = (*GenServer._otpy_results, Emit)
     _otpy_drains = True
     _otpy_needs_reserve = True
     _otpy_own_options = (*GenServer._otpy_own_options, "drain")

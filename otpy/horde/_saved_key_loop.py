@@ -17,6 +17,7 @@ from typing import Any, NoReturn
 from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import OwnItem
+from otpy.behaviours._methods import MethodCall, call_method
 from otpy.behaviours.results import NoReply, Reply
 from otpy.horde._key_loop import LOG, KeyLoop, Step
 from otpy.horde._key_saving import (
@@ -179,6 +180,11 @@ class SavedKeyLoop(KeyLoop):
             return KeyLoop.go_on(self, arg)
         self.batch = 0  # a reply does not wait for ``handle_continue``
         return self._then(self._changed(), partial(KeyLoop.go_on, self, arg))
+
+    def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
+        if self.saving.records_each_message:
+            return self._holding_reply(partial(call_method, self), request, from_, state)
+        return call_method(self, request, from_, state)
 
     def _holding_reply(self, callback: Callable[..., Any], *args: Any) -> Any:
         """Call ``handle_call``, and keep its reply until the state is saved."""

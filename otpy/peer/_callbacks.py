@@ -7,6 +7,7 @@ argument of ``continue_``, which stay here.
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy.behaviours._methods import MethodCall, call_method, cast_method
 from otpy.behaviours.results import IGNORE, UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
 from otpy.peer import _output
@@ -16,7 +17,7 @@ from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotSendable, ProcessExit
 from otpy.terms.pid import Pid
 from otpy.terms.signals import From
-from otpy.terms.values import in_seconds, is_seconds
+from otpy.terms.values import in_seconds, is_seconds, type_of
 
 if TYPE_CHECKING:
     from otpy.peer._child import Child
@@ -70,7 +71,10 @@ class Callbacks:
             return (UNREADABLE,), pack(str(error))
         assert talk.pid is not None
         from_ = From(Pid(*caller[1:]), tag, talk.pid)
-        result = self._run(self.module.handle_call, request, from_, self.state)
+        if type(request) is MethodCall:
+            result = self._run(call_method, self, request, from_, self.state)
+        else:
+            result = self._run(self.module.handle_call, request, from_, self.state)
         return self._result(result, (Reply, NoReply, Stop))
 
     def message(self, talk: Conversation, value: Packed, callback: str) -> Result:
@@ -79,6 +83,8 @@ class Callbacks:
             message = self.child.open(talk, value)
         except DecodeError as error:
             return (UNREADABLE,), pack(str(error))
+        if type(message) is MethodCall and callback == "handle_cast":
+            return self._next(self._run(cast_method, self, message, self.state))
         return self._next(self._run(getattr(self.module, callback), message, self.state))
 
     def tick(self, _talk: Conversation, _value: Packed) -> Result:
@@ -91,7 +97,7 @@ class Callbacks:
         return self._next(self._run(self.module.handle_continue, arg, self.state))
 
     def _next(self, result: Any) -> Result:
-        replies = isinstance(result, Stop) and result.reply is not UNSET
+        replies = issubclass(type_of(result), Stop) and result.reply is not UNSET
         return self._result(result, () if replies else (NoReply, Stop))
 
     def _result(self, result: Any, allowed: tuple[type, ...]) -> Result:

@@ -16,7 +16,7 @@ import msgspec
 from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.behaviours._handover import decline
 from otpy.behaviours._internal_server import refuse
-from otpy.behaviours._server_loop import Loop
+from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours.isolation import shutdown_of
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
@@ -64,7 +64,7 @@ def seal(item: Any) -> Any:
         raise NotSendable("message", str(error)) from None
 
 
-class IsolatedLoop(Loop):
+class IsolatedLoop(ForwardingLoop):
     """The loop of an isolated server. Raises ``StartError`` for what cannot reach the child."""
 
     __slots__ = ("changing", "item", "program", "sealed", "start_timeout", "workers")

@@ -16,6 +16,7 @@ from otpy.behaviours import isolation
 from otpy.behaviours._children import KEPT_ENDS, ChildCount, child_info
 from otpy.behaviours._internal_server import InternalServer, as_request, refuse
 from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours._start import begin_start
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
@@ -97,6 +98,7 @@ class Pool(InternalServer[Dispatcher], green=False):
     title = "Pool"
     log = LOG
     supervises = True
+    _otpy_loop = ForwardingLoop
     _otpy_needs_reserve = True
 
     def init(self, arg: Options, /) -> Any:

@@ -28,6 +28,7 @@ from tests.benchmarks import (
     ledgers,
     local,
     looks,
+    methods,
     names,
     pubsub,
     raft,
@@ -51,6 +52,7 @@ from tests.benchmarks.table import Figure, document, head, line
 
 ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "call": local.call,
+    "call_method": methods.call,
     "cast": local.cast,
     "start_stop": local.start_stop,
     "restart_latency": restarts.restart_latency,

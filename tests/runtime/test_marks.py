@@ -59,6 +59,7 @@ from otpy import sys as otpy_sys
 from otpy.beam import _functions as beam_functions
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import BehaviourLoop
+from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.election import Memory, MemoryServer
 from otpy.peer._server import IsolatedLoop
 from otpy.runtime import marks
@@ -546,6 +547,7 @@ def test_each_behaviour_kind_of_process_and_starter_has_a_place(node: Node, monk
     wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override
     wanted |= subclasses(BehaviourLoop)
     wanted |= {one for one in subclasses(Process) if not issubclass(one, TaskProcess)}
+    wanted -= {ForwardingLoop}  # other processes run the user's code
     wanted -= {IsolatedLoop}  # its callbacks run in an OS process, which is killed instead
     wanted -= {ReplyReceiver, SimulatedThreadProcess}  # they run no code on a real node
     assert {one for one in wanted if not any(issubclass(seen, one) for seen in OBJECTS)} == set()
@@ -623,6 +625,7 @@ def test_each_package_that_otpy_imports_is_known_as_a_dependency() -> None:
             elif isinstance(statement, ast.ImportFrom) and statement.module:
                 imported.add(statement.module)
     packages = {name.partition(".")[0] for name in imported}
+    packages -= {"typing_extensions"}  # only type checkers import it
     assert packages - sys.stdlib_module_names - {"otpy", "annotationlib"} <= DEPENDENCIES
 
 

@@ -14,6 +14,7 @@ from otpy.testing import eventually
 pytest.importorskip("opentelemetry.sdk", reason="there is no SDK of OpenTelemetry")
 
 from otpy import tracing
+from tests.behaviours.auctions import Auction, TooLow
 from tests.released.members import start_members
 from tests.released.released import FIRST
 from tests.telemetry import traced
@@ -124,6 +125,15 @@ def test_trace_02_a_span_says_which_server_and_which_request(node):
         assert span["rpc.system.name"] == "otpy"
         assert span["server.address"] == node.name
         assert span["status"] == "UNSET"
+
+
+def test_trace_02_a_span_names_a_decorated_method(node):
+    pid = gen_server.start(Auction, None)
+    with TRACER.start_as_current_span("order"):
+        gen_server.cast(pid, Auction.bid(5))
+        with pytest.raises(TooLow):
+            gen_server.call(pid, Auction.bid(5))
+    assert only("CLIENT")["name"] == only("SERVER")["name"] == name_of(Auction, "bid")
 
 
 def test_trace_02_a_call_ends_with_noproc_or_an_exception(node, quiet_log):

@@ -1,0 +1,273 @@
+"""Methods that are requests: ``@gen_server.request``.
+
+``Auction.bid(5)`` builds a ``MethodCall``, which travels like any other request. The server's loop
+gives it to ``call_method`` or ``cast_method``, in place of ``handle_call`` or ``handle_cast``.
+"""
+
+from collections.abc import Callable, Coroutine
+from functools import partial, wraps
+from types import CoroutineType, FunctionType, MethodType
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
+
+import msgspec
+
+from otpy.behaviours._requests import Failure, Request
+from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
+from otpy.runtime.logger import logger
+from otpy.terms.errors import BadArgument
+from otpy.terms.handover import Unhandled
+from otpy.terms.plain import class_name
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple, type_of
+
+P = ParamSpec("P")
+R = TypeVar("R")
+S = TypeVar("S")
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+LOG = logger("otpy.gen_server")
+Expected = type[Exception] | tuple[type[Exception], ...]
+KEY_CALLBACKS = ("hand_off", "handle_alarm", "load_state", "save_state")  # no base class has them
+
+
+class MethodCall(msgspec.Struct, Request[Any], frozen=True):
+    """The request to run a method. A server finds that by its name, so classes can be renamed."""
+
+    owner: str  # the name of the class, for reports
+    name: str
+    arguments: dict[str, Any]
+    optional: list[str]  # the sender's parameters with defaults, which a server may lack
+
+    def __repr__(self) -> str:
+        arguments = ", ".join(f"{name}={shown(value)}" for name, value in self.arguments.items())
+        return f"{self.owner}.{self.name}({arguments})"
+
+
+def request_name(request: object) -> str:
+    """Return what events call a request: its method, or else its class."""
+    if type(request) is MethodCall:
+        return f"{request.owner}.{request.name}"
+    return class_name(type(request))
+
+
+if TYPE_CHECKING:
+    Async = Coroutine[Any, Any, T]
+    Result = Reply[Any, R] | Stop[Any, R] | NoReply[Any]
+
+    class Builder(Generic[P, T_co]):
+        """The type of ``Auction.bid``, which derives the reply from the method's result ``T_co``.
+
+        A bare ``Result`` has its own overload, because mypy cannot match it to ``R | Result[R]``.
+        """
+
+        @overload
+        def __call__(
+            self: "Builder[P, NoReply[Any] | Async[NoReply[Any]]]", *args: P.args, **named: P.kwargs
+        ) -> Request[Any]: ...
+        @overload
+        def __call__(
+            self: "Builder[P, Result[R] | Async[Result[R]]]", *args: P.args, **named: P.kwargs
+        ) -> Request[R]: ...
+        @overload
+        def __call__(
+            self: "Builder[P, Async[R | Result[R]]]", *args: P.args, **named: P.kwargs
+        ) -> Request[R]: ...
+        @overload
+        def __call__(
+            self: "Builder[P, R | Result[R]]", *args: P.args, **named: P.kwargs
+        ) -> Request[R]: ...
+        def __call__(self, *args: Any, **named: Any) -> Any: ...
+
+
+class RequestMethod(Generic[S, P, T_co]):
+    """A decorated method. On its class it builds the request; on ``self`` it is a plain method."""
+
+    def __init__(self, function: Any, raises: Expected) -> None:
+        from otpy.runtime.signatures import signature  # ``inspect`` is slow to import
+
+        if not isinstance(function, FunctionType):
+            raise BadArgument(
+                f"gen_server.request({shown(function)}): expected a method that is defined with "
+                "def or async def; name expected exceptions with raises="
+            )
+        self.function, self.raises = function, raises
+        self.__doc__, self.__code__ = function.__doc__, function.__code__  # for help and stacks
+        whole = signature(function)
+        parameters = [*whole.parameters.values()]
+        own, named = parameters[:2], parameters[2:]
+        if sum(one.kind <= one.POSITIONAL_OR_KEYWORD for one in own) < 2 or any(
+            one.kind not in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY) for one in named
+        ):
+            raise BadArgument(
+                f"the request {function.__qualname__}{whole} must take self, the state, and then "
+                "only parameters that can be passed by name"
+            )
+        self.signature, self.state_name = whole.replace(parameters=named), own[1].name
+        self.positional = tuple(one.name for one in named if one.kind < one.KEYWORD_ONLY)
+        self.optional = [one.name for one in named if one.default is not one.empty]
+        self.known = frozenset(one.name for one in named)
+        self.required = self.known.difference(self.optional)
+        self.ignored: set[str] = set()  # the unknown arguments that have been logged
+        self.name = ""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        if not self.name:  # a second name is an alias
+            self.name, self.build = name, self._builder(owner.__name__, name)
+
+    def _builder(self, owner: str, name: str) -> Callable[..., MethodCall]:
+        positional, optional = self.positional, self.optional
+        checked: set[Any] = set()  # the forms of calls that are known to fit the signature
+
+        @wraps(self.function, updated=())
+        def build(*args: Any, **arguments: Any) -> MethodCall:
+            form = (len(args), *arguments) if arguments else len(args)
+            if form not in checked:
+                try:
+                    self.signature.bind(*args, **arguments)
+                except TypeError as error:
+                    passed = f"the server itself passes its state as {self.state_name!r}"
+                    raise TypeError(f"{owner}.{name}(): {error}; {passed}") from None
+                checked.add(form)
+            at = 0
+            for value in args:  # much faster than ``zip`` or ``enumerate`` for a few values
+                arguments[positional[at]] = value
+                at += 1  # noqa: SIM113
+            return MethodCall(owner, name, arguments, optional)
+
+        vars(build)["__signature__"] = self.signature
+        return build
+
+    @overload
+    def __get__(self, server: None, owner: type, /) -> "Builder[P, T_co]": ...
+    @overload
+    def __get__(self, server: object, owner: type, /) -> Callable[Concatenate[S, P], T_co]: ...
+    def __get__(self, server: object, owner: object = None, /) -> Any:
+        return self.build if server is None else MethodType(self.function, server)
+
+    def fitted(self, request: MethodCall) -> dict[str, Any] | str:
+        """Return the arguments that apply, or why none do: the sender may run another release."""
+        given, name = request.arguments, self.function.__qualname__
+        if self.required <= given.keys() <= self.known:
+            return given
+        unknown = given.keys() - self.known
+        if missing := self.required.difference(given):
+            return f"{name} needs the argument {min(missing)!r}"
+        if needed := unknown.difference(request.optional):
+            return f"{name} takes no argument {min(needed)!r}"
+        for one in sorted(unknown - self.ignored):
+            LOG.warning("%s has no parameter %r on this node, and runs without it", name, one)
+        self.ignored |= unknown
+        return {one: value for one, value in given.items() if one in self.known}
+
+
+Methods = dict[str, RequestMethod[Any, ..., Any]]
+Method = Callable[Concatenate[Any, S, P], T]
+
+
+@overload
+def request(method: Method[S, P, T], /) -> RequestMethod[S, P, T]: ...
+@overload
+def request(*, raises: Expected = ()) -> Callable[[Method[S, P, T]], RequestMethod[S, P, T]]: ...
+def request(method: Any = None, /, *, raises: Any = ()) -> Any:
+    """Make a method of a ``GenServer`` a request: ``def bid(self, state, price) -> bool``.
+
+    ``Auction.bid(5)`` then builds a ``Request[bool]`` for any function that calls or casts. The
+    server runs the method, which may be ``async def``, with its state and these arguments. The
+    result is the reply, which a cast discards. To replace the state, answer later or stop, return
+    ``Reply``, ``NoReply`` or ``Stop`` as from ``handle_call``.
+
+    ``raises`` is an exception class, or a tuple of them. These are raised in the caller, or logged
+    after a cast. The server continues, and keeps what the method has already changed. Any other
+    exception crashes it. ``receive_response`` returns an expected exception as the reason of an
+    "error", and ``multi_call`` lists its node among those without a reply.
+
+    A server that lacks the method, or a parameter that has no default, fails the call with
+    ``NotHandled(("unknown_request", why))``. Raises ``BadArgument``.
+    """
+    kinds = raises if is_tuple(raises) else (raises,)
+    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
+        raise BadArgument(
+            f"raises={shown(raises)}; expected a subclass of Exception, or a tuple of them"
+        )
+    if method is None:
+        return partial(request, raises=raises)
+    return RequestMethod[Any, ..., Any](method, kinds)
+
+
+def methods_of(cls: type) -> Methods:
+    """Return the requests of a class, with the inherited ones. Raises ``BadArgument``."""
+    found: Methods = {}
+    own = [base for base in cls.__mro__ if base.__module__.startswith("otpy.")]
+    for base in reversed(cls.__mro__[:-1]):
+        for name, value in () if base in own else vars(base).items():
+            if type(value) is RequestMethod:
+                found[name] = value
+            elif name in found or (
+                type(value) in (FunctionType, classmethod, staticmethod)
+                and type(getattr(value, "__wrapped__", None)) is RequestMethod
+            ):
+                raise BadArgument(
+                    f"class {cls.__name__}: {name} overrides or wraps a request, so it needs "
+                    "@gen_server.request as its outermost decorator"
+                )
+    for name in found:
+        if name in KEY_CALLBACKS or any(name in vars(base) for base in own):
+            raise BadArgument(f"class {cls.__name__}: otpy uses {name}, so it cannot be a request")
+    return found
+
+
+def refusal(why: str) -> Reply[Any]:
+    """Return the result that fails a call for which the server has no method."""
+    return Reply(Failure(Unhandled(("unknown_request", why), final=True)))
+
+
+# ``host`` has the server's object as its ``module``. It is a loop, or a child's ``Callbacks``.
+
+
+def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> Any:
+    """Run the method of a request, and return what ``handle_call`` would."""
+    server, arguments = host.module, request.arguments
+    method = server._otpy_methods.get(request.name)
+    if method is None:
+        return refusal(f"{type(server).__qualname__} has no request {request.name!r}")
+    if request.optional is not method.optional:  # or else this very method has checked it
+        arguments = method.fitted(request)
+        if isinstance(arguments, str):
+            return refusal(arguments)
+    try:
+        result = method.function(server, state, **arguments)
+    except method.raises as error:
+        return Reply(Failure(error))
+    if type(result) is CoroutineType:
+        return _awaited(server, result, method.raises)
+    return result if type(result) in server._otpy_results else Reply(result)
+
+
+async def _awaited(server: Any, result: Any, raises: Expected) -> Any:
+    try:
+        result = await result
+    except raises as error:
+        return Reply(Failure(error))
+    return result if type(result) in server._otpy_results else Reply(result)
+
+
+def cast_method(host: Any, request: MethodCall, state: Any, /) -> Any:
+    """Run the method of a request, and return what ``handle_cast`` would."""
+    result = call_method(host, request, None, state)
+    if type(result) is CoroutineType:
+        return _awaited_without_reply(request, result)
+    return _without_reply(request, result)
+
+
+async def _awaited_without_reply(request: MethodCall, result: Any) -> Any:
+    return _without_reply(request, await result)
+
+
+def _without_reply(request: MethodCall, result: Any) -> Any:
+    kind = type_of(result)
+    if kind is not Reply:
+        return result if kind is NoReply else msgspec.structs.replace(result, reply=UNSET)
+    if type(result.reply) is Failure:
+        name, why = request_name(request), result.reply.reason
+        LOG.error("The cast %s has failed: %s", name, why[1] if is_tuple(why) else shown(why))
+    return NoReply(result.state, result.timeout, result.continue_)
