@@ -57,6 +57,10 @@ def test_a_program_prints_what_its_comments_say(python, block):
     assert python("-c", block).splitlines() == PRINTED.findall(block)
 
 
+def test_the_durable_server_of_the_readme_continues_in_the_next_run(python):
+    assert [python("cart.py"), python("cart.py")] == ["1\n", "2\n"]
+
+
 def test_the_leader_of_the_readme_runs_on_one_node_and_then_on_the_next(start):
     a = start("report:children", "a")
     a.prints("only one node")
