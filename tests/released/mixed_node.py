@@ -165,6 +165,20 @@ def call(name: str, to: str, request: Any) -> Any:
     return gen_server.call(At(name, to), request, ANSWER_TIMEOUT)
 
 
+def call_method(name: str, to: str) -> str:
+    """Send it the request of a decorated method, which no release has; why the call fails."""
+
+    class Echo(GenServer):
+        @gen_server.request
+        def echo(self, state): ...
+
+    gen_server.cast(At(name, to), Echo.echo())
+    try:
+        return call(name, to, Echo.echo())
+    except otpy.CallExit as error:
+        return error.reason[0]
+
+
 def call_large(name: str, to: str) -> bool:
     """Call it with what travels in many pieces: many small values, and long bytes beside them."""
     request = [list(range(200_000)), b"x" * 3_000_000, {"text": "y" * 300_000}, b"z" * 100_000]

@@ -59,6 +59,13 @@ def test_calls_casts_and_messages_arrive(pair: Pair, near: str, far: str) -> Non
     assert heard == [["cast", 1], ["message", 2]]
 
 
+def test_the_request_of_a_decorated_method_fails_only_its_call(pair: Pair) -> None:
+    address = "echo without methods", pair["released"].name
+    pair["released"].ask("start_echo", address[0])
+    assert pair["current"].ask("call_method", *address) == "unreadable"
+    assert pair["current"].ask("call", *address, 1) == 1
+
+
 @BOTH_WAYS
 def test_a_message_of_many_fragments_arrives_whole(pair: Pair, near: str, far: str) -> None:
     server = f"large echo of {far}"

@@ -133,7 +133,7 @@ def test_trace_02_a_span_names_a_decorated_method(node):
         gen_server.cast(pid, Auction.bid(5))
         with pytest.raises(TooLow):
             gen_server.call(pid, Auction.bid(5))
-    assert only("CLIENT")["name"] == only("SERVER")["name"] == name_of(Auction, "bid")
+    assert only("CLIENT")["name"] == only("SERVER")["name"] == f"{Auction.__module__}.Auction/bid"
 
 
 def test_trace_02_a_call_ends_with_noproc_or_an_exception(node, quiet_log):
