@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from otpy.django._settings import is_testing, read_settings
 from otpy.runtime._current import current_or_none
+from otpy.runtime._default import offer_default_node
 from otpy.terms.names import NO_NODE
 from otpy.wsgi._worker import WORKER
 
@@ -26,4 +27,5 @@ def connected() -> Generator[None, None, None]:
         yield
         return
     with settings.start_node(port=0) as node, node.attached():  # the port belongs to a worker
+        offer_default_node(node)
         yield

@@ -120,6 +120,13 @@ def set_default_node(node: Node | None) -> None:
         _node = node
 
 
+def offer_default_node(node: Node) -> None:
+    """Let plain threads use ``node``, unless the program already uses another default node."""
+    with _lock:
+        if _node is None or _node is _borrowed or _node.state == "stopped":
+            set_default_node(node)
+
+
 def provide_default_node(provider: Callable[[], Node]) -> None:
     """Remove the default node, and have the next use of it call ``provider``."""
     global _node, _provider

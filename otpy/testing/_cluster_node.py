@@ -22,6 +22,7 @@ from otpy.distribution.mesh import Mesh
 from otpy.global_._server import SERVER
 from otpy.peer._loading import load
 from otpy.runtime._current import current
+from otpy.runtime._default import offer_default_node
 from otpy.runtime.node import Node
 from otpy.terms.defaults import SWITCH_INTERVAL
 from otpy.terms.errors import CallExit, NotSendable
@@ -57,6 +58,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     except BaseException as error:
         channel.send(0, "failed", encode(Crash.of(error)))
         raise
+    offer_default_node(node)
     try:
         with node.attached():
             channel.send(0, "runs")

@@ -22,6 +22,7 @@ from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
 from otpy.distribution.directory import NoDirectory
 from otpy.distribution.inbox import NO_FULL_COLLECTION
+from otpy.runtime._default import offer_default_node
 from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.node import Node
@@ -209,6 +210,7 @@ class Program:
             else:
                 node = open_node(name, node_options)
             self.causes.node = self.node = node
+            offer_default_node(node)
             self.health.begin(node)
             node.after_stop(lambda reason: self.events.put(("ended", reason)))
             with node.attached() as me:
