@@ -27,7 +27,6 @@ from otpy.behaviours._handover import call_name
 from otpy.behaviours._methods import refusal, request
 from otpy.behaviours._requests import (
     KINDS,
-    Failure,
     PendingResponse,
     Request,
     RequestId,
@@ -76,7 +75,7 @@ from otpy.terms.errors import (
     BadArgument,
     NotRegistered,
 )
-from otpy.terms.handover import Proof, tag_with
+from otpy.terms.handover import Failure, Proof, tag_with
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC, NORMAL
@@ -558,6 +557,13 @@ def reply(from_: From, value: Any) -> None:
         me.node.delivery.send_signal(me, cancel)
 
 
+def reply_error(from_: From, error: Exception) -> None:
+    """Answer a call later, as ``reply`` does, by raising ``error`` in the caller."""
+    if not isinstance(error, Exception):
+        raise BadArgument(f"reply_error(..., {shown(error)}): expected an exception")
+    reply(from_, Failure(error))
+
+
 def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
     """Stop a server with ``reason``, through its ``terminate``; return when it has ended.
 
@@ -653,6 +659,7 @@ __all__ = [
     "multi_call",
     "receive_response",
     "reply",
+    "reply_error",
     "reqids_add",
     "reqids_new",
     "reqids_size",

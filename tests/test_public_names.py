@@ -117,9 +117,9 @@ MODULES = [
         gen_server,
         """
         CallResult From GenServer InitResult Next Request RequestId RequestIds abcast call caller
-        cast check_response enter_loop multi_call receive_response reply reqids_add reqids_new
-        reqids_size reqids_to_list request send_request start start_link start_monitor stop
-        wait_response whereis
+        cast check_response enter_loop multi_call receive_response reply reply_error reqids_add
+        reqids_new reqids_size reqids_to_list request send_request start start_link start_monitor
+        stop wait_response whereis
         """,
     ),
     (

@@ -13,7 +13,7 @@ from otpy import gen_server, gen_statem, task
 from otpy.aio._run import own_process, persistent_process, process, receiver
 from otpy.behaviours import _calls
 from otpy.behaviours._calls import call_exit
-from otpy.behaviours._requests import Failure, Request, Untyped
+from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._start import entered, entered_server
 from otpy.behaviours.results import UNSET
 from otpy.gen_server import GenServer
@@ -36,7 +36,7 @@ from otpy.runtime.traces import TRACING
 from otpy.runtime.waiting import no_message, scan
 from otpy.task import Task
 from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop, with_request
-from otpy.terms.handover import Proof
+from otpy.terms.handover import Failure, Proof
 from otpy.terms.pid import Pid
 from otpy.terms.values import Seconds, in_seconds, type_of
 

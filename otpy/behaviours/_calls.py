@@ -4,7 +4,6 @@ from typing import Any
 
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._handover import note_timeout
-from otpy.behaviours._requests import Failure
 from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
@@ -12,7 +11,7 @@ from otpy.runtime.arguments import check_timeout
 from otpy.runtime.names import where
 from otpy.runtime.process_state import Interrupted, Process
 from otpy.terms.errors import CallExit, CallTimeout, NotHandled, maybe_handled
-from otpy.terms.handover import Unhandled
+from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NOPROC, is_word, same_reason

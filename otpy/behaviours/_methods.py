@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar,
 
 import msgspec
 
-from otpy.behaviours._requests import Failure, Request
+from otpy.behaviours._requests import Request
 from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
-from otpy.terms.handover import Unhandled
+from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of

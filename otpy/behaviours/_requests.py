@@ -5,8 +5,6 @@ from enum import Enum
 from functools import wraps
 from typing import Any, Generic, Literal, TypeVar, cast, overload
 
-import msgspec
-
 from otpy.behaviours.results import UNSET
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking
@@ -18,7 +16,7 @@ from otpy.runtime.traces import TRACING
 from otpy.runtime.waiting import Awaiting, check_instant, scan
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
-from otpy.terms.handover import Unhandled
+from otpy.terms.handover import Failure
 from otpy.terms.messages import Response
 from otpy.terms.names import At, Global, Via, local_key
 from otpy.terms.pid import Pid, Ref
@@ -50,20 +48,6 @@ class Request(Generic[R]):
     """
 
     __slots__ = ()
-
-
-class Failure(msgspec.Struct, frozen=True):
-    """The reply of a decorated method that makes its call raise, while the server continues.
-
-    As a reply, it passes through pools and isolated servers, and waits for the save of a key.
-    """
-
-    error: Exception | Unhandled
-
-    @property
-    def reason(self) -> Any:
-        """The expected exception, or the reason for which no method has run."""
-        return self.error.reason if isinstance(self.error, Unhandled) else self.error
 
 
 class RequestId(DataClass, Generic[R], frozen=True):

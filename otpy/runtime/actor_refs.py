@@ -19,6 +19,7 @@ from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Internal, Monitor, Process
 from otpy.runtime.threads import LockedProcess
 from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop
+from otpy.terms.handover import Failure
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, NOPROC, NORMAL, Crash, is_word
@@ -295,6 +296,11 @@ class Inbox:
             _signal(self.node, ExitSignal(self.pid, self.pid, NORMAL, False))
 
     def _answered(self, future: "pykka.Future[Any]", message: Any, ok: bool, value: Any) -> None:
+        if type(value) is Failure:
+            if isinstance(value.error, Exception):
+                _fail(future, value.error)
+                return
+            ok, value = False, value.reason
         if ok:
             future.set(value)
             return

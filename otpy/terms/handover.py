@@ -34,6 +34,20 @@ class Unhandled(msgspec.Struct, frozen=True):
     final: bool = False
 
 
+class Failure(msgspec.Struct, frozen=True):
+    """The reply of a decorated method that makes its call raise, while the server continues.
+
+    As a reply, it passes through pools and isolated servers, and waits for the save of a key.
+    """
+
+    error: Exception | Unhandled
+
+    @property
+    def reason(self) -> Any:
+        """The expected exception, or the reason for which no method has run."""
+        return self.error.reason if isinstance(self.error, Unhandled) else self.error
+
+
 def tag_with(number: int, proof: int) -> int:
     """Return the tag of a call that asks for a proof."""
     return -(number << 2 | proof)

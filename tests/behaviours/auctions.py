@@ -63,7 +63,10 @@ class Auction(Bidding, GenServer):
         return NoReply(timeout=0)
 
     def handle_info(self, timeout, lot):
-        gen_server.reply(self.waiting, "at last")
+        if lot.price:
+            gen_server.reply(self.waiting, "at last")
+        else:
+            gen_server.reply_error(self.waiting, TooLow(price=0))
 
     @request
     def close(self, lot):

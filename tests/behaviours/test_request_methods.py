@@ -81,6 +81,8 @@ SERVERS += [
 
 def hold_an_auction(ask, tell):
     pid = ask(Auction.pid())
+    with pytest.raises(TooLow):
+        ask(Auction.later())
     assert ask(Auction.bid(5)) == 5
     tell(Auction.bid(price=6, note="by mail"))
     with pytest.raises(TooLow, match="bid more than 6") as caught:
@@ -237,6 +239,15 @@ def test_calls_that_do_not_raise_report_an_expected_exception_as_a_failure(node)
     assert gen_server.multi_call("lot", Auction.bid(5)) == ([], [node.name])
     word, (error, _) = gen_server.receive_response(gen_server.send_request(pid, Auction.bid(5)))
     assert (word, type(error)) == ("error", TooLow)
+
+
+def test_a_pykka_reference_raises_as_a_call_does(start_supervised):
+    ref = process.actor_ref(start_supervised(Auction))
+    assert ref.ask(Auction.bid(5)) == 5
+    with pytest.raises(TooLow):
+        ref.ask(Auction.bid(5))
+    with pytest.raises(CallExit, match="unknown_request"):
+        ref.ask(Newer.helper())
 
 
 def test_a_method_of_a_stage_emits_events(start_supervised):
