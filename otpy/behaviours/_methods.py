@@ -125,8 +125,10 @@ class RequestMethod(Generic[S, P, T_co]):
                 try:
                     self.signature.bind(*args, **arguments)
                 except TypeError as error:
-                    passed = f"the server itself passes its state as {self.state_name!r}"
-                    raise TypeError(f"{owner}.{name}(): {error}; {passed}") from None
+                    text = f"{owner}.{name}(): {error}"
+                    if len(args) > len(positional) or self.state_name in arguments:
+                        text += f"; the server itself passes its state as {self.state_name!r}"
+                    raise TypeError(text) from None
                 checked.add(form)
             at = 0
             for value in args:  # much faster than ``zip`` or ``enumerate`` for a few values

@@ -272,8 +272,9 @@ def test_a_request_is_a_value_that_is_checked_where_it_is_built():
     assert str(inspect.signature(Auction.bid)) == "(price, *, note=None)"
     assert Auction.bid.__doc__ == "Raise the price."
     for args, named in (((), {}), ((1, 2), {}), ((1,), {"price": 1}), ((1,), {"nose": 1})) * 2:
-        with pytest.raises(TypeError, match=r"Bidding.bid\(\): .* its state as 'lot'"):
+        with pytest.raises(TypeError, match=r"Bidding.bid\(\): ") as caught:
             Auction.bid(*args, **named)
+        assert ("its state as 'lot'" in str(caught.value)) is (len(args) == 2)
 
 
 def method(self, state):
