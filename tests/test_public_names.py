@@ -488,8 +488,8 @@ MODULES = [
     (
         testing,
         """
-        Cluster ClusterFailed ClusterSimulation Disk Drill DrillFailed DrillStore Proxy Reports
-        Simulation SimulationFailed Tally assert_deterministic
+        Clients Cluster ClusterFailed ClusterSimulation Disk Drill DrillFailed DrillStore Proxy
+        Reports Simulation SimulationFailed Tally Work assert_deterministic
         assert_receive assert_received capture_log catch_exit disk
         eventually record recording refute_receive refute_received simulate with_log
         """,

@@ -24,8 +24,10 @@ if TYPE_CHECKING:
     from otpy.testing.drill import Drill, DrillStore
     from otpy.testing.proxy import Proxy
     from otpy.testing.tally import DrillFailed, Tally
+    from otpy.testing.witness import Clients, Work
 
 __all__ = [
+    "Clients",
     "Cluster",
     "ClusterFailed",
     "ClusterSimulation",
@@ -38,6 +40,7 @@ __all__ = [
     "Simulation",
     "SimulationFailed",
     "Tally",
+    "Work",
     "assert_deterministic",
     "assert_receive",
     "assert_received",
@@ -55,6 +58,7 @@ __all__ = [
 
 
 _LAZY = {
+    "Clients": "otpy.testing.witness",
     "Cluster": "otpy.testing.cluster",
     "ClusterFailed": "otpy.testing.cluster",
     "ClusterSimulation": "otpy.simulation.cluster",
@@ -64,6 +68,7 @@ _LAZY = {
     "Proxy": "otpy.testing.proxy",
     "SimulationFailed": "otpy.simulation.search",
     "Tally": "otpy.testing.tally",
+    "Work": "otpy.testing.witness",
     "assert_deterministic": "otpy.testing.determinism",
     "simulate": "otpy.simulation.search",
 }
