@@ -1,4 +1,4 @@
-"""The programs of the tutorial and of the README do what their pages say."""
+"""The programs of the README, the tutorial and the pages after it do what their pages say."""
 
 import re
 import signal
@@ -12,7 +12,11 @@ import pytest
 from tests.docs.terminal import Terminal
 
 ROOT = Path(__file__).parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs" / "tutorial").glob("*.md"))]
+PAGES = [
+    ROOT / "README.md",
+    *sorted((ROOT / "docs" / "tutorial").glob("*.md")),
+    *(ROOT / "docs" / f"{name}.md" for name in ("servers", "tasks", "state-machines")),
+]
 BLOCKS = [
     block
     for page in PAGES
