@@ -6,6 +6,11 @@ supervisor.
 When a supervisor is killed, its children may take a while to end, and keep their names until then.
 The next supervisor waits up to a second for each of them, which does not count as a restart.
 
+A supervisor answers no call while it stops a child. If the child waits for such an answer, even
+through other processes, it ends with a warning. If it would run ``terminate`` in a shutdown, its
+call raises ``CallExit`` instead. otpy cannot detect this deadlock through another node, a pool, or
+a thread or asyncio task of your own; it then lasts for the child's ``shutdown`` time.
+
 A child whose ``Global`` name is taken waits as a *standby*. So does one with a ``Via`` name whose
 registry has ``scope = "cluster"`` and ``monitor_name``. With a name in a ``horde.registry`` it
 waits only when it is restarted; its first start fails with "already_started".

@@ -26,6 +26,10 @@ due at once. If many short jobs start too slowly, raise their queue's limit. Whi
 for a queue, its other stored entries stay due, and ``catch_up`` applies to those that outlast their
 ``grace``. Stored entries that are not due cost the nodes nothing.
 
+An idle ``Cron`` locks the ledger only for a heartbeat every five seconds. Four idle nodes compete
+for a due slot, and the others check half a second later. A job that locks an SQLite ledger for five
+seconds is reported as a problem.
+
 ## Outages
 
 - If the ledger is unreachable for all nodes, no job is killed. Afterwards each node has
@@ -123,7 +127,9 @@ def add(
 
     - ``name``: its identity. An entry of the same name is replaced, and stays paused if it was. If
       the schedule is the same, its next run does not move, so a call can safely be repeated.
-      A slot that has begun keeps its job, its arguments and its options.
+      A slot that has begun, or comes from ``run_now``, keeps its job, arguments and options. Other
+      waiting slots are skipped if the schedule changes. Otherwise they get the new definition,
+      except for backfills, and for recurring slots if the job has changed.
       It must not contain "@" or "!", so build it from an id rather than an email address.
     - ``job``: a function from the option "jobs" of ``Cron``, or its name, "module:function".
     - ``expression``: a cron expression. Or give ``every`` for an interval in whole seconds, which
@@ -160,8 +166,8 @@ def add_many(entries: Iterable[Mapping[str, Any]], *, cron: Any = NAME, ledger: 
 def remove(name: str, *, cron: Any = NAME, ledger: Any = None) -> bool:
     """Remove a stored entry; return whether there was one.
 
-    A running attempt continues, and no new one begins. Raises ``BadArgument`` for an entry of a
-    crontab, and ``StoreError``.
+    A running attempt continues. Its slot gets no further attempt, even if the name is added again.
+    Raises ``BadArgument`` for an entry of a crontab, and ``StoreError``.
     """
     check_may_wait("cron.remove")
     found: bool = _ask(cron, ledger, "remove", name)

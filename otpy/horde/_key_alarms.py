@@ -51,6 +51,9 @@ def set_alarm(when: datetime | Seconds | None) -> None:
     key had no process. It returns what ``handle_info`` does. If it raises, its changes are undone,
     and it runs again after a pause that grows from one second to five minutes.
 
+    Alarms follow the node's clock, not the database's. A node that has just started wakes no keys
+    until it has met another node of the horde, or five seconds have passed.
+
     Raises ``BadArgument``.
     """
     # The time is kept in microseconds, as ``get_alarm`` returns it.

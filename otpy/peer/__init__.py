@@ -5,6 +5,34 @@ the process that controls it, and with this program. Its log records and output 
 
 With a ``name`` the peer is a member of a cluster like any other node. To run a single server or a
 function in an OS process of its own, use ``isolated=True`` instead.
+
+## Details of ``isolated=True``
+
+- A child inherits the program's current environment, user, umask, time zone, priority, affinity and
+  limits. Symbolic links on ``sys.path`` keep their first target.
+- It inherits Django's test databases, test mail backend and ``override_settings``. Without a
+  settings module, call ``settings.configure()`` at the top level of the isolated code's module.
+- A task gets copies of ``decimal``'s context, structlog's bound values, and context variables that
+  are attributes of a module or class. Those of an installed package are copied only if the
+  function's module imports it. A server gets no context variables.
+- Isolated code continues the caller's trace. To record spans, set up the SDK in its module.
+- Loggers keep the levels that they had at the child's start, and a filter that an import adds runs
+  on both sides. Records keep their data and exception, but values of modules that the parent lacks
+  become text.
+- The default size of a pool obeys CPU quotas and ``PYTHON_CPU_COUNT``. Its workers share the cores
+  for BLAS, unless a variable such as ``OMP_NUM_THREADS`` is set.
+- The child's own threads and asyncio tasks call otpy as separate processes. Resources that its
+  tasks and spawned processes pass to ``process.own`` stay open until the child ends.
+- A function passed to otpy runs in the child, and fails once the child has ended. It runs without
+  isolation if its parameter is marked ``ByName``, or if it is in a child specification or ``Via``.
+- A request that cannot be copied raises ``NotSendable``. An unreadable request or a bad reply fails
+  its call with ``("not_sendable", why)``. ``sys.get_state`` needs a state that can be copied.
+- ``max_memory`` is checked after each callback and every 50 ms (macOS: 500 ms).
+- A supervisor lets a callback finish; another exit signal interrupts it within a second. After a
+  lost lease, an exceeded stall or mailbox limit, or a linked process's kill, the child has 0.5 s to
+  exit. It closes what it owns and drops its state, but destructors of globals do not run.
+- Links and monitors fire when the OS process has gone. On macOS, a program that the child has
+  started ends with it only if it stays in the child's process group.
 """
 
 from collections.abc import Callable, Coroutine, Iterable

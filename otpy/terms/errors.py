@@ -387,6 +387,13 @@ class NotSendable(OtpyError, TypeError):
       afterwards. It is copied if it has gaps, if the sender is a coroutine, if the node is not
       connected yet, or if it leaves at less than 50 MB a second.
     - While a green process encodes a large value, other green processes run and must not change it.
+    - A pydantic model's private attributes and an exception's arguments must be sendable, like
+      fields. Keys and Raft's comparison of states use only fields.
+    - Other attributes are left behind if they cannot be sent or read. In a message, that includes a
+      reference back to a parent, and may include an attribute that is nested in three others and
+      shared by more than 16 instances. Instances with only fields travel several times as fast.
+    - Generic models keep their type arguments, except unsendable ones such as a ``Field`` inside
+      ``Annotated``. Define a subclass for such a model.
     - The factory of a ``defaultdict`` must not be a lambda or a local function.
     - Raft and a horde's hand-off keep shared objects and cycles as they are.
     - Nodes before otpy 0.3 cannot receive ``deque``, ``Counter``, ``OrderedDict``, ``defaultdict``,

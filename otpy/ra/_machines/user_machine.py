@@ -290,6 +290,8 @@ class Machine(Generic[S]):
     but neither replies nor which objects are shared. In a cycle it can miss the number and order of
     equal objects. A member that differs stops, keeps voting, and takes the leader's state. A leader
     whose state no majority has first replays its commands, to undo a change by a query.
+    A member waits half a second before it takes the leader's state, and twice as long at each
+    recurrence, up to 30 s. ``raft_differs`` lasts until the states have agreed for a minute.
 
     **Unknown commands.** ``apply`` should raise on a command that it does not know. If older code
     ignores the command instead, the next comparison finds the difference, and those members
