@@ -39,7 +39,7 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
     optional: list[str]  # the sender's parameters with defaults, which a server may lack
 
     def __repr__(self) -> str:
-        arguments = ", ".join(f"{name}={shown(value)}" for name, value in self.arguments.items())
+        arguments = ", ".join(f"{name}={value!r}" for name, value in self.arguments.items())
         return f"{self.owner}.{self.name}({arguments})"
 
 

@@ -277,6 +277,15 @@ def test_a_request_is_a_value_that_is_checked_where_it_is_built():
         assert ("its state as 'lot'" in str(caught.value)) is (len(args) == 2)
 
 
+def test_an_error_hides_a_secret_argument(node):
+    class Login(GenServer):
+        @request
+        def check(self, state, password): ...
+
+    with pytest.raises(CallExit, match=r"Login.check\(password='\*\*\*'\)"):
+        call("nobody", Login.check("plum-jam-77"))
+
+
 def method(self, state):
     return Ok(state)
 
