@@ -1,8 +1,9 @@
 """The OS process of a cluster's node, which runs the node and answers questions of the test.
 
 The test's end of the channel is not a node, so no partition cuts it off. Frames have the format of
-``_channel``. The questions are ``("call", module, file, function, green, arguments)`` and
-``("refuse", names)``. ``("stop",)`` has no answer but the end of the process.
+``_channel``. The questions are ``("call", module, file, function, green, arguments)``, the same
+with "request" for a drill's client, and ``("refuse", names)``. ``("stop",)`` has no answer but the
+end of the process.
 """
 
 import io
@@ -24,8 +25,9 @@ from otpy.peer._loading import load
 from otpy.runtime._current import current
 from otpy.runtime._default import offer_default_node
 from otpy.runtime.node import Node
+from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.defaults import SWITCH_INTERVAL
-from otpy.terms.errors import CallExit, NotSendable
+from otpy.terms.errors import CallExit, NotSendable, ProcessExit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
@@ -92,8 +94,8 @@ def _serve(node: Node, channel: Channel, refused: list[str]) -> None:
             number, what, *arguments = channel.receive()
         except EOFError:
             return
-        if what == "call":
-            process.send(answering, (number, *arguments))
+        if what in ("call", "request"):
+            process.send(answering, (number, what, *arguments))
         elif what == "refuse":
             # Done here, not in a process, so that questions take effect in order.
             refuse(node, refused, arguments[0])
@@ -116,11 +118,13 @@ def answer(channel: Channel) -> None:
             request, number = asked.of(message)
             send_outcome(channel, number, *erpc._outcome(request, message))
             continue
-        number, module, file, text, green, args = message
+        number, what, module, file, text, green, args = message
         try:
             load(module, file)
-            fn = function_of(text)
-            request = erpc._ask("call", me, me.node.name, fn, decode(args), green)
+            fn, args = function_of(text), decode(args)
+            if what == "request":
+                fn, args = (_request_async if is_coroutine_function(fn) else _request), (fn, *args)
+            request = erpc._ask("call", me, me.node.name, fn, args, green)
         except DecodeError as error:
             send_outcome(channel, number, "error", ("undef", str(error)))
         except Exception as error:  # noqa: BLE001 - an import may raise anything; the test gets it
@@ -128,6 +132,21 @@ def answer(channel: Channel) -> None:
         else:
             assert asked.reqids is not None
             asked.reqids.add(request, number)
+
+
+def _request(fn: Any, number: int) -> Any:
+    """Make the request of a drill's client. A ``CallExit``'s own reason would lack its class."""
+    try:
+        return fn(number)
+    except CallExit as error:
+        raise ProcessExit(Crash.of(error)) from None
+
+
+async def _request_async(fn: Any, number: int) -> Any:
+    try:
+        return await fn(number)
+    except CallExit as error:
+        raise ProcessExit(Crash.of(error)) from None
 
 
 def send_outcome(channel: Channel, number: int, how: str, value: Any) -> None:

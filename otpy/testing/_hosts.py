@@ -312,10 +312,15 @@ class Hosts(Cluster):
     # Requests.
 
     def ask(
-        self, hosts: Sequence[Host], function: Named, args: Sequence[Any], timeout: float
+        self,
+        hosts: Sequence[Host],
+        function: Named,
+        args: Sequence[Any],
+        timeout: float,
+        what: str = "call",
     ) -> tuple[Host, Outcome] | None:
         """Call a function on the first of these hosts that takes requests; None if none does."""
-        question = ("call", *function, False, encode(tuple(args), "args"))
+        question = (what, *function, False, encode(tuple(args), "args"))
         with self._changed:
             host = next((host for host in hosts if host.serving), None)
             if host is None or host.program is None:

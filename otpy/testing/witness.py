@@ -180,7 +180,9 @@ class Clients(Traffic):
         self, hosts: list[Host], number: int
     ) -> tuple[str | None, Literal["answered", "refused", "unknown"], Any]:
         try:
-            asked = self._witness.hosts.ask(hosts, self._request, [number], self._timeout)
+            asked = self._witness.hosts.ask(
+                hosts, self._request, [number], self._timeout, "request"
+            )
         except DecodeError as error:
             return None, "unknown", f"the test cannot read the answer: {error}"
         if asked is None:
@@ -188,6 +190,8 @@ class Clients(Traffic):
         host, (how, value) = asked
         if how == "ok":
             return host.letter, "answered", value
+        if how == "exit" and value[0] == "exception":
+            value = value[1]
         refused = isinstance(value, Crash) and value.type in self._refusals
         return host.letter, "refused" if refused else "unknown", str(value)
 

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from otpy import BadArgument, RemoteError
+from otpy import BadArgument, NotHandled, RemoteError, aio, gen_server
 from otpy.testing import Drill, DrillFailed, DrillStore, eventually, record, recording
 from tests.testing import drill_program as shop
 
@@ -29,6 +29,23 @@ def test_an_answered_request_that_was_not_done_is_lost_and_must_be_named(drill):
         tally.check()
     with pytest.raises(DrillFailed, match="neither the log nor otpy ls named the loss"):
         tally.check(lost=1)
+
+
+def call_nobody(number):
+    return number % 2 or gen_server.call("nobody", number, 0.01, wait=True)
+
+
+async def await_nobody(number):
+    return number % 2 or await aio.call("nobody", number, 0.01, wait=True)
+
+
+def test_the_error_of_a_call_can_be_a_refusal(drill):
+    d = drill(shop.children, 1, env={**ENV, "MISTAKE": ""})
+    for request in (call_nobody, await_nobody):
+        clients = d.clients(request, 1, refusals=[NotHandled])
+        clients.wait(3)
+        clients.stop()
+        assert {one.outcome for one in clients.requests} == {"answered", "refused"}
 
 
 def test_a_loss_that_the_log_names_can_be_allowed(drill):
