@@ -70,7 +70,7 @@ _HOMES: dict[str, str] = {
     **dict.fromkeys(
         (
             *("Consul", "Etcd", "KubernetesLease", "Leader", "LeaderChanged", "MySQL", "Pg"),
-            *("Postgres", "Redis"),
+            *("Lease", "Postgres", "Redis"),
         ),
         "otpy.election",
     ),
@@ -150,6 +150,7 @@ if TYPE_CHECKING:
     from otpy.election import KubernetesLease as KubernetesLease
     from otpy.election import Leader as Leader
     from otpy.election import LeaderChanged as LeaderChanged
+    from otpy.election import Lease as Lease
     from otpy.election import MySQL as MySQL
     from otpy.election import Pg as Pg
     from otpy.election import Postgres as Postgres
@@ -317,6 +318,7 @@ __all__ = [
     "KubernetesLease",
     "Leader",
     "LeaderChanged",
+    "Lease",
     "LocalDirectory",
     "MaybeHandled",
     "MySQL",

@@ -65,7 +65,7 @@ AddressInUse Agent AlreadyRegistered AlreadyStarted Application ApplicationError
 BadArgument BadChildSpec BadFlags Busy CallExit CallResult CallTimeout ChildError ChildSpec
 ClusterNotReady ClusterReady Consul Crash Creation Cron Dns Done Down DynamicSupervisor Etcd Exit
 Exited From GenServer GenStatem Global Gossip GroupJoin GroupLeave IGNORE Ignored InitResult KILL
-KILLED KubernetesLease Leader LeaderChanged LocalDirectory NOCONNECTION NOPROC NORMAL NameFree
+KILLED KubernetesLease Leader LeaderChanged Lease LocalDirectory NOCONNECTION NOPROC NORMAL NameFree
 NameTaken Next NoProcess NoReply Node NodeDown NodeError NodeForked NodeNameTaken NodeStopped NodeUp
 NotAName NotDistributed NotRegistered NotSendable NotSimulated Ok OtpyError PartitionSupervisor Pg
 Pid Postgres Presence ProcessExit PubSub QuorumError ReceiveTimeout Ref RemoteError RemoteTimeout
@@ -334,7 +334,8 @@ MODULES = [
     (suites, "ElectionSuite LedgerSuite StoreServer"),
     (
         horde,
-        "Horde call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
+        "DynamicSupervisor Horde Registry "
+        "call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
         "set_alarm stop stored_keys",
     ),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),

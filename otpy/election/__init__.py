@@ -18,7 +18,7 @@ Give an election, such as ``Postgres`` or ``Etcd``, to any child with
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from otpy.election._elector import LeaderChanged, Lease
+from otpy.election._elector import LeaderChanged
 from otpy.election._once import once
 from otpy.election.behaviour import Election, Leader, call, leader, lease, resign
 from otpy.election.consul import Consul
@@ -30,6 +30,7 @@ from otpy.election.names import Pg
 from otpy.election.postgres import Postgres
 from otpy.election.redis import Redis
 from otpy.election.store import StoreElection
+from otpy.global_._base_lease import Lease
 
 # Elections in the folder of another subject, which is imported when they are first used.
 _ELSEWHERE = {"BeamGlobal": "otpy.beam._election"}

@@ -19,6 +19,7 @@ from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.election._elector import LOG, Elections, Options, Resign
 from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
+from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
 from otpy.runtime.process_state import From
 from otpy.runtime.traces import TRACING
@@ -108,7 +109,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
     def children(self, state: Child, /) -> list[Child]:
         return [] if state.pid is None else [state]
 
-    def elected(self, state: Child, lease: Any, /) -> Any:
+    def elected(self, state: Child, lease: Lease, /) -> Any:
         if not lease.valid():
             return None  # the notice of its end is on the way
         state.starts = 0  # a new term is no restart

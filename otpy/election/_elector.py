@@ -29,7 +29,7 @@ from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, T
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
 from otpy.global_ import _end_holders
-from otpy.global_._lease import NO_TOKEN, NoToken
+from otpy.global_._base_lease import NO_TOKEN, Lease, NoToken
 from otpy.runtime import _term
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -54,54 +54,12 @@ OBSERVER_INTERVAL = 0.5  # seconds between polls while nobody leads, or a poll i
 LINGER_TIME = 0.1
 
 
-class Lease:
-    """The right to lead for one term. Reading it never waits."""
-
-    __slots__ = ("_now", "_term", "name", "token")
-
-    def __init__(self, name: str, term: Term, now: Now) -> None:
-        self.name = name
-        self.token: int | NoToken = NO_TOKEN if term.token is None else term.token
-        """The fencing token: greater than every earlier leader's, and constant during the term.
-
-        A store that refuses a token lower than the greatest it has seen is safe from a leader that
-        does not know yet that its term is over. ``NO_TOKEN`` if the election has none.
-        """
-        self._term = term
-        self._now = now
-
-    def __repr__(self) -> str:
-        return f"<Lease of {self.name!r}, {'valid' if self.valid() else 'over'}>"
-
-    @property
-    def until(self) -> float:
-        """The end of the lease in seconds of CLOCK_BOOTTIME; renewals move it, ``-inf`` if over."""
-        return self._term.until
-
-    def valid(self) -> bool:
-        """Return whether no other process can lead now.
-
-        The lease may expire, at ``until``, while work is under way. If that work must not be done
-        twice, send the ``token`` with it. In a task on a thread it is also False once that task has
-        been told to stop, so that a loop on it ends.
-        """
-        if _term.is_task_stopped():
-            return False
-        term = self._term
-        while True:
-            until = term.until
-            if self._now() < until:  # the clock is read last, so that a pause before it counts
-                return True
-            if term.until == until:
-                return False
-
-
 class ElectedTerm(_term.Term):
     """The term of a leader, with the processes that it starts meanwhile."""
 
     __slots__ = ("elector", "has_resigned", "lease")
 
-    def __init__(self, holder: Process, name: Any, elector: Pid, lease: Any) -> None:
+    def __init__(self, holder: Process, name: Any, elector: Pid, lease: Lease) -> None:
         super().__init__(holder, name)
         if isinstance(self.outer, ElectedTerm) and self.outer.holder is holder:
             self.outer = self.outer.outer  # that was its previous term
@@ -110,7 +68,7 @@ class ElectedTerm(_term.Term):
         self.has_resigned = False
 
     def is_valid(self) -> bool:
-        return not self.is_over and bool(self.lease.valid())
+        return not self.is_over and self.lease.valid()
 
     def is_lost(self) -> bool:
         return not (self.has_resigned or self.lease.valid())
@@ -145,7 +103,7 @@ class Refused(FromElector):
 class Leads(FromElector):
     """The candidate has been elected."""
 
-    lease: Any
+    lease: Lease
 
 
 @dataclass(frozen=True, slots=True)
@@ -505,7 +463,7 @@ class Elector:
             self.answered = True
             process.send(self.leader, message)
 
-    def notify_candidate(self, effects: list[Effect], lease: Any = None) -> None:
+    def notify_candidate(self, effects: list[Effect], lease: Lease | None = None) -> None:
         """Notify the candidate that its term has begun or is over."""
         for effect in effects:
             match effect:

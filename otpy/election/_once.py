@@ -12,6 +12,7 @@ from otpy.behaviours.results import IGNORE, Ignore, Stop
 from otpy.election._child import Candidate, check_election
 from otpy.election._elector import LOG, Resign
 from otpy.election.behaviour import Election
+from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_function
 from otpy.runtime.reports import function_name
@@ -61,7 +62,7 @@ class Turn(Candidate):
         super().surrendered(state)
         return Stop(SHUTDOWN) if self.is_called_off else None
 
-    def elected(self, state: Child, lease: Any, /) -> Any:
+    def elected(self, state: Child, lease: Lease, /) -> Any:
         if self.earlier in current().node.orphans:  # its thread is still in the function
             process.send(self.loop.elector, Resign())
             return None

@@ -30,7 +30,6 @@ from otpy.election._elector import (
     FromElector,
     Here,
     Leads,
-    Lease,
     LostTerm,
     Options,
     Refused,
@@ -42,6 +41,7 @@ from otpy.election._requests import CheckHolder, look_up
 from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
 from otpy.gen_server import GenServer
+from otpy.global_._base_lease import Lease
 from otpy.process import Dest
 from otpy.runtime._current import check_may_wait, current, current_for_blocking
 from otpy.runtime._term import outwards
@@ -78,7 +78,7 @@ class LeaderLoop(Loop):
         super().__init__(module, *rest)
         self.options = self.election_options()  # raises in the caller of the start function
         self.elector: Pid | None = None
-        self.lease: Any = None  # of the term that ``elected`` was called for
+        self.lease: Lease | None = None  # of the term that ``elected`` was called for
 
     def election_options(self) -> Options:
         """Return the options for the elector."""
@@ -345,7 +345,7 @@ class Leader(GenServer[S], Generic[S]):
     if not TYPE_CHECKING:
         options = _otpy_options  # its name in otpy 0.2, which a subclass is free to use
 
-    def elected(self, state: S, lease: Any, /) -> Next[S]:
+    def elected(self, state: S, lease: Lease, /) -> Next[S]:
         """Begin to lead. Called once in each term, and never while another callback runs.
 
         ``lease.valid()`` says whether the term still lasts, and ``lease.token`` is its fencing
@@ -436,7 +436,7 @@ def resign(server: Dest | None = None) -> None:
     raise NoProcess(f"{shown(server or pid)} is not a Leader process of {me.node.name}")
 
 
-def lease() -> Lease | global_.Lease:
+def lease() -> Lease:
     """Return the lease of the term in which the current process works. It never waits.
 
     It works in a ``Leader``, in a child with ``election=``, in a process that was started under a
@@ -446,8 +446,7 @@ def lease() -> Lease | global_.Lease:
     me = current()
     for term in outwards(me.term):
         if isinstance(term, ElectedTerm):
-            found: Lease = term.lease
-            return found
+            return term.lease
         if isinstance(term, NameTerm) and term.is_leased and term.is_valid():
             return global_.lease(term.name)
     raise NotRegistered(

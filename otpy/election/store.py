@@ -24,6 +24,7 @@ from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
+from otpy.global_._base_lease import Lease
 from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
@@ -50,7 +51,7 @@ class Acquired(Generic[S]):
     sent: float
     token: int | None
     session: S
-    lease: Any = None
+    lease: Lease | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,18 +5,19 @@ server process in ``_lease_server.py``. Users call the functions as ``global_.le
 ``global_.members`` and so on.
 """
 
-from enum import Enum
-from typing import Any, Final, Literal, Protocol
+from typing import Any, Literal, Protocol
 
 from otpy import gen_server
 from otpy.distribution.codec import encode_released
+from otpy.global_ import _base_lease
+from otpy.global_._base_lease import NO_TOKEN as NO_TOKEN
+from otpy.global_._base_lease import NoToken as NoToken
 from otpy.global_._lease_candidates import SERVER, Candidacy
 from otpy.global_._lease_server import LeaseRestarter
 from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
 from otpy.global_._machines.lease import HOLDING
 from otpy.global_._machines.lease_holders import Holders
 from otpy.runtime._current import check_may_wait, current
-from otpy.runtime._term import is_task_stopped
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.defaults import LEASE_TIME as LEASE_TIME
@@ -36,24 +37,8 @@ WHY = {
 }
 
 
-class NoToken(Enum):
-    """The type of ``NO_TOKEN``, which stands for the fencing token of a lease that has none.
-
-    A token needs a quorum of node names, and a ``state_dir`` on a majority of them. This is an
-    enum, so that ``is`` also works after the value was sent to another node.
-    """
-
-    NO_TOKEN = "no_token"
-
-    def __repr__(self) -> str:
-        return "NO_TOKEN"
-
-
-NO_TOKEN: Final = NoToken.NO_TOKEN
-
-
-class Lease:
-    """The lease under which a process of this node holds a name. Reading it never waits.
+class Lease(_base_lease.Lease):
+    """The ``otpy.Lease`` under which a process of this node holds a name with a quorum.
 
     - The holder may run on any node, also on one outside the quorum. It renews the lease every
       quarter of ``lease_time``. If that fails, it steps down a tenth of ``lease_time`` before the
@@ -75,10 +60,10 @@ class Lease:
       at every start, so treat that directory as lost.
     """
 
-    __slots__ = ("_candidacy", "_node")
+    __slots__ = ("_candidacy",)
 
     def __init__(self, node: Node, contest: Candidacy) -> None:
-        self._node = node
+        super().__init__(contest.candidate.name, contest, node.clock.boottime)
         self._candidacy = contest
 
     def __repr__(self) -> str:
@@ -87,51 +72,9 @@ class Lease:
         return f"<Lease of {candidate.name!r} by {candidate.pid!r}, {state}>"
 
     @property
-    def name(self) -> Any:
-        """The name."""
-        return self._candidacy.candidate.name
-
-    @property
     def pid(self) -> Pid:
         """The holder."""
         return self._candidacy.candidate.pid
-
-    @property
-    def until(self) -> float:
-        """The end of the lease in seconds of CLOCK_BOOTTIME, which also runs during a suspend.
-
-        Renewals move it. After the lease was lost or released it is ``-inf`` permanently.
-        """
-        return self._candidacy.candidate.until
-
-    def valid(self) -> bool:
-        """Return whether the lease is valid now, so that no other process can hold the name.
-
-        The lease may expire, at ``until``, while work is under way. If that work must not be done
-        twice, send the ``token`` with it. In a task on a thread it is also False once that task has
-        been told to stop, so that a loop on it ends.
-        """
-        return not is_task_stopped() and self._lasts()
-
-    def _lasts(self) -> bool:
-        candidate = self._candidacy.candidate
-        while True:
-            # The clock is read last, so that a pause between the two lines is counted.
-            until = candidate.until
-            if self._node.clock.boottime() < until:
-                return True
-            if candidate.until == until:
-                return False
-
-    @property
-    def token(self) -> int | NoToken:
-        """The fencing token: greater than every earlier holder's, and constant during the lease.
-
-        A store that refuses a token lower than the greatest it has seen is safe from a holder that
-        does not know yet that its lease has expired. ``NO_TOKEN`` if the lease has no token.
-        """
-        token = self._candidacy.token
-        return NO_TOKEN if token is None else token
 
 
 def check_lease_time(seconds: Any) -> None:

@@ -71,6 +71,11 @@ class Candidacy(msgspec.Struct):
     change: tuple[From, tuple[str, ...]] | None = None
 
     @property
+    def until(self) -> float:
+        """The end of the lease."""
+        return self.candidate.until
+
+    @property
     def wake(self) -> float:
         """The time at which something is due next."""
         return min(self.candidate.wake, self.deadline)

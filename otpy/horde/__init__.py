@@ -27,11 +27,14 @@ otherwise ``MaybeHandled``.
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._key_alarms import get_alarm, set_alarm
 from otpy.horde._keys import call, cast, delete, stop, stored_keys
-from otpy.horde.dynamic_supervisor import child_spec, handed_over
+from otpy.horde.dynamic_supervisor import DynamicSupervisor, child_spec, handed_over
 from otpy.horde.election import Horde
+from otpy.horde.registry import Registry
 
 __all__ = [
+    "DynamicSupervisor",
     "Horde",
+    "Registry",
     "call",
     "cast",
     "child_spec",

@@ -31,13 +31,14 @@ from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 from otpy import gen_server
 from otpy._stores.address import Url
 from otpy.behaviours._children import ChildCount, ChildInfo
-from otpy.behaviours._flags import check_intensity
+from otpy.behaviours._flags import check_intensity, wrong_flag
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, keywords
 from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
 from otpy.horde._choosing import Function as Choose
+from otpy.horde._elixir_options import check_members, check_ported
 from otpy.horde._horde import LOCATOR, STORE_CONCURRENCY, Horde, Name, Options, find
 from otpy.horde._key_alarms import Waker
 from otpy.horde._key_listing import keys_everywhere
@@ -76,6 +77,8 @@ class HordeOptions(TypedDict, total=False):
     """The options in ``(DynamicSupervisor, {...})``."""
 
     name: Required[Name]
+    strategy: Literal["one_for_one"]
+    members: Literal["auto"]
     max_restarts: int
     max_seconds: Seconds
     max_children: int | None
@@ -96,11 +99,12 @@ class HordeOptions(TypedDict, total=False):
 
 
 class DynamicSupervisor:
-    """As a child: ``(DynamicSupervisor, {"name": "sessions"})``, with ``start_link``'s keywords."""
+    """As a child: ``(horde.DynamicSupervisor, {"name": "jobs"})``; options as ``start_link``."""
 
     @classmethod
     def child_spec(cls, arg: HordeOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the supervisor's name."""
+        check_ported("horde.DynamicSupervisor", arg)
         return child_spec(
             **keywords("DynamicSupervisor", "horde.dynamic_supervisor", arg, HordeOptions)
         )
@@ -109,6 +113,8 @@ class DynamicSupervisor:
 def start_link(
     *,
     name: Name,
+    strategy: Literal["one_for_one"] = "one_for_one",
+    members: Literal["auto"] = "auto",
     max_restarts: int = MAX_RESTARTS,
     max_seconds: Seconds = MAX_SECONDS,
     max_children: int | None = None,
@@ -169,15 +175,18 @@ def start_link(
       were idle. Keys without a saved state count, but do not stop.
 
     Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; ``StartError`` if a
-    connected node runs this horde on otpy 0.2; in a coroutine ``WouldBlockLoop``.
+    connected node runs an incompatible horde; in a coroutine ``WouldBlockLoop``.
     """
     max_seconds = in_seconds(max_seconds)
     takeover_after = in_seconds(takeover_after)
     net_ticktime = in_seconds(net_ticktime)
     me = current_for_blocking("horde.dynamic_supervisor.start_link")
+    if strategy != "one_for_one":
+        raise wrong_flag("invalid_strategy", strategy, "the strategy one_for_one")
+    check_members(members)
     check_intensity(max_restarts, max_seconds)
     if max_children is not None and not is_whole(max_children, 0):
-        raise BadArgument(f"max_children={shown(max_children)}; expected an int of at least 0")
+        raise BadArgument(f"max_children={shown(max_children)}; expected an int from 0 up, or None")
     if not is_seconds(takeover_after):
         raise BadArgument(f"takeover_after={shown(takeover_after)}; expected seconds")
     if process_redistribution not in ("passive", "active"):
@@ -238,6 +247,7 @@ def start_link(
 
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     """Return the specification of a dynamic supervisor as a child; options as ``start_link``."""
+    check_ported("horde.child_spec", options)
     check_keys("horde.dynamic_supervisor.child_spec", options, HordeOptions)
     if "name" not in options:
         raise BadArgument("horde.dynamic_supervisor.child_spec: a name is required")

@@ -34,6 +34,7 @@ from otpy import gen_server, process
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.crdt.values import loaded, stored, stored_key
 from otpy.distribution.codec import DecodeError
+from otpy.horde._elixir_options import check_members, check_ported
 from otpy.horde._machines.entries import claim
 from otpy.horde._registry_server import (
     Name,
@@ -81,17 +82,21 @@ class HordeRegistryOptions(TypedDict, total=False):
 
     name: Required[Name]
     keys: Literal["unique"]
+    members: Literal["auto"]
     listeners: Sequence[Name]
     meta: Mapping[Any, Any] | Sequence[tuple[Any, Any]]
     resolve: Resolve | None
 
 
 class Registry:
-    """As a child: ``(Registry, {"name": "users"})``, with the keywords of ``start_link``."""
+    """As a child: ``(horde.Registry, {"name": "users"})``, with the keywords of ``start_link``."""
+
+    _otpy_via_module = __name__
 
     @classmethod
     def child_spec(cls, arg: HordeRegistryOptions | AnyOptions, /) -> ChildSpec:
         """Return the child specification; the id is the registry's name."""
+        check_ported("horde.Registry", arg)
         return child_spec(
             **keywords("Registry", "horde.registry.start_link", arg, HordeRegistryOptions)
         )
@@ -101,6 +106,7 @@ def start_link(
     *,
     name: Name,
     keys: Literal["unique"] = "unique",
+    members: Literal["auto"] = "auto",
     listeners: list[Name] | tuple[Name, ...] = (),
     meta: Mapping[Any, Any] | list[tuple[Any, Any]] | tuple[tuple[Any, Any], ...] = (),
     resolve: ByName[Resolve | None] = None,
@@ -118,10 +124,11 @@ def start_link(
     first process keeps the key, as it does without ``resolve``.
 
     Raises ``BadArgument``, ``NotAName``, ``NotSendable`` and ``AlreadyStarted``; ``StartError`` if
-    a connected node runs this registry on otpy 0.2; in a coroutine ``WouldBlockLoop``.
+    a connected node runs an incompatible registry; in a coroutine ``WouldBlockLoop``.
     ``Horde.Registry.start_link/1``.
     """
     current_for_blocking("horde.registry.start_link")
+    check_members(members)
     given = _options(name, keys, listeners, meta, resolve)
     return gen_server.start_link(RegistryServer, given, name=name)
 
@@ -130,11 +137,13 @@ def child_spec(
     *,
     name: Name,
     keys: Literal["unique"] = "unique",
+    members: Literal["auto"] = "auto",
     listeners: list[Name] | tuple[Name, ...] = (),
     meta: Mapping[Any, Any] | list[tuple[Any, Any]] | tuple[tuple[Any, Any], ...] = (),
     resolve: Resolve | None = None,
 ) -> ChildSpec:
     """Return the child specification of a registry; its id is the registry's name."""
+    check_members(members)
     _options(name, keys, listeners, meta, resolve)
     return ChildSpec(
         name, (_start_child, (name, keys, listeners, meta, resolve)), modules=(Registry,)

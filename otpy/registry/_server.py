@@ -125,6 +125,7 @@ class Registry(Supervisor):
     """The supervisor of a registry. As a child: ``(Registry, {"keys": ..., "name": ...})``."""
 
     _otpy_takes_name = False  # its name is in its argument
+    _otpy_via_module = "otpy.registry"
 
     def init(self, arg: dict[str, Any], /) -> Any:
         table = Table(arg)

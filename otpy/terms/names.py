@@ -161,11 +161,16 @@ class Via(DataClass, frozen=True):
     ``send(key, message) -> Pid``. It has ``waits = False`` if none of them blocks. Then an async
     process calls them directly; otherwise a process on a thread calls them for it.
 
-    A function that takes a name raises ``NotAName`` if ``module`` is not a registry.
+    A function that takes a name raises ``NotAName`` if ``module`` is not a registry. The classes
+    ``registry.Registry`` and ``horde.Registry`` stand for their modules.
     """
 
     module: ModuleType | Any
     key: Any
+
+    def __post_init__(self) -> None:
+        if type(self.module) is type and (path := vars(self.module).get("_otpy_via_module")):
+            force_setattr(self, "module", sys.modules[path])
 
     def __repr__(self) -> str:
         module = self.module.__name__ if isinstance(self.module, ModuleType) else self.module

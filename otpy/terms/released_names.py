@@ -314,9 +314,11 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ),
     ("otpy.behaviours.gen_server", "otpy.behaviours._calls", "resolve"),
     ("otpy.behaviours.gen_stage", "otpy.gen_stage._stream", "Stream"),
+    ("otpy.cluster.lease", "otpy.global_._base_lease", "NoToken"),
     ("otpy.cron.entry", "otpy.cron.callables", "Call"),
     ("otpy.cron.scheduler", "otpy.cron.options", "CronOptions"),
     ("otpy.cron.scheduler", "otpy.cron.slot", "Slot SlotLost"),
+    ("otpy.election._elector", "otpy.global_._base_lease", "Lease"),
     (
         "otpy.ra._applier",
         "otpy.ra._answers",

@@ -26,6 +26,12 @@ CALLABLE = ("def", "async def", "classmethod", "staticmethod", "class")
 
 def breaks(old: dict[str, str], new: dict[str, str]) -> list[str]:
     """What programs that rely on the old surface miss in the new one."""
+    new = dict(new)
+    for name, now in list(new.items()):
+        if now.startswith("is ") and old.get(name, "").startswith("class "):
+            first = now.removeprefix("is ")  # a further name of the class, which is listed earlier
+            lines = [one for one in new if re.match(rf"{re.escape(first)}\b", one)]
+            new |= {name + one.removeprefix(first): new[one] for one in lines}
     return [
         f"{name}: {why}"
         for name, was in old.items()

@@ -13,6 +13,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 # Each file, with the number of its mistakes.
 FILES = {
+    "leases.py": 0,
     "must_check.py": 0,
     "must_not_check.py": 59,
     "options_that_check.py": 0,
