@@ -52,6 +52,7 @@ from otpy.behaviours.isolation import isolation_of
 from otpy.behaviours.results import CallResult, InitResult, Next, NoReply, Ok, Reply, Stop
 from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking, running_task
+from otpy.runtime._mistakes import note_dropped_cast
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer
 from otpy.runtime.limits import Overflow, limit_options
@@ -130,6 +131,8 @@ class GenServer(CallbackModule, Generic[S]):
     )
     _otpy_every: ClassVar[float | None] = None
     _otpy_results: ClassVar[tuple[type, ...]] = (Reply, NoReply, Stop)
+    _otpy_states_every: ClassVar[bool] = False  # also with ``every=None``
+    _otpy_lacks_every: ClassVar[bool] = False
 
     def __init_subclass__(
         cls,
@@ -142,6 +145,9 @@ class GenServer(CallbackModule, Generic[S]):
     ) -> None:
         if every is not UNSET:
             cls._otpy_every = None if every is None else checked_interval(cls, every)
+            cls._otpy_states_every = True
+        has_tick = cls.handle_tick is not vars(GenServer)["handle_tick"]
+        cls._otpy_lacks_every = has_tick and not cls._otpy_states_every
         if every is not UNSET and cls._otpy_every is not None:
             cls._otpy_child_options = {**TICKING_CHILD, **cls._otpy_child_options}
             cls._otpy_ends_in_order = True  # a tick may ``sleep``, and ``terminate`` runs
@@ -364,9 +370,8 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
     timeout begins after any wait for a busy node.
 
     With ``wait=True``, a call that the server left unanswered with ``NoReply`` before it ended
-    raises ``MaybeHandled``. So does one that a BEAM node or a node before otpy 0.3 fails, because
-    these give no proof. A node that stops gracefully stays connected for up to a second, until its
-    peers have no such call under way.
+    raises ``MaybeHandled``. A failed call to a BEAM node also raises it. A node that stops
+    gracefully stays connected for up to a second, until its peers have no such call under way.
     """
     if wait and type_of(wait) is not Proof:  # a ``Proof`` marks one attempt of such a call
         return call_name(call, server, request, in_seconds(timeout), wait)
@@ -500,6 +505,8 @@ def cast(server: Dest, request: Any) -> None:
         return
     if pid is not None:
         cast(pid, request)
+    else:
+        note_dropped_cast(node, server)
 
 
 def _traced_cast(
@@ -514,6 +521,8 @@ def _traced_cast(
         if dest is not None:
             signal = CastSignal(me.pid, dest, request, sending.to(dest))
             me.node.delivery.send_signal(me, signal)
+        else:
+            note_dropped_cast(me.node, server)
 
 
 def caller() -> From:

@@ -59,6 +59,7 @@ from collections.abc import Callable
 from typing import Any, Literal, TypeVar, overload
 
 from otpy.runtime._current import THREAD, current, current_for_blocking, may_wait
+from otpy.runtime._mistakes import name_hint
 from otpy.runtime.actor_refs import actor_ref
 from otpy.runtime.arguments import (
     check_flag,
@@ -334,7 +335,7 @@ def send(dest: Dest, message: Any, *, nosuspend: bool = False, noconnect: bool =
 def _found(me: Process, dest: Dest) -> Pid:
     pid = where(me, dest)
     if pid is None:
-        raise NotRegistered(f"no process is registered as {shown(dest)}")
+        raise NotRegistered(f"no process is registered as {shown(dest)}{name_hint(me.node, dest)}")
     return pid
 
 
@@ -598,7 +599,7 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
       plain ``cast``, messages sent before the nodes are connected, and those to a process or name
       that had no limit before.
     - Some senders cannot wait, and exceed the limit: the process itself, otpy's own servers (such
-      as a pubsub that delivers another node's broadcast), BEAM nodes, and nodes before otpy 0.3.
+      as a pubsub that delivers another node's broadcast), and BEAM nodes.
 
     Without a limit, the log warns once of a process that has 1,000 messages for more than a second,
     and names its commonest message. The node checks this every 5 seconds.

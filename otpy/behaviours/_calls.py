@@ -7,10 +7,11 @@ from otpy.behaviours._handover import note_timeout
 from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
+from otpy.runtime._mistakes import name_hint
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.names import where
 from otpy.runtime.process_state import Interrupted, Process
-from otpy.terms.errors import CallExit, CallTimeout, NotHandled, maybe_handled
+from otpy.terms.errors import CallExit, CallTimeout, NotHandled, maybe_handled, with_request
 from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -78,6 +79,7 @@ def resolve(
     if found is not None:
         return found
     error = unsent(NOPROC, server, request, timeout, wait)
+    error._hint = name_hint(me.node, server)
     if outage := me.node.outage:
         error.add_note(outage)
     raise error
@@ -102,7 +104,7 @@ def _ask_system(
     try:
         pid = resolve(me, server, request, timeout) if type(server) is not Pid else server
     except CallExit as nobody:
-        raise CallExit(nobody.reason, called) from None
+        raise with_request(nobody, called) from None
     if pid == me.pid:
         raise CallExit("calling_self", called)
     if me.call_tag or me.reply is not None:

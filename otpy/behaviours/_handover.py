@@ -11,6 +11,7 @@ from typing import Any
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._methods import request_name
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._mistakes import name_hint
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.delivery import answer
 from otpy.runtime.mailbox import queue_length
@@ -30,7 +31,7 @@ from otpy.terms.handover import Proof, unhandled
 from otpy.terms.names import At, Global
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, plain
-from otpy.terms.reasons import NOPROC
+from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.values import INFINITE
 
 FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two attempts
@@ -134,6 +135,8 @@ def _timed_out(me: Process, called: tuple[Any, ...], timeout: float | None, why:
     error = NotHandledTimeout("timeout", called)
     error.add_note(f"No process took the request in {timeout} seconds; the last attempt: {why!r}")
     server, request, *_ = called[2]
+    if called[0] == "gen_server" and is_word(why, NOPROC):
+        error._hint = name_hint(me.node, server)
     note_timeout(me, None, server, request, timeout)
     return error
 

@@ -9,7 +9,7 @@ from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._holders import allowance_of
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
 from otpy.behaviours._methods import MethodCall, call_method, cast_method
-from otpy.behaviours._ticker import Ticker, stall_time
+from otpy.behaviours._ticker import Ticker, stall_time, warn_of_missing_interval
 from otpy.behaviours.results import (
     UNSET,
     CallResult,
@@ -104,6 +104,8 @@ class Loop(BehaviourLoop):
     def init_done(self, result: InitResult[Any]) -> Any:
         if isinstance(result, Ok) and _has_valid_timeout(result):
             self.state = result.state
+            if self.module._otpy_lacks_every:  # only now is it known not to be a mere base class
+                warn_of_missing_interval(self.proc, type(self.module))
             self.begin_ticks()
             self.answer_starter(True, self.proc.pid)
             return self._after(result)

@@ -3,6 +3,7 @@
 from typing import Any, Final
 
 from otpy.behaviours._loop import OwnItem
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime._stalls import STALL_TIME
 from otpy.runtime.process_state import Process
 from otpy.terms.backoff import FIRST_PAUSE, Backoff
@@ -59,6 +60,15 @@ def checked_interval(cls: type, every: Any) -> float:
             f"class {cls.__name__}: every={shown(every)}; expected seconds above 0, or a timedelta"
         )
     return float(seconds)
+
+
+def warn_of_missing_interval(proc: Process, cls: type) -> None:
+    """Warn that a class has started with ``handle_tick``, but without ``every=``."""
+    warn_once(
+        proc.node,
+        f"handle_tick of {cls.__name__} is never called, because the class has no interval; write "
+        f"class {cls.__name__}(..., every=60) for a tick each minute, or every=None for no ticks",
+    )
 
 
 class Ticker(OwnItem):

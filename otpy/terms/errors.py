@@ -173,6 +173,8 @@ class CallExit(OtpyError):
     with ``exit_reason``.
     """
 
+    _hint = ""  # ends the text, if the caller seems to have used the wrong kind of name
+
     def __init__(self, reason: Any, request: tuple[Any, ...] = ()) -> None:
         super().__init__(reason, request)
         self.reason = reason
@@ -190,7 +192,7 @@ class CallExit(OtpyError):
             return why
         module, function, args = self.request
         text = f"{why} in {module}.{function}({', '.join(shown(arg) for arg in args)})"
-        return text + _explained(cause)
+        return text + _explained(cause) + self._hint
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({shown(self.reason)}, {shown(self.request)})"
@@ -381,7 +383,7 @@ class NotSendable(OtpyError, TypeError):
       conversions. If these wait, only this message and later ones to the same process are late.
     - A ``datetime`` or ``time`` keeps its ``fold`` and zone. A ``ZoneInfo`` is sent by its key, so
       the receiver needs that zone's data. Another zone is sent as a ``timezone`` if its offset
-      never changes, and cannot be sent otherwise. Nodes of otpy 0.1 read only the offset.
+      never changes, and cannot be sent otherwise.
     - The receiver of an array must have imported NumPy. An array of 64 KiB or more is sent from its
       own memory, and arrives writable. The send returns when it has left, so you may change it
       afterwards. It is copied if it has gaps, if the sender is a coroutine, if the node is not
@@ -396,8 +398,6 @@ class NotSendable(OtpyError, TypeError):
       ``Annotated``. Define a subclass for such a model.
     - The factory of a ``defaultdict`` must not be a lambda or a local function.
     - Raft and a horde's hand-off keep shared objects and cycles as they are.
-    - Nodes before otpy 0.3 cannot receive ``deque``, ``Counter``, ``OrderedDict``, ``defaultdict``,
-      ``frozendict``, attrs classes, pydantic models, NumPy values or otpy's exceptions.
 
     An exit reason or reply that cannot be sent becomes the reason ``("not_sendable", why)``.
     """

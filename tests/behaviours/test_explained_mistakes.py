@@ -1,102 +1,155 @@
-"""A caller learns why its server has failed."""
+"""The wrong kind of name, and ``handle_tick`` without an interval, are explained."""
 
-import gc
-import weakref
+import asyncio
+from contextlib import closing
 
 import pytest
 
-from otpy import CallExit, GenServer, GenStatem, Reply, StartError, aio, gen_server, gen_statem
-from otpy.testing import eventually
-from tests.logs import quiet_log  # noqa: F401 - a fixture
+from otpy import (
+    CallExit,
+    GenServer,
+    Global,
+    Leader,
+    NotRegistered,
+    Pg,
+    Reply,
+    agent,
+    aio,
+    gen_server,
+    gen_statem,
+    horde,
+    pool,
+    process,
+    supervisor,
+    sys,
+)
+from otpy.testing import ClusterSimulation, eventually
 
-pytestmark = pytest.mark.usefixtures("node")
+USE_GLOBAL = "use Global('stock')"
 
 
-class Shop(GenServer):
-    def handle_call(self, request, from_, state):
-        match request:
-            case "get":
-                return Reply(state)
-            case "tuple":
-                return ("reply", 1, state)
-            case "buy":
-                raise KeyError("no such item")
-
-
-class GreenShop(Shop, green=True):
+class Stock(GenServer, name=Global("stock")):
     pass
 
 
-class AsyncShop(Shop):
-    async def handle_call(self, request, from_, state):
-        return super().handle_call(request, from_, state)
+class Cart(GenServer, name="cart"):
+    pass
 
 
-SHOPS = pytest.mark.parametrize("shop", [Shop, GreenShop, AsyncShop])
+def failure(function, *args, **options):
+    with pytest.raises((CallExit, NotRegistered)) as raised:
+        function(*args, **options)
+    return raised.value
 
 
-@SHOPS
-def test_a_request_without_a_case_is_explained(shop, caplog):
-    with pytest.raises(CallExit, match="handle_call returned None, so no case matches") as failed:
-        gen_server.call(gen_server.start(shop, 0), "gte")
-    assert failed.value.reason == ("bad_return_value", None)
-    assert "no case matches this request" in caplog.text
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda name: gen_server.call(name, "get"),
+        lambda name: gen_statem.call(name, "get"),
+        lambda name: agent.get(name, len),
+        lambda name: asyncio.run(aio.call(name, "get")),
+        lambda name: asyncio.run(aio.sys.get_state(name)),
+        gen_server.stop,
+        gen_statem.stop,
+        sys.get_state,
+        supervisor.which_children,
+    ],
+)
+def test_the_other_kind_of_name_is_suggested_and_the_reason_stays(start_supervised, use):
+    start_supervised(Stock)
+    start_supervised(Cart)
+    for name, advice in [
+        ("stock", USE_GLOBAL),
+        (Global("cart"), "leave out Global"),
+        (Stock, "starts under the name Global"),
+    ]:
+        error = failure(use, name)
+        assert advice in str(error)
+        assert error.reason == "noproc"
+    assert "): " not in str(failure(use, "nobody"))
 
 
-def test_a_result_of_a_wrong_shape_is_explained():
-    with pytest.raises(CallExit, match=r"returned \('reply', 1, 0\), but handle_call must return"):
-        gen_server.call(gen_server.start(Shop, 0), "tuple")
+@pytest.mark.parametrize("quorum", [None, 3])
+def test_a_holder_on_another_node_is_suggested_to_every_kind_of_sender(quorum, caplog):
+    with closing(ClusterSimulation(1)) as sim:
+        a, b, _ = sim.nodes
+        sim.let_pass(30.0)
+        sim.call(a, lambda: gen_server.start(GenServer, None, name=Global("stock", quorum)))
+        sim.let_pass(1.0)
+
+        def send():
+            assert USE_GLOBAL in str(failure(gen_server.call, "stock", "get"))
+            assert USE_GLOBAL in str(failure(gen_server.call, "stock", "get", 0.1, wait=True))
+            assert USE_GLOBAL in str(failure(process.send, "stock", "hello"))
+            for name in ("stock", "stock", "nobody"):
+                gen_server.cast(name, "add")
+
+        sim.call(b, send)
+    eventually(lambda: USE_GLOBAL in caplog.text)
+    assert caplog.text.count("a cast to") == 1
 
 
-def test_an_event_without_a_case_is_explained():
-    class Door(GenStatem, callback_mode="handle_event_function"):
-        def init(self, data):
-            return gen_statem.Ok("open", data)
-
-        def handle_event(self, kind, request, state, data):
-            return None
-
-    with pytest.raises(CallExit, match="no case matches the event"):
-        gen_statem.call(gen_statem.start(Door, 0), "knock")
-
-
-@SHOPS
-@pytest.mark.parametrize("wait", [False, True])
-def test_the_exception_of_the_server_is_the_cause(shop, wait):
-    with pytest.raises(CallExit) as failed:
-        gen_server.call(gen_server.start(shop, 0), "buy", wait=wait)
-    assert type(failed.value.__cause__) is KeyError
-
-
-@pytest.mark.asyncio
-async def test_a_coroutine_gets_the_cause():
-    pid = await aio.start(Shop, 0)
-    with pytest.raises(CallExit) as failed:
-        await aio.call(pid, "buy")
-    assert type(failed.value.__cause__) is KeyError
-
-
-def test_the_exception_of_init_is_the_cause_of_a_failed_start():
-    class Broken(GenServer):
-        def init(self, arg):
-            raise ConnectionError("the database is away")
-
-    with pytest.raises(StartError) as failed:
-        gen_server.start(Broken, None)
-    assert type(failed.value.__cause__) is ConnectionError
-
-
-@pytest.mark.usefixtures("quiet_log")  # a log record has the exception, too
-def test_the_reason_does_not_keep_the_state_alive():
-    class State:
+def test_the_name_of_an_election_points_to_election_call(start_supervised):
+    class Feed(Leader, election=Pg("feed")):
         pass
 
-    state = State()
-    gone, pid = weakref.ref(state), gen_server.start(GreenShop, state)
-    del state
-    try:
-        gen_server.call(pid, "buy")
-    except CallExit as error:
-        reason = error.reason
-    eventually(lambda: gc.collect() is not None and gone() is None)
-    assert reason.type == "KeyError"
+    start_supervised(Feed)
+    for name in ("feed", Global("feed")):
+        assert "election.call" in str(failure(gen_server.call, name, "get"))
+
+
+class Report(GenServer):
+    def handle_tick(self, state):
+        pass
+
+    def handle_call(self, request, from_, state):
+        return Reply("ok")
+
+
+class ElectedReport(Report, Leader, election=Global("report")):
+    pass
+
+
+class IsolatedReport(Report, isolated=True):
+    pass
+
+
+def start_keys(start):
+    start(horde.child_spec(name="reports"))
+    for key in (1, 2):
+        horde.call("reports", (Report, key), "get", timeout=60)
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        pytest.param(lambda start: start(Report), id="server"),
+        pytest.param(lambda start: start(ElectedReport), id="leader"),
+        pytest.param(lambda _: pool.start_link(Report, size=1), id="pool"),
+        pytest.param(start_keys, id="keys"),
+        pytest.param(
+            lambda start: start(IsolatedReport), id="isolated", marks=pytest.mark.second_tier
+        ),
+    ],
+)
+def test_a_tick_without_an_interval_is_reported_once(start_supervised, caplog, run):
+    run(start_supervised)
+    eventually(lambda: "every=60" in caplog.text)
+    assert caplog.text.count("Report is never called") == 1
+
+
+def test_a_subclass_may_give_the_interval_or_turn_the_ticks_off(start_supervised, caplog):
+    class Hourly(Report, every=3600):
+        pass
+
+    class Never(Report, every=None):
+        pass
+
+    class AlsoNever(Never):
+        pass
+
+    for child in (Hourly, Never, AlsoNever, Stock, Report):
+        start_supervised(child)
+    eventually(lambda: "handle_tick of Report" in caplog.text)
+    assert caplog.text.count("is never called") == 1
