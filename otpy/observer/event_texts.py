@@ -48,7 +48,8 @@ def _moved(data: Data) -> Description:
 
 def _down(data: Data) -> Description:
     connected = _seconds(data, "connected_seconds", "connected for {}")
-    return short_node(data["node"]), "disconnected", _joined(data.get("reason"), connected)
+    text = f"disconnected from {short_node(data['node'])}"
+    return None, text, _joined(data.get("reason"), connected)
 
 
 def _ran(data: Data) -> Description:
@@ -104,7 +105,7 @@ DESCRIBERS: dict[str, Callable[[Data], Description]] = {
         f"{short_node(str(d['member']))} is {d['role']}",
         f"term {d['term']}, {d['reason']}",
     ),
-    "node_up": lambda d: (short_node(d["node"]), "connected", None),
+    "node_up": lambda d: (None, f"connected to {short_node(d['node'])}", None),
     "node_down": _down,
     "connection_refused": lambda d: (d["hosts"], "was refused", d["reason"]),
     "node_ready": lambda d: (None, "is ready", d["reason"]),

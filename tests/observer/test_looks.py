@@ -14,7 +14,7 @@ from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer import poller as poller_module
 from otpy.observer.application import STATIC
-from otpy.observer.event_texts import news
+from otpy.observer.event_texts import describe_event, news
 from otpy.observer.headers import POLICY
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import list_problems
@@ -110,6 +110,12 @@ def test_obs_05_everyday_events_hide_no_news():
 
     up = {"event": "node_up", "node": "a@h", "at": 2.0, "data": {"node": "b@h", "hidden": False}}
     assert list(news([up, ran("done"), ran("failed")])) == [up, ran("failed")]
+
+
+def test_a_connection_is_described_from_the_node_that_saw_it():
+    for event, text in (("node_up", "b connected to c"), ("node_down", "b disconnected from c")):
+        row = describe_event({"event": event, "node": "b@h", "at": 1.0, "data": {"node": "c@h"}})
+        assert f"{row['about']} {row['text']}".replace("@h", "") == text
 
 
 def test_obs_06_and_obet_12_one_look_serves_all_pages_and_none_is_taken_without(
