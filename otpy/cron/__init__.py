@@ -55,10 +55,6 @@ seconds is reported as a problem.
 - A stored entry whose job no node declares waits, and is reported as a problem.
 - A function with ``@formerly("shop.jobs:remind")`` keeps its oldest name in the ledger, in a
   crontab and in ``add``. Nodes of both releases then run its entries, also after a rollback.
-- Nodes of otpy 0.3 can share the ledger. A running node of 0.2 is noticed within about
-  ``claim_time``. ``Cron`` then reports the problem ``cron_outdated_node``, and starts no jobs until
-  that node is gone. Changed schedules still reach the ledger, so restart a node of 0.2 after a
-  rollback. To upgrade from 0.2, go through 0.3, or stop all nodes first.
 """
 
 import secrets

@@ -203,9 +203,6 @@ def child_spec(
     ``MaybeDone``. Clusters can still be deleted, because each node keeps 5 MB in reserve. A leader
     reports a member whose folder is gone. If it notices that a member has lost entries, it logs an
     error and sends them again.
-
-    An earlier release of otpy refuses a folder whose format a later one has changed. To go back,
-    move the folder away and call ``replace_member`` for each member.
     """
     _check_options(timings, clusters)
     where = data_dir if isinstance(data_dir, Store) else str(checked_path("data_dir", data_dir))
@@ -332,7 +329,7 @@ def process_command(
 
     ``max_bytes`` limits the encoded command, by default to 16 MiB. With None it may have the 990 MB
     that a store can take. A member sends no heartbeat while it copies a command, so very large ones
-    need longer ``Timings``. A leader on otpy 0.3 refuses more than 16 MiB in any case.
+    need longer ``Timings``.
 
     Raises ``CommandFailed`` if ``apply`` raised, which changes nothing; ``NotDone`` if the command
     was certainly not applied, as with "too_large" for more than ``max_bytes``; ``MaybeDone`` if the
@@ -547,8 +544,8 @@ def leave_and_delete_server(
     The data is deleted only when the removal is committed, with ``force`` as well.
 
     ``wait=False`` forces the removal, and deletes the data as soon as the change is in the leader's
-    log, as otpy 0.2 did. The leader may then have the only copy of the latest commands, and a new
-    leader may undo the removal.
+    log. The leader may then have the only copy of the latest commands, and a new leader may undo
+    the removal.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.leave_and_delete_server")
@@ -580,7 +577,7 @@ def force_shrink_to(server: Server) -> int:
     another member that answers has more.
 
     The member restarts in a new epoch, so indexes and tokens jump. The other members stop when
-    they meet it, and keep their data in a backup file. Nodes on otpy 0.3 cannot join any more.
+    they meet it, and keep their data in a backup file.
     """
     check_may_wait("ra.force_shrink_to")
     member = _member_of(server)
@@ -659,8 +656,8 @@ def key_metrics(server: Server) -> dict[str, Any]:
 
     ``busy`` names the command or query that its machine runs now, and for how many seconds.
     ``slow`` names the latest one that took longer than 0.1 s. ``stopped`` says why the member
-    applies no commands, or is None. ``format`` is 2, or 1 in a cluster from otpy 0.2 until all its
-    members have run a later version together.
+    applies no commands, or is None. ``format`` is the version of the encoding of commands and
+    states.
 
     Raises ``NotDone`` if the member does not run.
     """

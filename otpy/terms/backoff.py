@@ -37,7 +37,7 @@ class Backoff(DataClass, frozen=True):
 
     During a pause the supervisor answers, and lists the child as "restarting"; ``terminate_child``
     ends the pause. With "one_for_all" and "rest_for_one" the affected siblings stop at once, and
-    start with the child. A supervisor on a node before otpy 0.3 does not pause.
+    start with the child.
     """
 
     first: float = FIRST_PAUSE

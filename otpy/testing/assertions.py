@@ -164,7 +164,7 @@ def assert_receive(
 
     The default is the ini option ``otpy_assert_receive_timeout``, or 0.1 seconds, as in ExUnit.
     ``timeout=None`` waits without a limit. With the ini option ``otpy_timeout_none_is_default`` it
-    means the default instead, as in otpy 0.2, also for ``refute_receive``.
+    means the default instead, also for ``refute_receive``.
 
     ``assert_receive(Down, where=lambda down: down.ref == ref)``, ``assert_receive("pong")``. Raises
     ``AssertionError`` with ``message``, or with what is in the mailbox. In a coroutine use

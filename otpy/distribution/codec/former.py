@@ -46,7 +46,7 @@ def formerly(
     ``removed`` lists fields that are gone, whose values may be dropped.
 
     ``order`` lists the fields that the class had, in their order, for values that are written by
-    position: keys, and the data and messages of otpy 0.2 and earlier.
+    position: keys, and stored values without field names.
 
     Raises ``BadArgument``.
 
@@ -63,7 +63,7 @@ def formerly(
 
     An unreadable value that otpy keeps is read again once its module has been imported. If it is
     the result of a remote task or an exit reason, the reason becomes ``("unreadable", why)``.
-    Values that otpy 0.2 has stored need ``order`` for every change but new fields at the end.
+    Values that were stored by position need ``order`` for every change but new fields at the end.
     """
     names = _strings("name", name)
     changes = Changes(
