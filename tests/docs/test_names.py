@@ -124,7 +124,7 @@ def test_each_single_name_is_in_the_code(page):
     shown = {*re.findall(r"\w+", "".join(FENCED.findall(page.read_text())))}
     variables = {f"OTPY_{flag[2:].upper().replace('-', '_')}" for flag in flags()["run",]}
     known = words_in("otpy", "examples") | shown | variables | OF_OTHERS
-    if page.stem in ("contributing", "internals", "speed"):
+    if page.stem in ("contributing", "internals", "production", "speed"):
         known |= words_in("tests")
     names = [found[1] for span in spans(page) if (found := re.match(r"(\w+)(=.*|\(.*)?$", span))]
     assert sorted({name for name in names if name not in known and not name.isdecimal()}) == []
