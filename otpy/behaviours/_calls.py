@@ -1,6 +1,6 @@
 """The steps of a call that ``gen_server``, ``aio`` and ``sys`` share."""
 
-from typing import Any
+from typing import Any, cast
 
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._handover import note_timeout
@@ -60,10 +60,10 @@ def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> 
     return error
 
 
-def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> Exception:
+def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
     """Return the error for a call whose request was not sent."""
     why = Unhandled(reason, final=reason != NOPROC) if wait else reason
-    return call_exit(why, server, request, timeout)
+    return cast("CallExit", call_exit(why, server, request, timeout))
 
 
 def resolve(

@@ -105,7 +105,7 @@ class Loop(BehaviourLoop):
         if isinstance(result, Ok) and _has_valid_timeout(result):
             self.state = result.state
             if self.module._otpy_lacks_every:  # only now is it known not to be a mere base class
-                warn_of_missing_interval(self.proc, type(self.module))
+                warn_of_missing_interval(self.proc, type_of(self.module))
             self.begin_ticks()
             self.answer_starter(True, self.proc.pid)
             return self._after(result)

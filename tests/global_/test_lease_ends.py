@@ -20,7 +20,7 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.global_._lease_candidates import SERVER
+from otpy.global_._lease_candidates import SERVER, Candidacy
 from otpy.runtime.ports import SystemClock
 from otpy.testing import assert_receive, capture_log, eventually
 from tests.cluster.nodes import Cluster
@@ -249,6 +249,7 @@ def test_a_lease_that_ran_out_in_a_suspend_is_not_taken_by_the_standby_it_was_fo
 class Paused:
     """A candidate: whoever asks it how long it holds is stopped there, for a while."""
 
+    name = "job"
     until_ = 5.0
 
     def __init__(self, clock: Sleeper) -> None:
@@ -263,7 +264,7 @@ class Paused:
 def test_who_is_stopped_while_he_asks_whether_his_lease_is_valid_is_told_no() -> None:
     clock = Sleeper()
     node = Node("one@127.0.0.1", clock=clock)
-    contest: Any = type("Contest", (), {"candidate": Paused(clock)})
+    contest = Candidacy(Paused(clock))
     assert not global_.Lease(node, contest).valid()
 
 
