@@ -34,7 +34,7 @@ TERMINATE_TIME = 1.0  # seconds
 class NameTerm(Term):
     """The term of a behaviour under the name that it was started with."""
 
-    __slots__ = ("given", "hands_over", "loss", "service", "stands_by")
+    __slots__ = ("given", "hands_over", "latest_lease", "loss", "service", "stands_by")
 
     def __init__(self, loop: "BehaviourLoop", standby: "Standby") -> None:
         super().__init__(loop.proc, standby.key)
@@ -43,6 +43,14 @@ class NameTerm(Term):
         self.stands_by = standby.allowed
         self.hands_over = loop.module._otpy_sees_messages()
         self.loss: System | None = None  # the request to stop, while the name is lost
+        self.latest_lease: Any = None
+        self.lease()  # so that it is known even if nobody asks before it is lost
+
+    def lease(self) -> Any:
+        """Return the holder's present or latest lease; None for a name without a quorum."""
+        if self.is_leased and (held := self.service.lease_of(self.name, self.holder.pid)):
+            self.latest_lease = held
+        return self.latest_lease
 
     @property
     def is_leased(self) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
 
-from otpy import global_, process
+from otpy import process
 from otpy.behaviours._callback_module import ClassOptions
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
@@ -447,8 +447,9 @@ def lease() -> Lease:
     for term in outwards(me.term):
         if isinstance(term, ElectedTerm):
             return term.lease
-        if isinstance(term, NameTerm) and term.is_leased and term.is_valid():
-            return global_.lease(term.name)
+        found: Lease | None = term.lease() if isinstance(term, NameTerm) else None
+        if found is not None:
+            return found
     raise NotRegistered(
         f"{me.pid!r} works under no election; expected a leader, a child with election=, or a "
         "process that one of them has started with a link"

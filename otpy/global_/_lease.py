@@ -186,6 +186,13 @@ class LeasedNames:
         request = ("register", name, pid, self.quorum, ref)
         return bool(self.leases.ask(here, request))
 
+    def lease_of(self, name: Any, pid: Pid) -> Lease | None:
+        """Return the lease under which a process of this node holds the name now."""
+        candidacy = self.leases.candidacies.get((name, pid))
+        if candidacy is None or candidacy.candidate.state != HOLDING:
+            return None
+        return Lease(self.leases.node, candidacy)
+
     def register_name(self, name: Any, pid: Pid) -> bool:
         """Return True when the process holds the lease.
 

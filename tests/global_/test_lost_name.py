@@ -8,6 +8,7 @@ from otpy import (
     Global,
     Ok,
     Supervisor,
+    election,
     gen_server,
     global_,
     process,
@@ -75,6 +76,19 @@ def test_a_server_that_traps_exits_gets_its_exit_and_some_time_without_ticks(wor
     it.cut_off()
     assert it.seconds_until_its_end() == pytest.approx(HAND_OVER_TIME, abs=0.2)
     assert it.on_its_node() == [("lease_lost", "job"), ("terminate", ("lease_lost", "job"))]
+
+
+def test_after_the_loss_a_server_and_its_tasks_get_a_lease_that_is_not_valid(world):
+    class Checking(Ticking):
+        def handle_info(self, message, log):
+            if message.reason != "normal":
+                leases = election.lease(), task.await_(task.async_(election.lease))
+                log.append((self_pid(), [lease.valid() for lease in leases]))
+
+    it = world(Checking, LEASED)
+    it.cut_off()
+    it.seconds_until_its_end()
+    assert it.on_its_node()[0] == [False, False]
 
 
 @pytest.mark.parametrize("suspended", [False, True])
