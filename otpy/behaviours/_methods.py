@@ -178,6 +178,9 @@ def request(method: Any = None, /, *, raises: Any = ()) -> Any:
     result is the reply, which a cast discards. To replace the state, answer later or stop, return
     ``Reply``, ``NoReply`` or ``Stop`` as from ``handle_call``.
 
+    Annotations may mix these with one plain type, as in ``int | NoReply[Lot]``. mypy does not check
+    the reply if the annotations of an async method, or of one with such a result, contain ``Any``.
+
     ``raises`` is an exception class, or a tuple of them. These are raised in the caller, or logged
     after a cast. The server continues, and keeps what the method has already changed. Any other
     exception crashes it. ``receive_response`` returns an expected exception as the reason of an
