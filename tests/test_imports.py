@@ -1,4 +1,4 @@
-"""Tests share code through modules, and otpy does not ask which of its own modules are loaded."""
+"""Rules for the imports of tests and of otpy that ``lint-imports`` cannot express."""
 
 import re
 import sys
@@ -22,6 +22,14 @@ OPTIONAL = {
     "pydantic_core",
     "pytest",
 }
+# One module of each group whose modules import each other, in functions or for types.
+CIRCLES = {
+    *("_stores.mysql", "_stores.postgres", "_stores.redis", "beam._mesh", "behaviours._loop"),
+    *("cron.ledger", "cron.scheduler", "distribution.mesh", "distribution.outbox", "gen_server"),
+    *("gen_stage._items", "gen_stage._loop", "horde._supervisor_server", "peer._child"),
+    *("ra._applier", "runtime.node", "simulation.sandbox"),
+}
+OWN_IMPORT = re.compile(r"^ *from (otpy[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
 
 
 def sources(folder):
@@ -74,3 +82,35 @@ def test_only_these_modules_read_the_path_of_a_file():
         "otpy.runtime.interrupt",
         "otpy.testing._cluster_process",
     }
+
+
+def imports_of_otpy():
+    """Return the modules that each module imports, without the lazy list of public names."""
+    texts = {name.removesuffix(".__init__"): text for name, text in sources("otpy")}
+    texts["otpy"] = ""
+    return {
+        module: {
+            f"{home}.{name}" if f"{home}.{name}" in texts else home
+            for home, names in OWN_IMPORT.findall(re.sub(r'(?s)""".*?"""', "", text))
+            for name in re.findall(r"\w+", re.sub(r"#.*| as \w+", "", names))
+        }
+        - {module}
+        for module, text in texts.items()
+    }
+
+
+@pytest.mark.second_tier
+def test_otpy_has_no_new_circle_of_imports():
+    imports = imports_of_otpy()
+
+    def reached_from(module):
+        found, new = set(), imports[module]
+        while new:
+            found |= new
+            new = set().union(*(imports[one] for one in new)) - found
+        return found
+
+    reached = {module: reached_from(module) for module in imports}
+    circles = {frozenset(one for one in reached[me] if me in reached[one]) for me in reached}
+    known = {f"otpy.{name}" for name in CIRCLES}
+    assert [sorted(circle) for circle in circles if circle and len(circle & known) != 1] == []

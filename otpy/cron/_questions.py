@@ -1,12 +1,15 @@
-"""The answers of a node to the observer about its ``Cron`` processes, as plain data."""
+"""What a node tells inspection and the observer about its ``Cron`` processes, as plain data."""
 
 import secrets
+from collections.abc import Iterator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
 
 from otpy import gen_server
 from otpy.cron.ledger import SlotRow
 from otpy.cron.overview import EntryInfo, arguments_text, seconds_of
+from otpy.inspection.names import item
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import CallExit, OtpyError, StoreError
@@ -21,9 +24,62 @@ Data = dict[str, Any]
 SHOWN_ENTRIES = 100  # of each kind
 TIMEOUT = 4.0  # seconds; less than the observer waits
 ACTIONS = {"run": "runs", "pause": "pauses", "resume": "resumes"}
+ENDED = "its Cron has ended"
 
 
-def crons(schedulers: list["Scheduler"]) -> Data:
+class Crontabs:
+    """The ``Cron`` processes of one node, by their state."""
+
+    def __init__(self) -> None:
+        self.schedulers: WeakSet[Scheduler] = WeakSet()
+
+
+def add(node: Node, scheduler: "Scheduler") -> None:
+    """Show the entries of a ``Cron`` process as long as it lives."""
+    node.own(Crontabs).schedulers.add(scheduler)
+    node.listings["cron"] = lambda own: _list_entries(node, own)
+    node.questions.update(crons=crons, cron=entries, cron_action=act)
+
+
+def _living(node: Node) -> dict[str, "Scheduler"]:
+    return {one.name: one for one in list(node.own(Crontabs).schedulers) if one.pid in node.procs}
+
+
+def _list_entries(node: Node, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the entries with their next and last slots. Nobody leads one."""
+    if own:
+        return
+    for scheduler in _living(node).values():
+        running = [job.claim.name for job in list(scheduler.jobs.running.values())]
+        for name, planned in list(scheduler.planned.items()):
+            yield item(
+                node,
+                name,
+                "cron",
+                leads=False,
+                schedule=planned.entry.expression,
+                zone=planned.entry.zone,
+                next=_iso(scheduler.timetable.due_at.get(name)),
+                last=_iso(_slot(scheduler.timetable.last.get(name))),
+                running=running.count(name),
+                paused=name in scheduler.timetable.paused,
+                silent=scheduler.silent,
+            )
+
+
+def _slot(last: datetime | None) -> datetime | None:
+    """Return the last slot of an entry, or None for a new one, which counts from its first sight.
+
+    Slots are whole seconds, and the time at which an entry was first seen is not one.
+    """
+    return None if last is None or last.microsecond else last
+
+
+def _iso(at: datetime | None) -> str | None:
+    return None if at is None else at.isoformat()
+
+
+def crons(node: Node) -> Data:
     """Return the processes. Those with the same ``ledger`` and ``crontab`` answer alike."""
     return {
         "items": [
@@ -33,27 +89,31 @@ def crons(schedulers: list["Scheduler"]) -> Data:
                 "crontab": str(one.roster.id),
                 "silent": one.silent,
             }
-            for one in schedulers
+            for one in _living(node).values()
         ]
     }
 
 
-def entries(scheduler: "Scheduler", match: str, of: str) -> Data:
-    """Return the entries whose name contains ``match``, or only the one named ``of``."""
+def entries(node: Node, cron: str, match: str = "", entry: str = "") -> Data:
+    """Return the entries whose name contains ``match``, or only the one named ``entry``."""
+    if (scheduler := _living(node).get(cron)) is None:
+        return {"error": ENDED}
     try:
-        if of:
-            info = _ask(scheduler, "get", of)
+        if entry:
+            info = _ask(scheduler, "get", entry)
             infos, total = [info] if info else [], 0
         else:
             infos, total = _ask(scheduler, "overview", match, SHOWN_ENTRIES, SHOWN_ENTRIES)
     except OtpyError as error:
         return {"error": _text(error)}
     now = scheduler.database.now()
-    return {"items": [_entry(one, now, bool(of)) for one in infos], "total": total}
+    return {"items": [_entry(one, now, bool(entry)) for one in infos], "total": total}
 
 
-def act(node: Node, scheduler: "Scheduler", entry: str, how: str, asker: str) -> Data:
+def act(node: Node, cron: str, entry: str, how: str, asker: str = "unknown") -> Data:
     """Run, pause or resume an entry. ``failed`` is None, or why nothing was done."""
+    if (scheduler := _living(node).get(cron)) is None:
+        return {"failed": ENDED}
     if how not in ACTIONS:
         return {"failed": f"expected one of {', '.join(ACTIONS)}"}
     try:

@@ -25,7 +25,7 @@ from typing import Any
 from otpy import gen_server, process
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
-from otpy.cron import _listing
+from otpy.cron import _questions
 from otpy.cron._machines.slots import DIED
 from otpy.cron.claims import Claim, End, Verdicts
 from otpy.cron.database import EPOCH, Database, instant, micros
@@ -142,7 +142,7 @@ class Cron(GenServer["Scheduler"]):
         log_doubts(arg[1].crontab.values())
         state = Scheduler(*arg)
         state.begin()
-        _listing.add(state.node, state)
+        _questions.add(state.node, state)
         return Ok(state)
 
     def handle_info(self, message: Any, state: "Scheduler") -> None:

@@ -10,11 +10,12 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES
 from otpy.terms.errors import OtpyError
 
 _HEAD = struct.Struct(">cIH")  # "F", number of the message, count of the sizes that follow
 _LATER = 0  # count of sizes in a piece that is not the first
+PIECE_BYTES = 64 * 1024  # bytes: a longer message is sent in pieces
+MAX_MESSAGE = 1 << 30  # bytes
 MIN_FREE_MEMORY = 33 << 20  # bytes that must stay free, because other threads need memory, too
 KEPT_ENDING = 2048  # last bytes kept of a message that does not fit into memory
 JOINED_AT_ONCE = 1 << 20  # bytes that are joined in one step

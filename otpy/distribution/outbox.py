@@ -12,16 +12,10 @@ from typing import Any, Literal
 
 from otpy.distribution._machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.distribution.codec import Buffer
-from otpy.distribution.fragments import count, pieces
+from otpy.distribution.fragments import PIECE_BYTES, count, pieces
 from otpy.distribution.frames import encode_run, frame, run_head
 from otpy.distribution.lending import Loan
-from otpy.distribution.transport import (
-    BATCH_BYTES,
-    BATCH_MESSAGES,
-    BUSY_LIMIT,
-    PIECE_BYTES,
-    OutboxLock,
-)
+from otpy.distribution.transport import BATCH_BYTES, BATCH_MESSAGES, BUSY_LIMIT, OutboxLock
 from otpy.runtime.counts import Traffic
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref

@@ -16,11 +16,11 @@ from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, SIMPLE, Buffer, Form, encode_apart, write
-from otpy.distribution.fragments import copied
+from otpy.distribution.fragments import MAX_MESSAGE, PIECE_BYTES, copied
 from otpy.distribution.frames import Stream, encode_run, encode_signal_apart, run_head
 from otpy.distribution.lending import Loan, lent
 from otpy.distribution.outbox import MESSAGE_OVERHEAD, Pressure, closed_run
-from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES, Link
+from otpy.distribution.transport import Link
 from otpy.runtime._current import THREAD, current_or_none
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Congested

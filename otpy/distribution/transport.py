@@ -18,9 +18,7 @@ if TYPE_CHECKING:
 OutboxLock = AbstractContextManager[Any]
 
 BATCH_MESSAGES, BATCH_BYTES = 512, 64 * 1024  # messages and bytes that are sent as one frame
-PIECE_BYTES = 64 * 1024  # bytes: a longer message is sent in pieces
 MAX_FRAME = 256 * 1024  # bytes: a longer frame is refused, because no node sends one
-MAX_MESSAGE = 1 << 30  # bytes
 BUSY_LIMIT = 1 << 20  # bytes that may wait for one peer before processes that send must wait
 
 

@@ -54,10 +54,11 @@ from zmq.utils import z85
 
 from otpy.distribution import libzmq
 from otpy.distribution._machines.dialing import tcp
+from otpy.distribution.fragments import PIECE_BYTES
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.refusals import Refusals, plain_host
 from otpy.distribution.serving import Serving
-from otpy.distribution.transport import MAX_FRAME, PIECE_BYTES, Handler, OutboxLock, Timings
+from otpy.distribution.transport import MAX_FRAME, Handler, OutboxLock, Timings
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock

@@ -18,18 +18,19 @@ The candidate gets ``Follows``, ``Refused``, ``Leads``, ``LostTerm``, ``AreYouHe
 
 import logging
 import math
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
 
 from otpy import process, timer
 from otpy.behaviours._children import stop_trees
-from otpy.election import _listing
 from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
 from otpy.global_ import _end_holders
 from otpy.global_._base_lease import NO_TOKEN, Lease, NoToken
+from otpy.inspection.names import item
 from otpy.runtime import _term
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -174,7 +175,7 @@ class Elections:
             first, self._known = not self._known, True
         self.electors[elector.leader] = elector
         if first:
-            node.listings["election"] = partial(_listing.elections, self)
+            node.listings["election"] = partial(_list_elections, self)
             node.names_of.append(self.names_of)
             node.before_stop(self.end_leaders)
 
@@ -539,4 +540,23 @@ class Elector:
             pid=pid_text(self.leader),
             token=token,
             **data,
+        )
+
+
+def _list_elections(found: Elections, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield an item for each candidate: ``holder`` is None while another one leads."""
+    for elector in list(found.electors.values()):
+        term = elector.candidate.term if elector.leads else None
+        if own and term is None:
+            continue
+        kind = type(elector.election).__name__.removesuffix("Election").lower()
+        yield item(
+            elector.node,
+            elector.label if isinstance(elector.name, str) else elector.name,
+            kind,
+            None if term is None else elector.leader,
+            seconds=None if term is None else elector.now() - elector.since,
+            token=None if term is None else term.token,
+            election=True,
+            silent=elector.silent,
         )

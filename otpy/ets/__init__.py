@@ -23,7 +23,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Literal, TypeVar, cast
 
-from otpy.ets._machine import TYPES, Key, NoRows, OrderedRows, Row, Rows
+from otpy.ets._machine import Key, NoRows, OrderedRows, Row
 from otpy.ets._server import (
     NOBODY,
     Name,
@@ -33,6 +33,7 @@ from otpy.ets._server import (
     end_of,
     find,
     forget,
+    info_of,
     options,
     readable,
     release_name,
@@ -100,29 +101,8 @@ def info(table: AnyTable, item: str | None = None) -> Any:
     if item is not None and item not in INFO:
         raise BadArgument(f"ets.info: item {shown(item)}; expected one of {', '.join(INFO)}")
     found = table if isinstance(table, Table) else whereis(table)
-    if found is None or not found.owner.alive:
-        return None
-    data = found.data
-    try:
-        with found.lock:
-            size = data.size()
-    except NoTable:  # the owner has just ended
-        return None
-    items = {
-        "name": found.name,
-        "owner": found.owner.pid,
-        "size": size,
-        "type": _type_of(data),
-        "protection": "public" if found.shared else "private" if found.hidden else "protected",
-        "keypos": found.at + 1,
-        "named_table": found.named,
-    }
-    return items if item is None else items[item]
-
-
-def _type_of(data: Rows) -> str:
-    (name,) = [name for name, kind in TYPES.items() if kind is type(data)]
-    return name
+    items = None if found is None else info_of(found)
+    return items if items is None or item is None else items[item]
 
 
 def rename(table: AnyTable, name: Name) -> None:

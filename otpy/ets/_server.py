@@ -1,6 +1,7 @@
 """The internals of ``ets``: a table, the tables of a node, and the process that only owns one."""
 
 import threading
+from collections.abc import Iterator
 from functools import partial
 from typing import Any, Required, TypedDict
 
@@ -8,8 +9,8 @@ from otpy import gen_server
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords
 from otpy.behaviours.results import Ok
-from otpy.ets import _listing
 from otpy.ets._machine import TYPES, NoRows, Rows
+from otpy.inspection.names import item
 from otpy.runtime._current import current
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.node import Node
@@ -17,12 +18,14 @@ from otpy.runtime.process_state import Process
 from otpy.terms.errors import BadArgument, NameTaken, NoTable
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
+from otpy.terms.plain import name_text, pid_text
 from otpy.terms.signals import Signal
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
 Name = str | type
 ACCESS = ("public", "protected", "private")
+MAX_TABLES = 50  # tables of one process that inspection shows
 
 
 class Nobody:
@@ -140,8 +143,8 @@ def create(checked: dict[str, Any]) -> Table:
     node = me.node
     owners = node.own(Owners)
     if "ets" not in node.end_listeners:
-        node.listings["table"] = partial(_listing.named_tables, node)
-        node.details["tables"] = partial(_listing.tables_of, owners)
+        node.listings["table"] = partial(_list_named_tables, node)
+        node.details["tables"] = partial(_tables_of, owners)
         node.end_listeners["ets"] = partial(ended, node, owners)
     table = Table(
         checked["name"],
@@ -255,3 +258,55 @@ def refused(table: Table, what: str) -> BadArgument:
         f"ets.{what}: the table {shown(table.name)} is {access}; expected a call by its owner, "
         f"{table.owner.pid!r}"
     )
+
+
+def info_of(table: Table) -> dict[str, Any] | None:
+    """Return the items of ``ets.info``, or None if the table does not exist any more."""
+    if not table.owner.alive:
+        return None
+    data = table.data
+    try:
+        with table.lock:
+            size = data.size()
+    except NoTable:  # the owner has just ended
+        return None
+    return {
+        "name": table.name,
+        "owner": table.owner.pid,
+        "size": size,
+        "type": next(name for name, kind in TYPES.items() if kind is type(data)),
+        "protection": "public" if table.shared else "private" if table.hidden else "protected",
+        "keypos": table.at + 1,
+        "named_table": table.named,
+    }
+
+
+def _list_named_tables(node: Node, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the tables that processes find by name; with ``own`` none: nobody leads one."""
+    for table in [] if own else list(node.tables.values()):
+        if (about := info_of(table)) is not None:
+            yield item(
+                node,
+                table.name,
+                "table",
+                leads=False,
+                rows=about["size"],
+                owner=pid_text(about["owner"]),
+                type=about["type"],
+                access=about["protection"],
+            )
+
+
+def _tables_of(owners: Owners, proc: Process) -> list[dict[str, Any]]:
+    """Return the tables of a process."""
+    found = map(info_of, list(owners.tables.get(proc.pid, ()))[:MAX_TABLES])
+    return [
+        {
+            "name": name_text(one["name"]),
+            "rows": one["size"],
+            "type": one["type"],
+            "access": one["protection"],
+        }
+        for one in found
+        if one is not None
+    ]

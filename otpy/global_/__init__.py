@@ -17,7 +17,7 @@
   ``whereis_name`` returns the one with the lease.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,6 @@ from typing import Any, Literal
 from otpy import gen_server, process
 from otpy.behaviours._stop_limits import shown_process
 from otpy.distribution.codec import encode, function_text
-from otpy.global_ import _listing
 from otpy.global_._lease import (
     LEASE_TIME,
     NO_TOKEN,
@@ -54,6 +53,7 @@ from otpy.global_._machines.names import (
 )
 from otpy.global_._machines.rate_alarm import RateAlarm
 from otpy.global_._server import SERVER, NameServer, server_of
+from otpy.inspection.names import item
 from otpy.runtime import nodes
 from otpy.runtime._current import check_may_wait, current, current_or_none
 from otpy.runtime._default import check_node
@@ -313,8 +313,8 @@ def start(
     node.names_of.append(service.names_of)
     node.before_stop(service.end_holders)
     node.name_services["global"] = service
-    node.listings["global"] = partial(_listing.global_names, service)
-    node.listings["lease"] = partial(_listing.leases, service)
+    node.listings["global"] = partial(_list_global_names, service)
+    node.listings["lease"] = partial(_list_leases, service)
 
 
 def _process_of(node: Node) -> AbstractContextManager[object]:
@@ -508,3 +508,45 @@ __all__ = [
     "whereis_name",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names
+
+
+def _list_global_names(service: _GlobalNames, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the global names with their holders; with ``own`` those of this node's processes."""
+    node, names = service.node, service.names
+    if own:
+        held = [names.named.get(pid, ()) for pid in list(names.named) if node.is_here(pid)]
+        wanted = [name for of_one in held for name in list(of_one)]
+    else:
+        wanted = list(names.table)
+    now = node.clock.now()
+    for name in wanted:
+        holder = service.whereis_plain(name)
+        if holder is not None:
+            since = service.since.get(holder)
+            yield item(
+                node, Global(name), "global", holder, seconds=None if since is None else now - since
+            )
+
+
+def _list_leases(service: _GlobalNames, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the leases with their holders; with ``own`` those of this node's processes.
+
+    A name that processes of this node wait for is an election without a leader if nobody has it.
+    """
+    found = service.leases
+    node, now = service.node, service.node.clock.boottime()
+    for name, pids in found.holders.table.copy().items():
+        holder = found.whereis(name)
+        if holder is None or (own and not node.is_here(holder)):
+            continue
+        candidacy = found.candidacies.get((name, holder))
+        token = pids.get(holder) if candidacy is None else candidacy.token
+        seconds = None if candidacy is None or candidacy.since is None else now - candidacy.since
+        yield item(node, Global(name), "lease", holder, seconds=seconds, token=token)
+    wanted = {name: one.candidate for (name, _), one in found.candidacies.copy().items()}
+    for name, candidate in wanted.items():
+        if not own and found.whereis(name) is None:
+            needed, connected = candidate.quorum.majority, len(candidate.reachable())
+            yield item(
+                node, Global(name), "lease", election=True, needed=needed, connected=connected
+            )

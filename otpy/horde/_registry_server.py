@@ -5,7 +5,7 @@ under its lock, themselves. The server sends the changes to the other nodes, rem
 processes that have ended, and notifies the listeners.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -20,9 +20,9 @@ from otpy.crdt._machines.replicated_map import Key
 from otpy.crdt.replica import yield_between_steps
 from otpy.crdt.values import cause_of, loaded, loaded_or_cause
 from otpy.distribution.codec import DecodeError
-from otpy.horde import _listing
 from otpy.horde._machines.registry import Conflict, Names, Registered, Undecided, Unregistered
 from otpy.horde._outdated import HordeReplica
+from otpy.inspection.names import item
 from otpy.runtime._current import current
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
@@ -157,7 +157,7 @@ class RegistryServer(InternalServer[State]):
         for key, value in arg["meta"]:
             registry.names.put_meta(key, value, 0.0)  # older than what was put since
         registries.table[local_key(arg["name"])] = registry
-        me.node.listings["registry"] = partial(_listing.registries, me.node, registries)
+        me.node.listings["registry"] = partial(_list_registries, me.node, registries)
         process.put(TABLE, registry)
         registry.replica.start()
         self._settle(state)
@@ -344,3 +344,12 @@ def _end(pid: Pid, reason: Any) -> None:
         node.delivery.signal(ExitSignal(loop.parent, pid, reason, False))
     else:
         process.exit(pid, reason)
+
+
+def _list_registries(node: Node, found: Registries, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the registries with their members; with ``own`` none: nobody leads one."""
+    for name, registry in [] if own else list(found.table.items()):
+        peers = [peer.pid for peer in list(registry.replica.exchange.peers.values())]
+        members = sorted(pid.node for pid in [registry.pid, *peers])
+        names = len(registry.names.rows)
+        yield item(node, name, "registry", leads=False, members=members, names=names)

@@ -10,7 +10,7 @@ server that stops goes on in the same way until its children have moved.
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cache, partial
 from itertools import chain, islice
@@ -29,7 +29,7 @@ from otpy.crdt._machines.replicated_map import Key
 from otpy.crdt.replica import TICK_MESSAGE
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode
 from otpy.gen_server import reply
-from otpy.horde import _events, _listing, _moves
+from otpy.horde import _events, _moves
 from otpy.horde._child_names import ChildNames
 from otpy.horde._choosing import Choosing, Question
 from otpy.horde._farewell import Farewell
@@ -57,10 +57,12 @@ from otpy.horde._reports import Reports
 from otpy.horde._runner import Rules, runner_for
 from otpy.horde._tenure import ChildName, Report, Tenure, tenure_of
 from otpy.horde._values import named_spec
+from otpy.inspection.names import item
 from otpy.runtime._current import current
 from otpy.runtime._deadline import RECORDING, SAVING
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
+from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, From
 from otpy.terms.errors import NotSendable, ReceiveTimeout, StartError
 from otpy.terms.messages import Down, Exit, NodeDown, NodeUp, Response
@@ -160,7 +162,7 @@ class HordeServer(InternalServer[State]):
             return results.Stop(("outdated_node", refusal))
         children = horde.children
         me.node.own(Hordes).table[local_key(arg.name)] = horde
-        me.node.listings["horde"] = partial(_listing.hordes, me.node, me.node.own(Hordes))
+        me.node.listings["horde"] = partial(_list_hordes, me.node, me.node.own(Hordes))
         children.join()
         horde.liveness.announce((), me.node.clock.now())
         horde.replica.start(expects=True)
@@ -800,3 +802,20 @@ def _reason(reason: Any) -> bytes:
         return encode(("failed", reason), "reason")
     except NotSendable:
         return encode(("failed", shown(reason)))
+
+
+def _list_hordes(node: Node, found: Hordes, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the dynamic supervisors with their members; with ``own`` none: nobody leads one."""
+    for name, horde in [] if own else list(found.table.items()):
+        states = [entry.state for _, entry in list(horde.children.entries.values())]
+        yield item(
+            node,
+            name,
+            "horde",
+            leads=False,
+            members=sorted(pid.node for pid in horde.members()),
+            children=states.count("running") + len(horde.keys),
+            keys=len(horde.keys),  # of those children, the ones that only this node lists
+            here=len(horde.children.local) + len(horde.keys),
+            given_up=states.count("given_up"),
+        )

@@ -9,7 +9,7 @@ read and written while it restarts.
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
@@ -19,7 +19,7 @@ from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
 from otpy.crdt.replica import Replica, yield_between_steps
 from otpy.crdt.values import cause_of
-from otpy.presence import _listing
+from otpy.inspection.names import item
 from otpy.presence._machine import Diff, Presences, Steps
 from otpy.runtime._current import current
 from otpy.runtime.connections import NodeEnded
@@ -194,7 +194,7 @@ class PresenceServer(InternalServer[State]):
         tracker.serve(me)
         me.node.delivery.death_listeners["presence"] = trackers.deaths.mark_dead
         me.node.end_listeners["presence"] = trackers.ended
-        me.node.listings["presence"] = partial(_listing.trackers, me.node, trackers)
+        me.node.listings["presence"] = partial(_list_trackers, me.node, trackers)
         me.node.connections.end_readers[me.pid] = None
         tracker.replica.start()
         state = State(tracker)
@@ -256,3 +256,12 @@ class PresenceServer(InternalServer[State]):
         if is_shutdown(reason):
             state.tracker.stop()
             state.tracker.replica.flush()
+
+
+def _list_trackers(node: Node, found: Trackers, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the trackers with the entries of all nodes; with ``own`` none: nobody leads one."""
+    for name, tracker in [] if own else list(found.table.items()):
+        if tracker.running:
+            presences = tracker.presences
+            more: Any = {"entries": presences.size(), "here": len(presences.local)}
+            yield item(node, name, "presence", leads=False, topics=len(presences.topics), **more)

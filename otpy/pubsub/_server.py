@@ -13,6 +13,7 @@ can. The process's next messages join it, too, so that they keep their order.
 
 import threading
 from collections import deque
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -22,8 +23,8 @@ from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import encode
+from otpy.inspection.names import item
 from otpy.pg._server import Scopes
-from otpy.pubsub import _listing
 from otpy.pubsub._machine import Broadcast, Subscriptions, read
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -205,7 +206,7 @@ class PubSubServer(InternalServer[PubSubTable]):
             table = pubsubs.table[arg] = PubSubTable(arg, me.pid)
         me.node.end_listeners["pubsub"] = pubsubs.ended
         me.node.own(Scopes).inner.add(table.scope)
-        me.node.listings["pubsub"] = partial(_listing.pubsubs, me.node, pubsubs)
+        me.node.listings["pubsub"] = partial(_list_pubsubs, me.node, pubsubs)
         table.serve(me)
         self._join(table)
         return Ok(table)
@@ -271,3 +272,12 @@ class PubSubServer(InternalServer[PubSubTable]):
     def terminate(self, reason: Any, state: PubSubTable) -> None:
         if is_shutdown(reason):
             state.running = False
+
+
+def _list_pubsubs(node: Node, found: PubSubs, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the pubsubs with their subscribers on this node; with ``own`` none: nobody leads."""
+    for name, table in [] if own else list(found.table.items()):
+        if table.running:
+            held = table.subscriptions
+            more: Any = {"subscribers": len(held.held), "topics": len(held.topics)}
+            yield item(node, name, "pubsub", leads=False, **more)

@@ -19,7 +19,7 @@ It takes the requests ``Create`` and ``Manage``, and these tuples:
 import contextlib
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -31,7 +31,7 @@ from otpy.behaviours.results import NoReply, Ok, Reply, Stop
 from otpy.distribution._outdated import is_outdated
 from otpy.distribution.codec import DecodeError
 from otpy.gen_server import GenServer
-from otpy.ra import _listing
+from otpy.inspection.names import item
 from otpy.ra._addresses import SERVER
 from otpy.ra._agreement import stopped_problem
 from otpy.ra._applier import EOL
@@ -47,6 +47,7 @@ from otpy.ra._peers import refuse_call, why_unavailable
 from otpy.ra._store import Found, MemberConfig, Store
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
 from otpy.runtime.spawning import spawn
 from otpy.terms.errors import CallExit, NotAName, StartError
@@ -273,7 +274,7 @@ class SystemState:
         node.after_stop(lambda _: self.disk.stop())
         self.members.disk = self.disk
         node.connections.raft_voters = self.members.other_voters
-        node.listings["raft"] = partial(_listing.clusters, node, self.members)
+        node.listings["raft"] = partial(_list_clusters, node, self.members)
         self.pids: dict[Pid, str] = {}
         self.crashes: dict[str, deque[float]] = {}
         self.known: dict[str, tuple[MemberConfig, Identity]] = {}  # all members that the store has
@@ -519,3 +520,24 @@ class SystemState:
         if len(crashes) >= CRASHES:
             self.report_stopped(cluster, f"stays down after {len(crashes)} crashes")
         return len(crashes) < CRASHES
+
+
+def _list_clusters(node: Node, members: Members, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield an item for each cluster; ``holder`` is the leading member's node."""
+    for cluster, member in list(members.table.items()):
+        figures = members.metrics(cluster)
+        if figures is None or (own and figures["role"] != "leader"):
+            continue
+        leads = figures["role"] == "leader"
+        found = item(node, cluster, "raft", member.me.pid if leads else figures["leader"])
+        yield found | {
+            "node": figures["leader"],
+            "leads": leads,
+            "token": figures["term"],
+            "role": figures["role"],
+            "members": list(figures["members"]),
+            "last_index": figures["last_index"],
+            "commit_index": figures["commit_index"],
+            "last_applied": figures["last_applied"],
+            "snapshot_index": figures["snapshot_index"],
+        }

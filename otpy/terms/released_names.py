@@ -109,7 +109,6 @@ RENAMED = {
     "otpy.global_._lease_candidates": "otpy.cluster._lease_candidates",
     "otpy.global_._lease_server": "otpy.cluster._lease_server",
     "otpy.global_._lease_store": "otpy.cluster._lease_store",
-    "otpy.global_._listing": "otpy.cluster._listing",
     "otpy.global_._locks": "otpy.cluster.global_locks",
     "otpy.global_._machines.lease": "otpy.machines.lease",
     "otpy.global_._machines.lease_granter": "otpy.machines.lease_granter",
@@ -215,7 +214,9 @@ MERGED = {
     "otpy.cluster._lease_contests": "otpy.global_._lease_candidates",
     "otpy.cluster._lease_folder": "otpy.global_._lease_store",
     "otpy.cluster._lease_keeper": "otpy.global_._lease_server",
+    "otpy.cluster._listing": "otpy.global_",
     "otpy.cluster._meeting": "otpy.cluster.start",
+    "otpy.cron._listing": "otpy.cron._questions",
     "otpy.distribution.blocking": "otpy.distribution.mesh",
     "otpy.distribution.class_code": "otpy.distribution.codec.class_code",
     "otpy.distribution.contacts": "otpy.distribution.mesh",
@@ -225,6 +226,10 @@ MERGED = {
     "otpy.distribution.peer": "otpy.distribution.connection",
     "otpy.distribution.views": "otpy.distribution.membership",
     "otpy.election._beam_store": "otpy.beam._election",
+    "otpy.election._listing": "otpy.election._elector",
+    "otpy.ets._listing": "otpy.ets._server",
+    "otpy.global_._listing": "otpy.global_",
+    "otpy.horde._listing": "otpy.horde._supervisor_server",
     "otpy.horde._machines.claims": "otpy.horde._upgrade",
     "otpy.machines.auto_connect": "otpy.distribution._machines.dialing",
     "otpy.machines.dynamic": "otpy.behaviours._machines.supervision",
@@ -236,8 +241,11 @@ MERGED = {
     "otpy.machines.pg_messages": "otpy.pg._machine",
     "otpy.machines.restart": "otpy.behaviours._machines.supervision",
     "otpy.machines.watching": "otpy.terms.node_messages",
+    "otpy.presence._listing": "otpy.presence._server",
+    "otpy.pubsub._listing": "otpy.pubsub._server",
     "otpy.ra._courier": "otpy.ra._batcher",
     "otpy.ra._hidden_changes": "otpy.ra._immutable",
+    "otpy.ra._listing": "otpy.ra._system",
     "otpy.ra._unchanged": "otpy.ra._immutable",
     "otpy.runtime.answers": "otpy.runtime.process_state",
     "otpy.runtime.awaiting": "otpy.behaviours._requests",
@@ -342,6 +350,7 @@ MOVED: tuple[tuple[str, str, str], ...] = (
 
 # Functions and classes that have a new name: the released one, and the present one.
 RENAMED_MEMBERS = (
+    (("otpy.ets._listing", "_info"), ("otpy.ets._server", "info_of")),
     (("otpy.horde._replica", "let_others_run"), ("otpy.crdt.replica", "yield_between_steps")),
     (("otpy.ra._store", "Birth"), ("otpy.ra._store", "MemberConfig")),
 )

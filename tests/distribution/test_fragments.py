@@ -7,8 +7,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from otpy.distribution.fragments import Assembly, FragmentError, count, pieces
-from otpy.distribution.transport import MAX_MESSAGE, PIECE_BYTES
+from otpy.distribution.fragments import (
+    MAX_MESSAGE,
+    PIECE_BYTES,
+    Assembly,
+    FragmentError,
+    count,
+    pieces,
+)
 
 HEAD = struct.Struct(">cIH")
 

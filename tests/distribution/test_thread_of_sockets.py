@@ -12,11 +12,12 @@ import zmq
 
 from otpy import At, GenServer, Node, Ok, Pid, gen_server, global_, process, self_pid, start_node
 from otpy.distribution.codec import Form
+from otpy.distribution.fragments import PIECE_BYTES
 from otpy.distribution.frames import unframe
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.routing import Routing
-from otpy.distribution.transport import PIECE_BYTES, Timings
+from otpy.distribution.transport import Timings
 from otpy.distribution.zeromq import EVENTS, PIPE_FRAMES, PIPE_PIECES, POLLIN, Wire
 from otpy.runtime._current import current
 from otpy.runtime.scheduler import Scheduler
