@@ -27,6 +27,12 @@ from otpy.terms.pid import Pid
 
 SAVED_HAND_OFF = "otpy saved key 1"  # begins a hand-off of otpy 0.3 whose state is saved, too
 UNREAD = "$unread key"  # the id in the specification of a key whose class a node lacked
+START_METHODS = ("start_link", "__init__", "__new__")  # these run before the process exists
+
+
+def defines(cls: type, *names: str) -> bool:
+    """Return whether the user's part of a server's class has one of these attributes."""
+    return any(name in vars(one) for one in {*cls.__mro__} - {*GenServer.__mro__} for name in names)
 
 
 class KeyClass(NamedTuple):
@@ -39,10 +45,9 @@ class KeyClass(NamedTuple):
     @staticmethod
     def of(horde: str, cls: type[GenServer[Any]]) -> "KeyClass":
         """Examine a class, without calling any of its code."""
-        own = {name for one in cls.__mro__ if one not in GenServer.__mro__ for name in vars(one)}
-        has_code = not own.isdisjoint(("start_link", "__init__", "__new__", "may_move"))
+        needs_runner = defines(cls, *START_METHODS, "may_move") or cls._otpy_name[0] is not None
         spec = key_spec(horde, (cls, None), of_class(cls, None))
-        return KeyClass(spec, has_code or cls._otpy_name[0] is not None, "child_spec" in own)
+        return KeyClass(spec, needs_runner, defines(cls, "child_spec"))
 
     def spec_of(self, child: KeyedChild) -> ChildSpec:
         """Return the specification of a key."""

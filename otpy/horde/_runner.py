@@ -35,7 +35,7 @@ from otpy.behaviours.results import Ok, Stop
 from otpy.crdt.values import loaded_or_cause
 from otpy.distribution.codec import decode_exact
 from otpy.dynamic_supervisor import ID
-from otpy.gen_server import GenServer
+from otpy.horde._key_start import START_METHODS, defines
 from otpy.horde._key_values import LOAD_FAILED, UNREADABLE
 from otpy.horde._registry_server import Registries
 from otpy.horde._tenure import (
@@ -336,9 +336,7 @@ def runner_for(tenure: Tenure) -> type[Runner]:
     if type(tenure.key) is not bytes:
         return Runner
     cls = tenure.spec.start[1][1][0]
-    own_classes = set(cls.__mro__) - set(GenServer.__mro__)
-    may_block = any(name in vars(one) for one in own_classes for name in ("start_link", "__init__"))
-    return Runner if may_block and cls._otpy_kind != "green" else GreenRunner
+    return Runner if defines(cls, *START_METHODS) and cls._otpy_kind != "green" else GreenRunner
 
 
 def _loop(pid: Pid) -> Any:
