@@ -18,12 +18,13 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from otpy.runtime._current import current
 from otpy.runtime._patched import why_no_threads
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown_address, text_of, type_name
 
 A = TypeVar("A")
-FIRST_WAIT, LONGEST_WAIT = 5.0, 60.0  # seconds until a function that hangs is called once more
+WAITS = Doubling(5.0, 60.0)  # seconds until a function that hangs is called once more
 SOURCE = "the function that gives the store's address"
 
 
@@ -123,10 +124,10 @@ class Changing(Generic[A]):
         key = function_key(self.function)
         call = calls.get(key)
         if call is None or time.monotonic() > call.expires:
-            wait = FIRST_WAIT if call is None else min(2 * call.wait, LONGEST_WAIT)
+            wait = WAITS.first if call is None else WAITS.after(call.wait)
             call = calls[key] = _Call(self.function, wait)
         try:
-            error = call.exception(min(until - time.monotonic(), LONGEST_WAIT))
+            error = call.exception(min(until - time.monotonic(), WAITS.longest))
         except TimeoutError:
             raise StoreError(f"{SOURCE} has not returned in time") from None
         calls.pop(key, None)

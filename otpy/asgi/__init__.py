@@ -70,7 +70,7 @@ from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.problems import FIRST_REPEAT, LONGEST_REPEAT
+from otpy.runtime.problems import REPEATS
 from otpy.runtime.reports import shown_reason
 from otpy.terms.errors import (
     BadArgument,
@@ -450,12 +450,12 @@ class Lifespan:
         self._app = app
         self._tree = _Tree(children, arg, **options)
         self._next_complaint = 0.0  # about a request without a lifespan; never, once there is one
-        self._interval = FIRST_REPEAT
+        self._interval = REPEATS.first
 
     def _complain(self) -> None:
         """Log that requests arrive without a lifespan: at the first one, then ever more rarely."""
         self._next_complaint = time.monotonic() + self._interval
-        self._interval = min(2 * self._interval, LONGEST_REPEAT)
+        self._interval = REPEATS.after(self._interval)
         program = Path(sys.argv[0] if sys.argv else "")
         LOG.error(
             "the supervision tree does not run, because the server (%s) has sent a request but no "

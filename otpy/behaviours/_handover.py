@@ -19,6 +19,7 @@ from otpy.runtime.names import where
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.reports import class_of
 from otpy.runtime.waiting import sleep_until
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import (
     CallExit,
     MaybeHandled,
@@ -34,7 +35,7 @@ from otpy.terms.plain import class_name, name_text, pid_text, plain
 from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.values import INFINITE
 
-FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two attempts
+PAUSES = Doubling(0.001, 0.05)  # seconds between two attempts
 Attempt = Callable[[Any, Any, float | None, Any], Any]  # ``gen_server.call``
 Find = Callable[[], Pid | At | None]
 
@@ -78,7 +79,7 @@ def call_waiting(
     me = current()
     now = me.node.clock.now
     deadline = INFINITE if timeout is None else (now() if began is None else began) + timeout
-    pause = FIRST_PAUSE
+    pause = PAUSES.first
     while True:
         try:
             dest = find()
@@ -97,7 +98,7 @@ def call_waiting(
         except MaybeHandled as error:
             raise with_request(error, called) from error.__cause__
         sleep_until(me, now, min(deadline, now() + pause))
-        pause = min(2 * pause, LAST_PAUSE)
+        pause = PAUSES.after(pause)
         if now() >= deadline:
             raise _timed_out(me, called, timeout, why)
 

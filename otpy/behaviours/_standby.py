@@ -23,6 +23,7 @@ from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.names import not_distributed
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Call, Process, is_task
+from otpy.terms._doubling import Doubling
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotAName
 from otpy.terms.messages import Down, NameFree
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from otpy.runtime.tasks import TaskProcess
 
 LOG = logger("otpy.supervisor")
-FIRST_PAUSE, LAST_PAUSE = 0.01, 1.0  # seconds between repeated tries to get a free name
+PAUSES = Doubling(0.01, 1.0)  # seconds between repeated tries to get a free name
 MUST_START = "$must_start"  # in the dictionary of a supervisor that cannot do without this child
 
 
@@ -85,8 +86,8 @@ class Standby:
         """
         if now < self._not_before:
             return self._not_before
-        again = now - self._not_before < LAST_PAUSE
-        self._pause = min(max(FIRST_PAUSE, 2 * self._pause), LAST_PAUSE) if again else 0.0
+        again = now - self._not_before < PAUSES.longest
+        self._pause = PAUSES.after(self._pause) if again else 0.0
         self._not_before = now + self._pause
         return now
 

@@ -14,6 +14,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
 from otpy.runtime.spawning import spawn
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import OtpyError
 from otpy.terms.pid import Pid
 
@@ -22,8 +23,7 @@ ANSWER = "peer_entries"
 LEAVING = ("draining", "stopping")
 
 # Seconds.
-ASK_INTERVAL = 30.0  # between two questions to a node; it doubles while all is well
-LONGEST_INTERVAL = 3600.0
+INTERVALS = Doubling(30.0, 3600.0)  # seconds between two questions to a node while all is well
 ASK_TIMEOUT = 10.0
 JOIN_TIME = 1.5  # in which a node that has lost its rows joins the ledger again
 
@@ -48,9 +48,9 @@ class Peers:
         self.shared = {one: entry for one, entry in self.shared.items() if one in absent}
         now = self.node.clock.now()
         for one in absent:
-            at, interval = self.asking.get(one, (now, ASK_INTERVAL))
+            at, interval = self.asking.get(one, (now, INTERVALS.first))
             if at <= now and self.entries:
-                self.asking[one] = now + interval, min(2 * interval, LONGEST_INTERVAL)
+                self.asking[one] = now + interval, INTERVALS.after(interval)
                 spawn(_ask, process.self_pid(), one, green=True, link=True)
         if not self.shared:
             self.problem.clear()
@@ -71,7 +71,7 @@ class Peers:
             self.shared.pop(other, None)
             return False
         self.shared[other] = shared
-        self.asking[other] = self.node.clock.now() + ASK_INTERVAL, ASK_INTERVAL
+        self.asking[other] = self.node.clock.now() + INTERVALS.first, INTERVALS.first
         return True
 
 

@@ -20,13 +20,11 @@ from otpy.distribution.inbox import Inbox
 from otpy.distribution.transport import BUSY_LIMIT, Link
 from otpy.runtime.counts import Traffic
 from otpy.runtime.logger import logger
-from otpy.runtime.ports import Entropy
+from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Creation
 from otpy.terms.signals import Signal
 
 if TYPE_CHECKING:
-    import tenacity
-
     from otpy.distribution.mesh import Mesh
 
 LOG = logger("otpy.mesh")
@@ -36,48 +34,8 @@ EXPLAINED = {
     "connection_closed": ": its program has ended, or the network has failed",
     "net_tick_timeout": ": no sign of life from it",
 }
-FIRST_RETRY, LAST_RETRY = 0.01, 1.0  # seconds between attempts, before the jitter
+PAUSES = Doubling(0.01, 1.0)  # seconds between attempts, before the jitter
 ACCEPT_TIME = 0.25  # seconds after which a host that is silent frees its place for a handshake
-QUICK_RETRIES = 5  # attempts before tenacity is loaded: they take a third of a second
-
-
-class Backoff:
-    """The delay before the next attempt, which doubles each time, up to a limit.
-
-    tenacity computes the delays. Its jitter uses a global random generator, so the jitter here
-    comes from the node's own entropy. Loading tenacity takes 50 ms. In that time this thread could
-    not notify the processes that take over from a lost node, so the first attempts do without it.
-    """
-
-    def __init__(self) -> None:
-        self._quick = 0  # attempts made without tenacity
-        self._state: tenacity.RetryCallState | None = None
-
-    def reset(self) -> None:
-        """Begin with the shortest delay again."""
-        self._quick, self._state = 0, None
-
-    def next(self, entropy: Entropy) -> float:
-        """Return the seconds until the next attempt, and double the delay after that."""
-        if self._quick < QUICK_RETRIES:
-            wait = FIRST_RETRY * 2.0**self._quick
-            self._quick += 1
-        else:
-            wait = self._later()
-        return wait * (0.5 + entropy.random())
-
-    def _later(self) -> float:
-        import tenacity
-
-        state = self._state
-        if state is None:
-            waits = tenacity.wait_exponential(multiplier=FIRST_RETRY, max=LAST_RETRY)
-            state = tenacity.RetryCallState(tenacity.Retrying(wait=waits), None, (), {})
-            state.attempt_number += self._quick
-            self._state = state
-        wait = float(state.retry_object.wait(state))
-        state.prepare_for_next_attempt()
-        return wait
 
 
 class Connection:
@@ -105,7 +63,7 @@ class Connection:
         self.waiting: list[tuple[Signal, list[Buffer]]] = []  # signals that wait for a session
         self.waiting_size = 0  # their bytes
         self.callers: list[Callable[[bool], None]] = []  # callbacks that wait for a session
-        self.backoff = Backoff()
+        self.pause = 0.0  # seconds before the latest retry, without the jitter
         self.dialed = False  # true from the first attempt on
         self.retrying = False  # true while the next attempt is scheduled
         self.complaints: set[str] = set()  # the kinds of failures logged since the last session
@@ -169,7 +127,7 @@ class Connection:
 
     def open_now(self) -> None:
         """Open the link without waiting for the next attempt, with the shortest delays after it."""
-        self.backoff.reset()
+        self.pause = 0.0
         self.retrying = False
         self.open()
 
@@ -310,7 +268,7 @@ class Connection:
         if self.retrying:
             # After a random delay, because two nodes that both replace an ended connection at the
             # same instant would end each other's sessions forever.
-            self.wire.later(FIRST_RETRY * self.node.entropy.random(), self._retry)
+            self.wire.later(PAUSES.first * self.node.entropy.random(), self._retry)
         else:
             self.open()
 
@@ -391,7 +349,7 @@ class Connection:
     def _came_up(self, creation: Creation) -> None:
         mesh, link = self.mesh, self.link
         assert link is not None
-        self.backoff.reset()
+        self.pause = 0.0
         self.complaints.clear()
         self.listed = mesh.discovery.get(self.name) is not None
         mesh.turned_away.pop(self.name, None)
@@ -453,7 +411,8 @@ class Connection:
         self._return_signals()
         if not self.mesh.stopped and not self.retrying and not self.mesh.is_blocked(self.name):
             self.retrying = True
-            self.wire.later(self.backoff.next(self.node.entropy), self._retry)
+            self.pause = PAUSES.after(self.pause)
+            self.wire.later(self.pause * (0.5 + self.node.entropy.random()), self._retry)
         self.mesh.attempt_ended(self.name)
         self.mesh.membership.link_closed(self)
         self.wire.later(0.0, self.mesh.dial_queued)

@@ -26,11 +26,12 @@ candidate has in the store. Where the store cannot lose a holder, the ttl is inf
 from dataclasses import dataclass
 from typing import Any, Literal
 
+from otpy.terms._doubling import Doubling
+
 MAX_DRIFT = 0.02  # of the ttl: how much faster the store's clock may run than this one
 RENEWALS_PER_TTL = 5  # requests within one ttl while all goes well
 DEADLINES_PER_TTL = 3  # of requests that fit into one ttl
-FIRST_PAUSE = 0.1  # seconds after the first failed attempt to be elected; doubled each time
-LAST_PAUSE = 2.0  # seconds between attempts while the store does not answer
+PAUSES = Doubling(0.1, 2.0)  # seconds between attempts while the store does not answer
 RELEASE_TIME = 5.0  # seconds of attempts to give back the key of a process that has ended
 RESIGNED_PAUSE = 1.0  # seconds in which another candidate can be elected
 
@@ -171,10 +172,10 @@ class Candidate:
         self.failures += 1
         if self.state == "leading":
             # Another endpoint may answer at once. After that the store may need a moment.
-            wait = 0.0 if self.failures == 1 else min(self.ttl / (4 * RENEWALS_PER_TTL), LAST_PAUSE)
-            self.due = now + wait * (0.5 + draw)
+            wait = min(self.ttl / (4 * RENEWALS_PER_TTL), PAUSES.longest)
+            self.due = now if self.failures == 1 else now + wait * (0.5 + draw)
             return self.tick(now)
-        wait = min(self.ttl, LAST_PAUSE, FIRST_PAUSE * 2.0 ** min(self.failures, 10))
+        wait = min(self.ttl, PAUSES.doubled(self.failures))
         self.due = now + wait * (0.5 + draw)
         if self.state == "leaving" and not self.is_stalled:  # the key is free when its time is up
             self.state, self.session = "following", None

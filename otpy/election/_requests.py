@@ -12,6 +12,7 @@ from otpy.election._machine import FOREVER
 from otpy.election.store import Holder, Store, StoreElection
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.messages import Down
 from otpy.terms.names import pid_to_stored
@@ -23,8 +24,7 @@ LOG = logger("otpy.election")
 GRACE = 0.25  # of a request's time: how long it may take longer before its process is killed
 LOOKUP_GRACE = 1.0  # seconds for which ``look_up`` then waits for a store that ignores its timeout
 LONGEST_LOOKUP = 86_400.0  # seconds; sockets take no infinite timeout
-SHORTEST_PAUSE = 0.05  # seconds of the watcher's first pause when changes follow each other
-LONGEST_PAUSE = 1.0  # seconds of its later pauses, at most
+PAUSES = Doubling(0.05, 1.0)  # seconds that the watcher waits when changes follow each other
 WATCH_LEASES = 12  # ttls of one wait of the watcher, which costs a request in some stores
 WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
 
@@ -96,18 +96,18 @@ def watch(election: StoreElection, candidate: str, elector: Pid) -> None:
         try:
             changed = changes.wait(seconds)
         except (StoreError, NotDistributed):  # the requester reports it
-            changed, pause = False, max(SHORTEST_PAUSE, pause)
+            changed, pause = False, max(PAUSES.first, pause)
         except Exception:
-            if pause < LONGEST_PAUSE:  # then it has been logged often enough
+            if pause < PAUSES.longest:  # then it has been logged often enough
                 LOG.exception("the wait for another holder of %r raised", election.name)
-            changed, pause = False, max(SHORTEST_PAUSE, pause)
+            changed, pause = False, max(PAUSES.first, pause)
         if changed:
             process.send(elector, CheckHolder())
-        if changed and node.clock.now() - began > LONGEST_PAUSE:
+        if changed and node.clock.now() - began > PAUSES.longest:
             pause = 0.0
         elif changed or pause:
             process.sleep(pause)
-            pause = min(LONGEST_PAUSE, max(SHORTEST_PAUSE, 2 * pause))
+            pause = PAUSES.after(pause)
 
 
 def look_up(election: StoreElection, timeout: float) -> Holder | None:

@@ -6,13 +6,14 @@ import msgspec
 
 from otpy.behaviours._loop import OwnItem
 from otpy.gen_stage._messages import Options
+from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Notice
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
     from otpy.gen_stage._subscriptions import Upstream
 
-FIRST_PAUSE, LAST_PAUSE = 0.01, 1.0  # seconds between tries to subscribe to a producer again
+PAUSES = Doubling(0.01, 1.0)  # seconds between tries to subscribe to a producer again
 
 # Requests to a stage.
 
@@ -149,8 +150,8 @@ class Again(msgspec.Struct, Notice, frozen=True):
     """The message of a timer after ``pause`` seconds: subscribe if the producer is there."""
 
     request: SubscribeTo
-    pause: float = FIRST_PAUSE
+    pause: float = PAUSES.first
 
     def later(self) -> "Again":
         """Return the message for the next try."""
-        return Again(self.request, min(2 * self.pause, LAST_PAUSE))
+        return Again(self.request, PAUSES.after(self.pause))

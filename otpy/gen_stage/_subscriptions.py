@@ -5,7 +5,7 @@ from typing import Any
 from otpy import process
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._machines.supervision import is_demotion
-from otpy.gen_stage._items import FIRST_PAUSE, LAST_PAUSE, Again, SubscribeTo
+from otpy.gen_stage._items import PAUSES, Again, SubscribeTo
 from otpy.gen_stage._messages import Drain, Options, Subscribe, Subscription
 from otpy.gen_stage._outdated import REFUSAL_PAUSE, cancel_if_outdated, is_refusal
 from otpy.gen_stage._unreadable import UnreadableEvents
@@ -64,8 +64,8 @@ class Upstream:
         kind, reason = self.end
         if kind != "down":
             return Again(self.request, REFUSAL_PAUSE) if is_refusal(reason) else None
-        brief = now - self.since < LAST_PAUSE  # as if the producer crashed at each subscription
-        return Again(self.request, LAST_PAUSE if brief else FIRST_PAUSE)
+        brief = now - self.since < PAUSES.longest  # as if the producer crashed at each subscription
+        return Again(self.request, PAUSES.longest if brief else PAUSES.first)
 
 
 class Downstream:

@@ -26,11 +26,11 @@ from otpy.runtime._current import current
 from otpy.runtime.delivery import answer
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import From
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import NotSendable, OtpyError, StoreError
 from otpy.terms.values import is_hashable
 
-FIRST_PAUSE = 0.1  # seconds between a failed save and the next attempt
-LONGEST_PAUSE = 2.0  # seconds
+PAUSES = Doubling(0.1, 2.0)  # seconds between a failed save and the next attempt
 # Beyond these limits, a new snapshot replaces the one before it.
 MAX_SNAPSHOTS = 200
 MAX_SNAPSHOT_BYTES = 2**24
@@ -221,7 +221,7 @@ class Saving(ABC):
 
     def failed(self) -> None:
         """Make the pause longer."""
-        self.pause = min(max(FIRST_PAUSE, 2 * self.pause), LONGEST_PAUSE)
+        self.pause = PAUSES.after(self.pause)
 
     def rest(self, longest: float) -> None:
         """Wait for the end of the pause, or for ``give_up``."""

@@ -13,6 +13,7 @@ from otpy import gen_server, process
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
 from otpy.horde._key_queue import Job
 from otpy.horde._key_saving import (
+    PAUSES,
     Alarm,
     Known,
     Maybe,
@@ -25,6 +26,7 @@ from otpy.horde._key_saving import (
 )
 from otpy.horde._key_table import MAX_STATE, Row, RowRefused, Write
 from otpy.runtime.logger import logger
+from otpy.terms._doubling import Doubling
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import CallExit, NotSendable, StoreError, StoreRefused
 from otpy.terms.texts import text_of
@@ -198,7 +200,7 @@ class CallbackSaving(Saving):
                     return None
                 raise failure
             if self.pause < PLAIN_PAUSE:
-                self.pause = 2 * self.pause or TRIAL_PAUSE
+                self.pause = Doubling(TRIAL_PAUSE, PAUSES.longest).after(self.pause)
                 self.rest(self.pause)
                 continue
             if trials.pop(0) and not self._accepts(found):

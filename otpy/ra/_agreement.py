@@ -28,6 +28,7 @@ from otpy.ra._machines.results import Held, Results
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
+from otpy.terms._doubling import Doubling
 from otpy.terms.names import At
 
 if TYPE_CHECKING:
@@ -362,7 +363,7 @@ class Agreement:
         elif applying.leader is not None and now >= self.copy_at:
             self.tries += 1
             pause = STATUS_TIMEOUT if applying.diverged else self.copy_after
-            self.copy_at = now + pause * 2 ** min(self.tries, 8)
+            self.copy_at = now + Doubling(pause, 256 * pause).doubled(self.tries)
             self.send(applying.leader, wants_copy=True)
         self.alarm.set(now + (ASK_INTERVAL if self.term else RETRY_INTERVAL))
         if self.copy_at > now:

@@ -37,6 +37,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.waiting import pause_before_retry
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import At, is_node_name
 from otpy.terms.texts import shown
@@ -45,7 +46,7 @@ from otpy.terms.values import is_list, is_mapping, is_tuple, is_whole
 LOG = logger("otpy.ra")
 ELECTION_RETRY = 1.0  # seconds until a member stands again: that begins the election anew
 LEADER_RETRY = 0.02  # seconds until a new cluster is asked again for its leader
-FIRST_PAUSE, LAST_PAUSE = 0.05, 0.5  # seconds between two rounds; each pause is twice as long
+PAUSES = Doubling(0.05, 0.5)  # seconds between two rounds
 SURVEY_TIMEOUT = 2.0  # seconds for the nodes to say what they have
 CHANGE_TIMEOUT = 10.0  # seconds for the changes of one round
 REPORT_AFTER = 10.0  # seconds after which a node that waits reports that
@@ -246,7 +247,7 @@ class Joining:
     def run(self) -> None:
         """Take steps until the node has its member."""
         problem = Problem(self.node, LOG, "raft_not_joined", self.cluster)
-        pause = FIRST_PAUSE
+        pause = PAUSES.first
         while True:
             try:
                 waits_for = self.step()
@@ -261,7 +262,7 @@ class Joining:
             else:
                 problem.clear()
             process.sleep(pause)
-            pause = min(2 * pause, LAST_PAUSE)
+            pause = PAUSES.after(pause)
         self.forming.pop(self.cluster, None)
         problem.clear(f"this node has joined the Raft cluster {self.cluster!r}")
 

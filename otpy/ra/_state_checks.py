@@ -12,6 +12,7 @@ from otpy.ra._agreement import PAUSE_FACTOR, QUIET_AFTER, STATUS_TIMEOUT
 from otpy.ra._machines.comparison import Comparison, Digest
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
+from otpy.terms._doubling import Doubling
 from otpy.terms.errors import NotSendable
 
 if TYPE_CHECKING:
@@ -22,7 +23,7 @@ COMPARE_INTERVAL = 0.5  # seconds between two comparisons of states, at least
 BUSY_INTERVAL = 2.0  # seconds that are added to this while commands arrive
 SLOW_DIGEST = 0.1  # seconds; such a state is compared in a quiet cluster and at snapshots only
 LARGE_STATE = 8 << 20  # bytes of a snapshot from which on that is expected
-MAX_COPY_PAUSE = 30.0  # seconds that a member whose state differs again waits for a copy, at most
+COPY_PAUSES = Doubling(STATUS_TIMEOUT, 30.0)  # seconds until a member that differs asks for a copy
 CLEAR_AFTER = 60.0  # seconds of equal states after which a difference is no problem, at least
 
 # The causes of states that differ.
@@ -58,7 +59,7 @@ class StateChecks:
         self.compare_at, self.judge_at = float("-inf"), float("inf")
         self.judged = False  # a round has ended since a member or the leader has changed
         self.problem = Problem(self.node, LOG, "raft_differs", applying.cluster)
-        self.copy_pause, self.clear_at = STATUS_TIMEOUT, float("inf")
+        self.copy_pause, self.clear_at = COPY_PAUSES.first, float("inf")
 
     @property
     def is_quick(self) -> bool:
@@ -76,7 +77,7 @@ class StateChecks:
         if now >= self.judge_at:
             self.end_round()
         if now >= self.clear_at:
-            self.copy_pause, self.clear_at = STATUS_TIMEOUT, float("inf")
+            self.copy_pause, self.clear_at = COPY_PAUSES.first, float("inf")
             self.problem.clear()
 
     def start_over(self) -> None:
@@ -254,7 +255,7 @@ class StateChecks:
     def stop(self, index: int, cause: str) -> None:
         """Stop the member, whose state differs, until it has taken that of the leader."""
         applying, pause = self.applying, self.copy_pause
-        applying.diverged, self.copy_pause = True, min(2 * pause, MAX_COPY_PAUSE)
+        applying.diverged, self.copy_pause = True, COPY_PAUSES.after(pause)
         applying.copies.forget(applying.replicated.index)
         self.set_suspect(True)
         self.report(index, f"{cause}. The latest command that failed: {applying.activity.failed}")

@@ -16,6 +16,7 @@ from typing import Any
 from otpy.runtime._current import THREAD
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Leave, Process
+from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
@@ -25,7 +26,7 @@ from otpy.terms.texts import shown
 LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
 KILL_TIME = 0.2  # the last seconds of ``orphan_grace``, in which killed members end
-FIRST_PAUSE, LAST_PAUSE = 0.001, 0.05  # seconds between two checks of the members that end
+PAUSES = Doubling(0.001, 0.05)  # seconds between two checks of the members that end
 
 
 class Term:
@@ -244,7 +245,7 @@ class _Ending:
         self.done = done
         self.node = term.holder.node
         self.deadline = self.node.clock.now() + self.node.orphan_grace
-        self.pause = FIRST_PAUSE
+        self.pause = PAUSES.first
         self.signalled: set[Process] = set()
 
     def begin(self) -> None:
@@ -271,7 +272,7 @@ class _Ending:
         # A holder that its supervisor shuts down lingers for its ``shutdown`` time, too.
         if left and (now < self.deadline or holder.held_names is not None):
             node.timers.arm(now + self.pause, node.new_ref(), None, action=self.step)
-            self.pause = min(2 * self.pause, LAST_PAUSE)
+            self.pause = PAUSES.after(self.pause)
             return
         for proc in term.running():
             if proc.part_of is None:  # else the holder has reported it

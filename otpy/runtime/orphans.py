@@ -29,6 +29,7 @@ from otpy.runtime.interrupt import (
 )
 from otpy.runtime.logger import logger
 from otpy.runtime.reports import name_of, server_class, shown_reason, with_report
+from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
@@ -36,11 +37,10 @@ if TYPE_CHECKING:
     from otpy.runtime.threads import ThreadProcess
 
 LOG = logger("otpy.process")
-FIRST_PAUSE = 0.1  # seconds until the next check of a reported orphan's CPU clock
+PAUSES = Doubling(0.1, 1.0)  # seconds until the next check of a reported orphan's CPU clock
 SUCCESSOR_TIMEOUT = 5.0  # seconds to look for a successor before the report is made without one
 LAST_SUCCESSION = 0.5  # the same, on a node that is about to disconnect
 POLL_INTERVAL = 0.01  # seconds between attempts to find a successor in that case
-LONGEST_PAUSE = 1.0  # seconds, at most, between checks of an orphan that stays blocked
 MAX_ATTEMPTS = 50  # to find a thread where it can be interrupted, in one check
 
 
@@ -52,7 +52,7 @@ class _Case:
     def __init__(self, died: float, at: float) -> None:
         self.died = died
         self.at = at
-        self.pause = FIRST_PAUSE
+        self.pause = PAUSES.first
         self.cpu: float | None = None  # seconds; None until it has been reported
         self.names: list[Any] = []  # its former names in the cluster, which are free now
 
@@ -164,7 +164,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             case.cpu = cpu
             self._interrupt(proc)
         else:
-            case.pause = min(2 * case.pause, LONGEST_PAUSE)
+            case.pause = PAUSES.after(case.pause)
 
     def _interrupt(self, proc: "ThreadProcess") -> None:
         package = package_of_process(proc)

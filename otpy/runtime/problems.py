@@ -4,7 +4,7 @@ A part of otpy states the present cause with ``Problem.report`` as often as it l
 ``Problem.clear`` when it works again. The node decides what is logged:
 
 - the first report at once;
-- the present cause after ``FIRST_REPEAT`` seconds, and then at intervals that double;
+- the present cause after ``REPEATS.first`` seconds, and then at intervals that double;
 - a cause that differs in more than its numbers within a second, but only ``MAX_CAUSES`` different
   ones between two repeats;
 - the recovery.
@@ -25,6 +25,7 @@ import msgspec
 
 from otpy.runtime._current import current_or_none
 from otpy.runtime.logger import Logger
+from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import redacted
@@ -33,8 +34,7 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 CHECK_INTERVAL = 1.0  # seconds between two checks of a node that has problems
-FIRST_REPEAT = 10.0  # seconds until a problem is logged for the second time
-LONGEST_REPEAT = 3600.0  # seconds between two repeats, at most
+REPEATS = Doubling(10.0, 3600.0)  # seconds until a problem is logged again
 MAX_CAUSES = 5  # different causes of a problem that are logged between two repeats
 MAX_REPEATS = 10  # repeats of one kind that a check logs; it counts the others in one line
 MAX_TEXT = 2_000  # characters of a cause
@@ -59,7 +59,7 @@ class _Open(msgspec.Struct, eq=False):
     due: float  # of the next repeat, or of the first line while it is not ``shown``
     shown: bool = False
     logged_at: float = 0.0
-    interval: float = FIRST_REPEAT
+    interval: float = REPEATS.first
     causes: set[tuple[int, str]] = set()  # logged lately
 
     @property
@@ -209,7 +209,7 @@ class Problems:
         if now >= one.due:
             step = "repeated" if one.shown else "began"
             if one.shown:
-                one.interval = min(2 * one.interval, LONGEST_REPEAT)
+                one.interval = REPEATS.after(one.interval)
             one.shown, one.due = True, now + one.interval
             one.causes.clear()
         elif (

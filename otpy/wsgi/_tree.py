@@ -24,6 +24,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.problems import Problem
 from otpy.runtime.reports import shown_reason
+from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
 from otpy.terms.secrets import redacted
@@ -32,7 +33,7 @@ from otpy.terms.texts import text_of, type_name
 LOG = logger("otpy.wsgi")
 # Seconds.
 START_WAIT, SHUTDOWN = 3.0, 25.0  # the defaults; gunicorn kills a silent worker after 30
-FIRST_PAUSE, LONGEST_PAUSE = 0.5, 10.0  # between two attempts
+PAUSES = Doubling(0.5, 10.0)  # seconds between two attempts
 BOOT_TIME = 15.0  # for which views that use processes wait for the first start of the tree
 OPEN_TIME = 5.0  # beyond ``start_wait``, for which a view waits for a node that is still opening
 INIT_GRACE = 1.0  # for which a stop waits for a child that is still starting
@@ -114,7 +115,7 @@ class Host:
     def _run(self) -> None:
         node, pause = None, 0.0
         while not self._stopping.wait(pause):
-            pause = _longer(pause)
+            pause = PAUSES.after(pause)
             if node is None or node.why_local or node.state != "running":
                 before, node = node, self._open()
                 if node is not before:
@@ -185,7 +186,7 @@ class Tree:
                 self._report(f"cannot start, and is tried again: {why}", exc_info=error)
             self._top = None
             self._tried.set()
-            pause = _longer(pause if time.monotonic() - began < LONGEST_PAUSE else 0.0)
+            pause = PAUSES.after(pause if time.monotonic() - began < PAUSES.longest else 0.0)
 
     def _attempt(self) -> None:
         node, children = self._node, self._plan.children
@@ -229,7 +230,3 @@ class Tree:
         async with asgi._handing_over(self._node, top, budget, self._successors):
             pass  # the end of the block hands the names over
         await asgi._stop(self._node, top, budget, with_node=True)
-
-
-def _longer(pause: float) -> float:
-    return min(max(FIRST_PAUSE, 2 * pause), LONGEST_PAUSE)

@@ -1,8 +1,5 @@
 """A mesh reports that a lost node has ended, but not if it may only be out of reach."""
 
-import subprocess
-import sys
-
 import pytest
 
 from otpy.discovery import Static
@@ -44,22 +41,3 @@ def test_a_node_that_is_only_out_of_reach_is_not_reported(two: tuple[FakeNode, F
     a.router.heal(B)
     eventually(lambda: len(b.got("up")) == 3)
     assert b.got("ended") == []
-
-
-@pytest.mark.second_tier
-def test_a_lost_node_is_sought_without_loading_modules_first() -> None:
-    """Loading them would hold up the thread that tells who takes over."""
-    code = """
-import sys
-from random import Random
-from otpy.distribution.connection import QUICK_RETRIES, Backoff
-
-backoff = Backoff()
-before = set(sys.modules)
-delays = [backoff.next(Random(1)) for _ in range(QUICK_RETRIES)]
-assert set(sys.modules) == before
-delays += [backoff.next(Random(1)) for _ in range(4)]
-print(*(round(delay / delays[0]) for delay in delays))
-"""
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == ["1", "2", "4", "8", "16", "32", "64", "100", "100"]

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from otpy.global_._machines.lease import LAST_WAIT, RENEW_SHARE
+from otpy.global_._machines.lease import RENEW_SHARE, WAITS
 from otpy.global_._machines.lease_granter import EPSILON
 from otpy.testing import Cluster
 from tests.global_ import lease_witness
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.second_tier
 LEASE = 2.0
 SLACK = 1.5  # seconds that a busy machine may add
 # A promise by the slowest clock, one attempt that finds it in place, and a random wait.
-CEILING = LEASE * ((1 + EPSILON) / (1 - EPSILON) ** 2 + RENEW_SHARE + LAST_WAIT) + SLACK
+CEILING = LEASE * ((1 + EPSILON) / (1 - EPSILON) ** 2 + RENEW_SHARE + WAITS.longest) + SLACK
 
 
 @pytest.fixture

@@ -63,7 +63,7 @@ def test_the_intervals_stop_growing_at_an_hour(scene):
     scene.problem.report("the store is down")
     scene.wait(13_000)
     times = [at for at, _ in scene.lines]
-    assert times[-1] - times[-2] == pytest.approx(problems.LONGEST_REPEAT, abs=2)
+    assert times[-1] - times[-2] == pytest.approx(problems.REPEATS.longest, abs=2)
 
 
 def test_a_repeat_has_the_present_cause_and_other_numbers_are_no_news(scene):

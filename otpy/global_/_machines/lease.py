@@ -65,13 +65,14 @@ from otpy.global_._machines.lease_messages import (
     Release,
     ToCandidate,
 )
+from otpy.terms._doubling import Doubling
 from otpy.terms.pid import Pid
 
 WAITING, ASKING, HOLDING, ENDED = "waiting", "asking", "holding", "ended"
 # Fractions of the lease time.
 RENEW_SHARE = 1 / 4  # between two renewals; also the timeout of an attempt
 MARGIN_SHARE = 1 / 10  # left when the holder steps down
-FIRST_WAIT, LAST_WAIT = 1 / 100, 1 / 5  # limits of the random wait between two attempts
+WAITS = Doubling(1 / 100, 1 / 5)  # limits of the random wait between two attempts
 OVER = float("-inf")
 
 
@@ -145,7 +146,7 @@ class Candidate:
         self.asked = OVER
         self.granted: dict[str, Granted] = {}
         self.refused: dict[str, Refused] = {}
-        self.backoff = FIRST_WAIT
+        self.backoff = WAITS.first
         self.places: list[str] = []  # the granters asked last
         self.wish: tuple[str, ...] | None = None  # members requested by ``change``
         self.proposal: tuple[str, ...] | None = None  # members proposed with this token
@@ -256,11 +257,11 @@ class Candidate:
         waits = sorted(refused.wait for refused in self.refused.values())
         wait = waits[missing - 1] if 0 < missing <= len(waits) else 0.0
         if not self.granted:
-            self.backoff = FIRST_WAIT
+            self.backoff = WAITS.first
         elif silent:
-            self.backoff = LAST_WAIT  # after a timeout: all rivals for the majority give up at once
+            self.backoff = WAITS.longest  # after a timeout, all rivals give up at the same time
         else:
-            self.backoff = min(LAST_WAIT, self.backoff * 2)
+            self.backoff = WAITS.after(self.backoff)
         self.wake = now + min(wait, 2 * self.lease) + self.backoff * self.lease * draw
         self.state = WAITING
         why = Refusals({place: refused.why for place, refused in self.refused.items()})
@@ -315,7 +316,7 @@ class Candidate:
         self.state = HOLDING
         self.refused = {}
         self._set_wake()
-        self.backoff = FIRST_WAIT
+        self.backoff = WAITS.first
         self.fenced = self._stands()
         return [Won(self.token if self.fenced else None), *self._decide()]
 

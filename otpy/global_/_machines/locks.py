@@ -30,13 +30,14 @@ from typing import Any
 
 import msgspec
 
+from otpy.terms._doubling import Doubling
 from otpy.terms.node_messages import Unwatch as Unwatch
 from otpy.terms.node_messages import Watch as Watch
 from otpy.terms.patterns import guarded
 from otpy.terms.pid import Pid
 from otpy.terms.values import same
 
-FIRST_WAIT, LAST_WAIT = 0.01, 8.0  # limits of the random wait between two attempts, in seconds
+WAITS = Doubling(0.01, 8.0)  # limits of the random wait between two attempts, in seconds
 TAKEN, HELD, REFUSED, GONE = "taken", "held", "refused", "gone"
 
 
@@ -214,7 +215,7 @@ class LockClient(msgspec.Struct):
         default_factory=list[str]
     )  # still to be asked, the next one last
     taken: list[str] = msgspec.field(default_factory=list[str])  # by this attempt
-    wait: float = FIRST_WAIT
+    wait: float = WAITS.first
 
     def handle(self, event: ClientEvent, now: float, draw: float) -> ClientEffect:
         """Return the next step; ``now`` is in seconds, ``draw`` a random number from 0 to 1."""
@@ -242,5 +243,5 @@ class LockClient(msgspec.Struct):
             return Done(False)
         self.retries -= 1
         until = now + self.wait * draw
-        self.wait = min(LAST_WAIT, self.wait * 2)
+        self.wait = WAITS.after(self.wait)
         return Wait(until)

@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from otpy.terms._doubling import Doubling
 from otpy.terms._overflow import admission
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION, is_word
@@ -31,8 +32,7 @@ NO_LIMIT: QueueLimit = (float("inf"), "wait")
 MAX_UNACKNOWLEDGED = 1_000  # casts that are on their way to one process
 MAX_IDLE_ROUTES = 10_000  # that keep their targets for later casts
 SENT_SHARE = 0.1  # of ``max_queue``, that may be on its way with "drop_oldest"
-FIRST_PAUSE = 0.05  # seconds between the first two attempts to locate a process
-LONGEST_PAUSE = 2.0  # seconds
+PAUSES = Doubling(0.05, 2.0)  # seconds between two attempts to locate a process
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
 CAST_TIMEOUT = 300.0  # seconds for which a cast waits for its key to have a process
 
@@ -394,5 +394,5 @@ class Routes:
         return [Dropped(route, count, why)] if count else []
 
     def _pause(self, route: Route, now: float) -> None:
-        route.pause = min(max(FIRST_PAUSE, 2 * route.pause), LONGEST_PAUSE)
+        route.pause = PAUSES.after(route.pause)
         route.due = now + route.pause

@@ -14,6 +14,7 @@
 
 from otpy.ra._machines.messages import Append, Appended, Refused, pack, read_entries, weight_of
 from otpy.ra._machines.state import Forgot, Progress, SendSnapshot, State
+from otpy.terms._doubling import Doubling
 
 IN_FLIGHT = 4096  # entries that a member is sent before it acknowledges the first
 MESSAGE_BYTES = 1 << 20  # bytes of entries in one message, if there are several
@@ -88,7 +89,7 @@ class Replication(State):
 
     def _send_snapshot(self, name: str, peer: Progress) -> None:
         peer.mode = "snapshot"
-        peer.pause = min(LAST_PAUSE, peer.pause * 2 or self.timings.snapshot)
+        peer.pause = Doubling(self.timings.snapshot, LAST_PAUSE).after(peer.pause)
         peer.retry = self.now + peer.pause
         self.effects.append(SendSnapshot(name, self.term))
 

@@ -3,8 +3,7 @@
 import pytest
 
 from otpy.election._machine import (
-    FIRST_PAUSE,
-    LAST_PAUSE,
+    PAUSES,
     RELEASE_TIME,
     RESIGNED_PAUSE,
     Ask,
@@ -64,7 +63,7 @@ def test_the_pause_of_a_follower_doubles_until_the_store_answers(follower):
     for _ in range(2):
         for failures in range(1, 8):
             follower.failed(START, 0.5)
-            pause = min(FIRST_PAUSE * 2**failures, LAST_PAUSE)
+            pause = min(PAUSES.first * 2**failures, PAUSES.longest)
             assert follower.wake == pytest.approx(START + pause)
         follower.refused(1.0, None, START)
 

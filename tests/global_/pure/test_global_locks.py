@@ -98,7 +98,7 @@ def test_an_asker_gives_back_what_it_took_and_nothing_else(
                 event = g.Returned(node)
             case g.Wait(until):
                 assert not taken
-                assert 5.0 < until <= 5.0 + g.LAST_WAIT
+                assert 5.0 < until <= 5.0 + g.WAITS.longest
                 asked.clear()
                 event = g.Due(places)
             case g.Done(ok):
@@ -120,7 +120,7 @@ def test_the_waits_grow_up_to_a_limit() -> None:
             case other:
                 pytest.fail(f"{other}")
     assert waits[:3] == [0.01, 0.02, 0.04]
-    assert waits[-2:] == [g.LAST_WAIT, g.LAST_WAIT]
+    assert waits[-2:] == [g.WAITS.longest, g.WAITS.longest]
 
 
 # Networks.

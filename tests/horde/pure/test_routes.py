@@ -4,10 +4,9 @@ import pytest
 
 from otpy.horde._machines.routes import (
     CAST_TIMEOUT,
-    FIRST_PAUSE,
-    LONGEST_PAUSE,
     MAX_IDLE_ROUTES,
     NO_LIMIT,
+    PAUSES,
     SILENCE_TIMEOUT,
     Answer,
     Dropped,
@@ -92,7 +91,7 @@ def test_after_a_lost_connection_the_same_process_gets_what_it_has_not_taken():
     router = connected()
     one, _ = router.cast(b"1", b"2")
     assert router.do("down", NOCONNECTION) == []
-    assert router.tick(FIRST_PAUSE) == [Locate(router.route, "a", None, True)]
+    assert router.tick(PAUSES.first) == [Locate(router.route, "a", None, True)]
     assert posted(router.connect(FIRST, taken=one.number)) == [b"2"]
     assert counted(Dropped, router.do("down", "crash")) == []
 
@@ -138,7 +137,7 @@ def test_each_node_is_asked_once_before_a_pause():
     assert not router.route.no_host
     assert router.do("elsewhere", None) == []
     assert (router.route.no_host, router.route.cause) == (True, "leaving")
-    assert router.tick(FIRST_PAUSE) == [Locate(router.route, "a", None, False)]
+    assert router.tick(PAUSES.first) == [Locate(router.route, "a", None, False)]
     router.do("pending", "starting")
     assert not router.route.no_host
 
@@ -147,7 +146,7 @@ def test_the_pause_after_a_failed_start_doubles_up_to_a_limit():
     router = Router()
     router.find()
     for failures in range(8):
-        pause = min(FIRST_PAUSE * 2**failures, LONGEST_PAUSE)
+        pause = min(PAUSES.first * 2**failures, PAUSES.longest)
         assert router.do("failed", "crash", None) + router.tick(0.9 * pause) == []
         assert router.tick(0.2 * pause) == [Locate(router.route, "a", None, True)]
 
