@@ -43,9 +43,9 @@ class Dialer(Generic[A, C]):
     def __init__(self, title: str, url: A | Changing[A], dial: Callable[[str, float], C]) -> None:
         self.title, self._dial = title, dial
         self.hosts: Sequence[Host] = ()
-        self.index = 0  # of the latest host
+        self.index = 0  # the position of the latest host
         self.connection: C | None = None
-        self._address: str | None = None  # of the latest host
+        self._address: str | None = None  # the address of the latest host
         self._guard: socket.socket | None = None  # the socket once more, which the process owns
         self._changing: Changing[A] | None = None
         if isinstance(url, Changing):

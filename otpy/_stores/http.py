@@ -124,7 +124,7 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
     def __init__(self, endpoints: Endpoints, tls: ssl.SSLContext | TlsFiles | None = None) -> None:
         super().__init__("HTTP", endpoints, self._open)
         self.tls = tls or TlsFiles(None, None, None)
-        self._context: ssl.SSLContext | None = None  # of the latest connection
+        self._context: ssl.SSLContext | None = None  # the TLS context of the latest connection
 
     @property
     def endpoint(self) -> Endpoint:

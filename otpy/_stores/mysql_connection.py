@@ -36,11 +36,11 @@ SETTINGS = """SHOW VARIABLES WHERE Variable_name IN ('innodb_flush_log_at_trx_co
 # Numbers of errors.
 CLIENT_ERRORS = range(2000, 3000)
 READ_ONLY = (1290, 1792, 1836)
-# Of a member of Galera or of a replication group that has no quorum, and of a server that stops.
+# The errors of a Galera or replication group without a quorum, and of a server that stops.
 UNAVAILABLE = (1047, 3100, 1053)
-# Of the user or password, the database, the client's host, the account and TLS.
+# Errors about the user or password, the database, the client's host, the account and TLS.
 LOGIN_REFUSED = (1044, 1045, 1049, 1130, 1251, 1698, 1820, 1862, 2026, 2059, 3118, 3159, 4151)
-# Of a right, the syntax, a value, a column, a collation and the format of the binary log.
+# Errors about a right, the syntax, a value, a column, a collation and the format of the binary log.
 LASTING = (1044, 1142, 1143, 1227, 1064, 1406, 1054, 1273, 1665)
 
 

@@ -19,7 +19,7 @@ from otpy.runtime._current import current
 from otpy.runtime._patched import why_no_threads
 
 REFRESH_WAIT = 0.1  # seconds for which a name with known addresses waits for the resolver
-ASSUMED_ADDRESSES = 2  # of a name that has not been resolved yet
+ASSUMED_ADDRESSES = 2  # addresses of a name that has not been resolved yet
 
 Host = tuple[str, int]  # a name, an address or the path of a socket, and a port
 
@@ -31,7 +31,7 @@ class Name:
         self.name = name
         self.is_literal = not _needs_resolver(name)
         self.known: list[str] = [name] if self.is_literal else []
-        self._error: OSError | None = None  # of the latest lookup
+        self._error: OSError | None = None  # the failure of the latest lookup
         self._lookup: threading.Thread | None = None
         self._lock = threading.Lock()
 

@@ -283,11 +283,11 @@ class ControllerState:
 
     tables: Tables
     masters: dict[Pid, str] = field(default_factory=dict[Pid, str])
-    kinds: dict[str, str] = field(default_factory=dict[str, str])  # of starting applications
+    kinds: dict[str, str] = field(default_factory=dict[str, str])  # starting applications' types
     starters: dict[str, list[From]] = field(default_factory=dict[str, list[From]])
     stoppers: dict[str, list[From]] = field(default_factory=dict[str, list[From]])
     closers: list[From] = field(default_factory=list[From])
-    deadline: float | None = None  # of ``stop_all``, once it has begun
+    deadline: float | None = None  # the deadline of ``stop_all``, once it has begun
 
 
 class Controller(InternalServer[ControllerState], kernel=True):

@@ -87,7 +87,7 @@ from otpy.terms.values import Seconds, all_in_seconds
 LOG = logger("otpy.asgi")
 LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
 TAKEOVER_PAUSE = 0.3  # seconds in which the signal that stops all workers reaches the last one
-SUCCESSOR_SHARE = 0.5  # of the time to stop, for the wait for a worker that is starting
+SUCCESSOR_SHARE = 0.5  # the share of a stop's time that is spent waiting for a starting worker
 # For ``on_end``: why the tree gave up. Its exit reason is only "shutdown".
 _CAUSE: ContextVar[str | None] = ContextVar("otpy_asgi_cause", default=None)
 _EXIT: ContextVar[ServerExit | None] = ContextVar("otpy_asgi_exit", default=None)

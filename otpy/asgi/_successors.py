@@ -20,7 +20,7 @@ PROCESSES = Path("/proc")
 POLL_INTERVAL = 0.05  # seconds between two polls of the new workers
 # What ``/proc/PID/stat`` has after the name of the program.
 STATE, PARENT, STARTED = 0, 1, 19
-ENDED = b"ZX"  # of the states
+ENDED = b"ZX"  # the states of a process that has ended
 
 
 class Successors:

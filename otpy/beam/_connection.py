@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from otpy.beam._mesh import Beams
 
 LOG = logger("otpy.beam")
-SIZE: Final = Struct(">I")  # of a frame, before it
+SIZE: Final = Struct(">I")  # the length that precedes a frame
 TICK: Final = b"\0\0\0\0"  # a frame of no bytes
 READ_SIZE = 64 * 1024  # bytes that are read at once; for more, each read would map new memory
 BATCH_BYTES = 256 * 1024  # bytes of short messages that are written at once
@@ -93,10 +93,10 @@ class BeamConnection:
         self._peer = Peer(name, FLAGS, 0)  # like this node, until the handshake is over
         self._adapts = False  # true if the other node does not understand all frames as they are
         self._order: SendQueue[Data | Long] = SendQueue()  # once there is a long one
-        self._numbers = itertools.count(1)  # of the long messages; 0 would crash a BEAM
+        self._numbers = itertools.count(1)  # numbers for long messages; 0 would crash a BEAM
         self._long_next = False
         self._held: set[Pid] = set()  # processes that wait until their long message is sent
-        self._rest = memoryview(b"")  # of the bytes that the socket has taken in part
+        self._rest = memoryview(b"")  # the bytes that are left after a partial send
         self._full = False  # true until the socket takes bytes again
         self._writing = False  # true while a thread sends
         self._flushed = 0.0  # when something was sent last

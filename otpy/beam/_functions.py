@@ -18,8 +18,8 @@ from otpy.terms.reasons import Crash
 from otpy.terms.texts import shown
 from otpy.terms.values import is_mapping
 
-CALL: Final = ("erpc", "execute_call", 4)  # of a reference, module, function and arguments
-CAST: Final = ("erpc", "execute_cast", 3)  # of module, function and arguments
+CALL: Final = ("erpc", "execute_call", 4)  # it takes a reference, module, function and arguments
+CAST: Final = ("erpc", "execute_cast", 3)  # it takes a module, function and arguments
 RETURN, EXIT, ERROR = Atom("return"), Atom("exit"), Atom("error")
 
 

@@ -43,8 +43,8 @@ from otpy.terms.texts import shown
 
 LOG = logger("otpy.beam")
 SERVER: Final = "beam_names"
-CHECKS_PER_TICKTIME = 8  # in ``net_ticktime``, at least
-SILENCE_SHARE = 0.5  # of ``net_ticktime``, after which a BEAM node may have dropped this one
+CHECKS_PER_TICKTIME = 8  # checks in ``net_ticktime``, at least
+SILENCE_SHARE = 0.5  # the share of ``net_ticktime`` after which a BEAM may have dropped this node
 RETRY_PAUSE = 0.1  # seconds between two attempts
 ANSWER_TIMEOUT = 5.0  # seconds for a BEAM node to answer a question
 ALONE: Final = "this node is connected with no BEAM node; call node.connect first"
@@ -257,7 +257,7 @@ class State:
         self.node = me.node
         self.beams = beams_of(me.node).beams
         self.callers: dict[Name, From] = {}
-        self.monitors: dict[Pid, Ref] = {}  # of holders
+        self.monitors: dict[Pid, Ref] = {}  # the monitors of the names' holders
         self.check: Pid | None = None  # the latest one
         self.complaints: dict[Name, str] = {}  # why names that were given up are still missing
         self.held = held = me.node.own(HeldNames)
@@ -465,7 +465,7 @@ def is_known(node: Node, nodes: list[str], face: Pid, name: Name) -> bool | None
 
 
 def resolve_it(method: Any, name: Any, first: Pid, second: Pid) -> Pid:
-    """Settle a conflict between two processes that got a name in separate clusters.
+    """Resolve a conflict between two processes that got a name in separate clusters.
 
     ``global`` calls this when the clusters meet. The rule is that of ``global:random_exit_name``.
     """

@@ -43,8 +43,8 @@ class Greeting:
         self.beams = beams
         self.sock = sock
         self.side = side
-        self.connection = connection  # for which this node has dialed
-        self._host = host  # that has dialed this node
+        self.connection = connection  # the connection for which this node has dialed
+        self._host = host  # the host that has dialed this node
         self.over = False
         self._tls = sock if isinstance(sock, TlsSocket) else None  # until its own handshake is over
         self._width = 2 if self._tls is None else 4  # bytes of a length

@@ -48,7 +48,7 @@ from otpy.terms.values import in_seconds
 LOG = logger("otpy.beam")
 DIAL_AGAIN = 0.25  # seconds until a node dials again that has given way
 MAX_LOGGED_REFUSALS = 1000  # nodes whose latest refusal is remembered, so that it is logged once
-TICKS, CHECKS = 4, 16  # of each in ``net_ticktime``
+TICKS, CHECKS = 4, 16  # ticks and checks in one ``net_ticktime``
 REGISTER_AGAIN = 1.0  # seconds between attempts after EPMD has ended
 ACCEPT_AGAIN = 1.0  # seconds until connections are accepted again after a failure
 STOP_TIMEOUT = 2.0  # seconds

@@ -98,7 +98,7 @@ class Beam(OtherNodes):
 
     def make_mesh(self, *args: Any, **options: Any) -> Mesh:
         """Return the mesh of a node that has these options. ``start_node`` calls this."""
-        from otpy.beam._mesh import MeshWithBeams  # which imports this module
+        from otpy.beam._mesh import MeshWithBeams  # that module imports this one
 
         return MeshWithBeams(*args, beam=self, **options)
 

@@ -31,7 +31,7 @@ from otpy.terms.values import is_list
 LOG = logger("otpy.beam")
 GREETING_INTERVAL = 1.0  # seconds between two greetings, and between two questions for new nodes
 MAX_REMEMBERED_NODES = 10  # nodes that are remembered for the time after a break of all connections
-PREFIX: Final = "beam_pg:"  # of the local name of a scope's server, which ``pg`` may have without
+PREFIX: Final = "beam_pg:"  # it keeps the name of a scope's server apart from that of ``pg``
 # ``erlang:nodes()`` through ``rex``, which answers C nodes as well
 NODES: tuple[Any, ...] = (Atom("call"), Atom("erlang"), Atom("nodes"), [], Atom("user"))
 

@@ -65,7 +65,7 @@ LOG = logger("otpy.supervisor")
 ORPHANS_TIMEOUT = 1.0  # seconds that a start waits at most for orphans that hold the child's name
 CHILDREN_AT_ONCE = 100  # children that are handled before other processes may run
 LOST_TERM_PAUSE = 0.1  # seconds for which a slow child delays the next one after a lost term
-AWAITED_CANDIDATE = "$awaited_candidate"  # in the dictionary of a supervisor: see ``election.once``
+AWAITED_CANDIDATE = "$awaited_candidate"  # a supervisor's dictionary key; see ``election.once``
 STOPPED_MEANWHILE = "supervisor_stopped"  # the reason if a supervisor is stopped during a start
 BACKOFF_HINT = "Give the child backoff=True to restart it after growing pauses instead"
 

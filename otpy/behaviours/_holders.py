@@ -20,7 +20,7 @@ from otpy.terms.values import INFINITE, type_of
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
 
-MAX_DEPTH = 100  # of a tree; names that have passed to other processes could form a cycle
+MAX_DEPTH = 100  # levels of a tree; names that have passed to other processes could form a cycle
 
 
 def is_cluster_wide(name: Any) -> bool:

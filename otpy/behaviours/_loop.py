@@ -232,7 +232,7 @@ class BehaviourLoop:
     title = "GenServer"
     secret = "state"  # the field of ``shown`` that ``hide_state`` hides
     label = "gen_server_terminate"
-    results = "NoReply"  # that a callback may return besides Reply, Stop and None, for reports
+    results = "NoReply"  # what a callback may return besides Reply, Stop and None, for reports
 
     def __init__(
         self, module: CallbackModule, arg: Any, parent: Pid | None, starter: From | None, name: Any
@@ -244,7 +244,7 @@ class BehaviourLoop:
         self.proc: Process = None  # type: ignore[assignment]  # set before the process starts
         self.idle_timeout: float | None = None
         self.paused_timeout: float | None = None  # ``idle_timeout`` as it was before ``suspend``
-        self.restart: str | None = None  # of the child whose start function begins this process
+        self.restart: str | None = None  # the restart type of the child that this process runs
         self.holds_since: float | None = None  # when it got its cluster-wide name, or its term
         self.suspended = False
         self.standby: _standby.Standby | None = None

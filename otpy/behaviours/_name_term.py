@@ -61,7 +61,7 @@ class NameTerm(Term):
         """Return False for a ``Via`` name, whose registry only a process may ask."""
         pid = self.holder.pid
         if self.is_leased:
-            return bool(self.service.whereis_name(self.name) == pid)  # which reads the lease
+            return bool(self.service.whereis_name(self.name) == pid)  # this reads the lease
         return isinstance(self.given, Global) and self.name in self.service.names_of(pid)
 
     def is_valid(self) -> bool:

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.supervisor")
 PAUSES = Doubling(0.01, 1.0)  # seconds between repeated tries to get a free name
-MUST_START = "$must_start"  # in the dictionary of a supervisor that cannot do without this child
+MUST_START = "$must_start"  # a key in the dictionary of a supervisor that needs this child
 
 
 class Standby:

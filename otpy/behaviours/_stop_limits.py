@@ -137,7 +137,7 @@ def awaited(node: Node, supervisor: Pid) -> Process | None:
         state: object = getattr(proc.server, "state", None)
         if proc.server is None and proc.fn is None:
             return None  # it has ended, and lingers for the code of others
-        if isinstance(state, Child):  # of the candidate for a child with ``election=``
+        if isinstance(state, Child):  # the process is the candidate for a child with ``election=``
             proc = None if state.pid is None else node.procs.get(state.pid)
             continue
         if not isinstance(state, Restarts):

@@ -12,9 +12,9 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE, in_seconds, is_seconds
 
-PAUSE_SHARE = 0.1  # of the interval: the first pause before a restart
+PAUSE_SHARE = 0.1  # the first pause before a restart, as a share of the interval
 LONGEST_FIRST_PAUSE = 60.0  # seconds
-STALL_INTERVALS = 10  # after which a tick is a problem
+STALL_INTERVALS = 10  # intervals after which a tick is a problem
 LONGEST_STALL_TIME = 3600.0  # seconds after which any tick is one
 MIN_KEPT_TICKS = 1_000  # entries below which ``UnfinishedTicks`` is not pruned
 # The defaults of such a class: a job that fails is tried again later, and one that runs may finish.

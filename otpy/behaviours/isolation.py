@@ -29,7 +29,7 @@ class Isolation(NamedTuple):
     """The checked options of code that runs in an OS process of its own."""
 
     max_memory: int | None = None
-    start_timeout: float | None = START_TIMEOUT  # of a server
+    start_timeout: float | None = START_TIMEOUT  # seconds for the start of a server
 
 
 class TimeLimit(DataClass, frozen=True):

@@ -37,7 +37,7 @@ class Dynamic:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self.before: str | None = None  # the node's name before; None if not started so
-        self.first = NodeOptions()  # of the start that started the name server
+        self.first = NodeOptions()  # the options with which the name server was started
 
 
 def options_of(node: Node, arguments: dict[str, Any]) -> NodeOptions:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.cron")
 Data = dict[str, Any]
-SHOWN_ENTRIES = 100  # of each kind
+SHOWN_ENTRIES = 100  # entries of each kind
 TIMEOUT = 4.0  # seconds; less than the observer waits
 ACTIONS = {"run": "runs", "pause": "pauses", "resume": "resumes"}
 ENDED = "its Cron has ended"

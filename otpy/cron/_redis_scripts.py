@@ -6,8 +6,8 @@ from otpy.cron.stored import PAUSED, REMOVED, SECONDS
 
 NAMES = "rows, order, gone, state, more, live, left, sole, ended, failed, over, named"
 KEYS = tuple(f"otpy:{{cron}}:{name}" for name in NAMES.split(", "))
-PAGE_ROWS = 1000  # of one answer, during which the server serves nobody else
-STEP_ROWS = 2500  # that one script adds to the indexes
+PAGE_ROWS = 1000  # rows of one answer, during which the server serves nobody else
+STEP_ROWS = 2500  # rows that one script adds to the indexes
 KEPT_DELETIONS = 20_000  # whoever has missed more of them begins anew
 
 COMMON = f"""

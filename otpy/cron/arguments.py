@@ -18,7 +18,7 @@ from otpy.cron.callables import POSITIONAL
 from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument
 
-MAX_DEPTH = 50  # of containers within each other
+MAX_DEPTH = 50  # levels of containers within each other
 MAX_INT_BITS = 4096  # Python refuses to read the digits of much longer numbers
 STORABLE = (
     "None, bool, int, float, str, bytes, Decimal, UUID, datetime, date, time, timedelta, and "

@@ -77,4 +77,4 @@ class Verdicts:
     next_delayed: datetime | None
     others_open: bool
     taken_over: dict[Claim, str] = field(default_factory=dict[Claim, str])
-    keys: dict[Claim, str] = field(default_factory=dict[Claim, str])  # of the terms of ``run``
+    keys: dict[Claim, str] = field(default_factory=dict[Claim, str])  # the terms' keys, for ``run``

@@ -136,5 +136,5 @@ def _key(options: CronOptions) -> object:
         ledger = function_key(ledger)
     elif not isinstance(ledger, (str, PurePath, Database)):
         database = _database(options)
-        ledger = getattr(database, "path", None)  # of the default ledger
+        ledger = getattr(database, "path", None)  # the file of the default ledger
     return ledger, str(options.get("schema"))

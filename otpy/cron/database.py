@@ -20,12 +20,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Row = tuple[Any, ...]
 
-FORMAT = 1  # of the tables
+FORMAT = 1  # the version of the tables
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
-NO_LIMIT = 2**62  # for a time or a number of rows
-MAX_VALUES = 950  # in the list of one statement; SQLite before 3.32 takes 999 parameters
-MAX_PARTS = 150  # of one query that is put together; SQLite limits their number
+NO_LIMIT = 2**62  # it stands for a time or a number of rows
+MAX_VALUES = 950  # values in the list of one statement; SQLite before 3.32 takes 999 parameters
+MAX_PARTS = 150  # parts of one compound query; SQLite limits their number
 TABLES = ("otpy_cron_entry", "otpy_cron_slot", "otpy_cron_node", "otpy_cron_number")
 # The ledger works without this index, but then each slot of a backfill costs a sort of the others.
 WAITING_INDEX = """CREATE INDEX IF NOT EXISTS otpy_cron_waiting

@@ -26,9 +26,9 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_list, is_mapping, is_tuple
 
 FORMAT = "otpy stored entry 1"
-MAX_BYTES = 64_000  # of a definition's text
-MAX_BATCH, MAX_BATCH_BYTES = 900, 1_000_000  # of the entries that one transaction stores
-OPTIONS = (  # that an entry can have; the others belong to the declaration of its job
+MAX_BYTES = 64_000  # bytes of a definition's text
+MAX_BATCH, MAX_BATCH_BYTES = 900, 1_000_000  # entries and bytes that one transaction stores
+OPTIONS = (  # the options that an entry can have; the others belong to the declaration of its job
     *("zone", "days", "promise", "catch_up", "grace", "max_lateness", "max_runs", "overlap"),
     *("jitter", "max_attempts", "backoff", "timeout"),
 )

@@ -55,7 +55,7 @@ class Deployment:
         self.stored: dict[str, EntryRow] = {}
         self.pending: dict[str, None] = {}
         self.has_joined = False
-        self.identity: int | None = None  # of the ledger
+        self.identity: int | None = None  # the id of the ledger
         self.seen = 0  # the number of the last change of an entry that this process knows
         self._seen_stored = 0  # the same for stored entries
         self.disagreement = Problem(node, LOG, "cron_schedules_differ", name)

@@ -49,7 +49,7 @@ PRESENT_RULES = datetime(2040, 1, 1, tzinfo=UTC)  # by then each zone repeats it
 WORDS = ("days", "promise", "catch_up", "overlap")  # the options whose values are fixed words
 LONGEST_NAME = 200  # characters
 LEAST_GRACE = 1.0  # seconds; a slot on time is late by some milliseconds
-SEPARATOR = " | "  # between the parts of a schedule in the ledger
+SEPARATOR = " | "  # the text between the parts of a schedule in the ledger
 Backoff = Seconds | Callable[[int], Seconds]
 
 

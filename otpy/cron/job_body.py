@@ -82,7 +82,7 @@ class Attempt:
         self.runner = runner
         self.slot = slot
         self.succeeded = False
-        self._error: BaseException | None = None  # of the job; a hook cannot hide it
+        self._error: BaseException | None = None  # the job's exception; a hook cannot hide it
 
     @expects_exit
     def __call__(self) -> Any:

@@ -20,9 +20,9 @@ from otpy.runtime.problems import Problem
 LOG = logger("otpy.cron")
 FAILING, HANGING, QUEUE_FULL = "cron_job_failing", "cron_job_hanging", "cron_queue_full"
 SINGLE_RUNS_FAILING = "cron_single_runs_failing"
-SINGLE_RUNS_MEMORY = timedelta(hours=1)  # after which the failures of single runs are forgotten
+SINGLE_RUNS_MEMORY = timedelta(hours=1)  # how long the failures of single runs are remembered
 MAX_LOOKUPS = 450  # entries whose earlier failures one transaction reads
-COMMIT_DELAY = timedelta(seconds=60)  # by which a row may appear later than the time that it has
+COMMIT_DELAY = timedelta(seconds=60)  # how long after its own timestamp a row may appear
 
 
 @dataclass(slots=True)

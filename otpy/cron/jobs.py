@@ -47,15 +47,14 @@ LOG = logger("otpy.cron")
 STOPPED = "its node stopped"
 TIME_LIMIT, CHECK = "time_limit", "check_job"  # the messages of a job's timers
 BEGAN = "job_began"  # an isolated job has its imports, so its timeout runs from now on
-WAITING_OVERLAPS = ("skip", "queue")  # with which a job keeps later slots from running
+WAITING_OVERLAPS = ("skip", "queue")  # with these, a job keeps later slots from running
 
-# Seconds.
-START_RETRY_INTERVAL = 1.0  # until the next attempt to start a job for which there was no thread
-CUT_OFF_PAUSE = 1.0  # until the next attempt of a job whose transaction has lost the ledger
-FALLBACK_BACKOFF = 15.0  # until the next attempt, if the back-off function of an entry fails
-HANG_TIME = 1.0  # for which a job runs, or its code runs on, before it may be reported
-UNWIND_TIME = 0.25  # for the code of jobs to end that are killed because ``Cron`` stops
-QUEUE_WAIT_TIME = 60.0  # for which slots wait for a queue that does not move, before it is reported
+START_RETRY_INTERVAL = 1.0  # seconds until a job that got no thread is started again
+CUT_OFF_PAUSE = 1.0  # seconds until a job is retried whose transaction has lost the ledger
+FALLBACK_BACKOFF = 15.0  # seconds until the next attempt if an entry's back-off function fails
+HANG_TIME = 1.0  # seconds for which a job runs, or its code runs on, before it may be reported
+UNWIND_TIME = 0.25  # seconds for a job's code to end when a stopping ``Cron`` has killed it
+QUEUE_WAIT_TIME = 60.0  # seconds that slots wait for a queue that does not move, before a report
 
 DEFAULT_QUEUE_LIMIT = 100  # jobs that run at once on a node in a queue without a limit of its own
 MAX_REASON_LENGTH = 500  # characters of a reason in the ledger

@@ -55,14 +55,14 @@ RECONNECT_TIME = 8.0  # seconds in which a healthy node finds a ledger that is b
 LEAST_GAP = 0.5  # seconds by which a transaction must be overdue to count as a gap
 MAX_STEP = 900  # entries or slots that one transaction deals with
 LATEST_FIRST = "COALESCE(started, finished, at, 0) DESC, COALESCE(at, 0) DESC, slot DESC"
-COUNTERS = ("change", "format", "id", "nodes", "start", "stored")  # of ``otpy_cron_number``
-STORED = "@stored "  # before the name of a stored entry, in ``otpy_cron_entry``
+COUNTERS = ("change", "format", "id", "nodes", "start", "stored")  # rows of ``otpy_cron_number``
+STORED = "@stored "  # the text before the name of a stored entry, in ``otpy_cron_entry``
 ENTRIES = "SELECT name, schedule, last, paused, given FROM otpy_cron_entry"
 SLOTS = (
     "SELECT name, slot, at, state, attempt, holder, until, started, finished, reason "
     "FROM otpy_cron_slot"
 )
-OPEN_SLOTS_SHOWN = 3  # of an entry
+OPEN_SLOTS_SHOWN = 3  # open slots of an entry
 # The row of an attempt of this node, also if another node has wrongly taken this one for dead.
 STILL_MINE = (
     f"(state = 'claimed' OR (state = 'interrupted' AND reason = '{DIED}')) "

@@ -37,9 +37,9 @@ if TYPE_CHECKING:
 LOG = logger("otpy.cron")
 
 # Seconds. A node that waits for the lock outlasts a silent holder.
-IDLE_TIMEOUT = 3  # for which the server waits for the holder of the ledger's locks
-CHECK_INTERVAL = 0.5  # for which a server is taken for the primary without a check
-HEARTBEAT_INTERVAL = 1.0  # between two signs of life in a job's transaction
+IDLE_TIMEOUT = 3  # seconds for which the server waits for the holder of the ledger's locks
+CHECK_INTERVAL = 0.5  # seconds for which a server is taken for the primary without a check
+HEARTBEAT_INTERVAL = 1.0  # seconds between two signs of life in a job's transaction
 
 MAX_UNSENT = 1 << 20  # characters of statements that wait for the next round trip
 LIMITS = "SET SESSION wait_timeout = {0}, net_read_timeout = {0}, net_write_timeout = {0}"

@@ -1,4 +1,4 @@
-"""Settle the open slots of the ledger: read some of them, decide, and write.
+"""Advance the open slots of the ledger: read some of them, decide, and write.
 
 The work is bounded, however many slots wait. It covers the slots that are new or claimed, and the
 waiting ones of only these entries: those with a new or lapsed slot, those whose job has just

@@ -18,9 +18,9 @@ Health = Literal[
     "ok", "new", "running", "paused", "failing", "hanging", "late", "missed", "no job", "unreadable"
 ]
 UNHEALTHY = ("failing", "hanging", "late", "missed", "no job", "unreadable")
-SHOWN_RUNS = 20  # of an entry
+SHOWN_RUNS = 20  # runs of an entry
 MAX_ARGUMENTS_TEXT = 300  # characters
-LATE = timedelta(seconds=60)  # after which a slot that no node has dealt with is late
+LATE = timedelta(seconds=60)  # the time after which a slot that no node has dealt with is late
 
 
 @dataclass(frozen=True, slots=True)

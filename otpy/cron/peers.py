@@ -22,12 +22,11 @@ LOG = logger("otpy.cron")
 ANSWER = "peer_entries"
 LEAVING = ("draining", "stopping")
 
-# Seconds.
 INTERVALS = Doubling(30.0, 3600.0)  # seconds between two questions to a node while all is well
-ASK_TIMEOUT = 10.0
-JOIN_TIME = 1.5  # in which a node that has lost its rows joins the ledger again
+ASK_TIMEOUT = 10.0  # seconds
+JOIN_TIME = 1.5  # seconds in which a node that has lost its rows joins the ledger again
 
-MAX_ENTRIES = 10_000  # of an answer
+MAX_ENTRIES = 10_000  # entries of an answer
 
 
 class Peers:

@@ -47,12 +47,12 @@ LONGEST_NAME = 63  # bytes of an identifier
 TABLE = re.compile(rf"(?<!\.)\b({'|'.join(TABLES + ADDED_TABLES)})\b(?!\.)")
 
 # Seconds. A node that waits for the lock outlasts a silent holder.
-IDLE_TIMEOUT = 3.0  # for which the server waits for the holder of the ledger's locks
-LOCK_TIMEOUT = 4.0  # for which a statement waits for a lock
+IDLE_TIMEOUT = 3.0  # seconds for which the server waits for the holder of the ledger's locks
+LOCK_TIMEOUT = 4.0  # seconds for which a statement waits for a lock
 STATEMENT_TIMEOUT = 4.5
-TRANSACTION_TIMEOUT = 60.0  # of the ledger's own, where the server knows that limit
-CHECK_INTERVAL = 0.5  # for which a connection that has answered is used without a check
-HEARTBEAT_INTERVAL = 1.0  # between two signs of life in a job's transaction
+TRANSACTION_TIMEOUT = 60.0  # seconds for the ledger's transactions, if the server has that limit
+CHECK_INTERVAL = 0.5  # seconds for which a connection that has answered is used without a check
+HEARTBEAT_INTERVAL = 1.0  # seconds between two signs of life in a job's transaction
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 # SQLSTATEs.
@@ -60,7 +60,7 @@ READ_ONLY = "25006"
 NO_SCHEMA = "3F000"
 RAISED_BY_TRIGGER = "P0001"
 LOCK_NOT_AVAILABLE = "55P03"
-PROTOCOL_VIOLATION = "08P01"  # of every error that PgBouncer raises itself
+PROTOCOL_VIOLATION = "08P01"  # the code of every error that PgBouncer raises itself
 
 RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
 GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
@@ -149,7 +149,7 @@ class PostgresDatabase(Database):
         self._checked_at = -INFINITE  # when the connection last told the time
         self._is_checked = False  # whether what only deserves a warning has been looked at
         self._heartbeat: _Heartbeat | None = None
-        self._found_schema: str | None = None  # to which the search path has led
+        self._found_schema: str | None = None  # the schema to which the search path has led
 
     def in_schema(self, schema: object) -> "PostgresDatabase":
         name = trimmed(schema) if isinstance(schema, str) else ""

@@ -11,15 +11,14 @@ from otpy.terms.errors import StoreError
 
 LOG = logger("otpy.cron")
 
-# Seconds.
-PRUNE_INTERVAL = 86_400.0  # between two removals of all old rows
-RETRY_INTERVAL = 5.0  # after a step that has failed
-SPACING = 2.0  # between the first steps of nodes that start together
-LEAST_PAUSE = 0.02  # between two steps, in which other nodes can use the ledger
-STEP_TIME = 0.25  # that a step should take at most
-FAILURE_TIME = 60.0  # for which steps may fail without a warning
+PRUNE_INTERVAL = 86_400.0  # seconds between two removals of all old rows
+RETRY_INTERVAL = 5.0  # seconds of the pause after a step that has failed
+SPACING = 2.0  # seconds between the first steps of nodes that start together
+LEAST_PAUSE = 0.02  # seconds between two steps, in which other nodes can use the ledger
+STEP_TIME = 0.25  # seconds that a step should take at most
+FAILURE_TIME = 60.0  # seconds for which steps may fail without a warning
 
-MAX_ROWS = 10_000  # of one step
+MAX_ROWS = 10_000  # rows of one step
 
 
 class Pruning:

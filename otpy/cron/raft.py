@@ -43,7 +43,7 @@ class RaftDatabase(Database):
         self._server = [At(cluster, node) for node in nodes] or cluster
         self._who = ""  # names the latest transaction
         self._may_hold_lock = False  # for a transaction of which a command went unanswered
-        self._version = -1  # of the copy; -1 if it has to be made anew
+        self._version = -1  # the version of the copy; -1 if it has to be made anew
         self._copy: sqlite3.Connection | None = None
         self._envelopes = Envelopes()
         self._clock: Clock | None = None

@@ -27,7 +27,7 @@ from otpy.terms.errors import StoreError
 
 LOG = logger("otpy.cron")
 LOCK_PAUSE = 0.005  # seconds between two attempts to get the lock, at first
-ATTEMPTS_WITHOUT_LOCK = 4  # of ``overwriting``
+ATTEMPTS_WITHOUT_LOCK = 4  # attempts of ``overwriting``
 FULL = "it has reached maxmemory (OOM); raise that, or lower the option keep of Cron"
 LOST = f"the transaction has lost its lock: it took over {LOCK_TIME:g} s, or the server lost data"
 
@@ -40,8 +40,8 @@ class RedisDatabase(Database):
         self._primary = primary_of(url)
         self._name = secrets.token_hex(8)  # begins the name of each of its transactions
         self._copy: sqlite3.Connection | None = None
-        self._epoch = ""  # of the copy
-        self._number = 0  # of the latest change that the copy has
+        self._epoch = ""  # the epoch of the copy
+        self._number = 0  # the number of the latest change that the copy has
         self._since = 0  # the latest number at the time when the copy was begun
         self._ahead: float | None = None  # seconds from the monotonic clock to the server's
         self._is_checked = False

@@ -32,7 +32,7 @@ from otpy.terms.values import is_whole
 
 T = TypeVar("T")
 LOG = logger("otpy.cron")
-MAX_ROWS = 1_000_000  # of one request
+MAX_ROWS = 1_000_000  # rows of one request
 MAX_FOUND = 1000  # entries of one request
 
 
@@ -60,7 +60,7 @@ class Requests:
         self.crontab = crontab
         self.roster = Roster("", {}, [])  # only reads
         self._warned: set[str] = set()  # the jobs that no node had when an entry was added
-        self._failure: StoreError | None = None  # that the present request has waited through
+        self._failure: StoreError | None = None  # a failure during the present request's wait
         self._handlers: dict[str, Callable[..., Any]] = {
             "add": self.add,
             "backfill": self.backfill,

@@ -28,7 +28,7 @@ from otpy.terms.errors import StoreRefused
 NODE, CRONTAB, STORED = "node ", "crontab ", "@crontab "
 JOB = "@job "
 FIRST_NODES = 4  # idle nodes of one crontab that compete for a slot as soon as it is due
-SET_BACK = span(1.0)  # by which a time must be in the future to show that the clock has gone back
+SET_BACK = span(1.0)  # a time this far in the future shows that the clock has gone back
 
 
 class Roster:

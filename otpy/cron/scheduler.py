@@ -58,19 +58,18 @@ LOG = logger("otpy.cron")
 NAME = "otpy_cron"
 TICK = "tick"
 
-# Seconds.
-POLL_INTERVAL = 1.0  # between two polls for what other nodes have written
-RETRY_INTERVAL = 1.0  # between two attempts to use a ledger that does not answer
-CLAIM_TIME = 15.0  # after which another node takes over the slots of one that is silent
-KEEP_ROWS_TIME = 30 * 86_400.0  # for which rows of slots that have ended are kept
-QUICK_TURN = 2.0  # a transaction that takes less may have more work the next time
-SHUTDOWN_TIMEOUT = 30.0  # for which jobs may go on when the process stops without its program
-LAST_SECOND = 1.0  # of these, kept for the ledger
-GATHERING_TIME = 0.1  # for which a transaction may wait for the ends of more jobs
-LAST_ATTEMPTS_TIME = 5.0  # for which a process that stops tries to record the ends of its jobs
-LEAST_REQUEST_TIME = 0.05  # for a request to the ledger, however near the deadline is
-HEAD_START = timedelta(seconds=0.5)  # for which most idle nodes leave a due slot to a few
-SET_BACK = timedelta(seconds=1)  # by which a clock goes back before that is taken for a change
+POLL_INTERVAL = 1.0  # seconds between two polls for what other nodes have written
+RETRY_INTERVAL = 1.0  # seconds between two attempts to use a ledger that does not answer
+CLAIM_TIME = 15.0  # seconds after which another node takes over the slots of one that is silent
+KEEP_ROWS_TIME = 30 * 86_400.0  # seconds for which rows of slots that have ended are kept
+QUICK_TURN = 2.0  # a transaction that takes fewer seconds may have more work the next time
+SHUTDOWN_TIMEOUT = 30.0  # seconds that jobs may go on when the process stops without its program
+LAST_SECOND = 1.0  # the part of that time that is kept for the ledger
+GATHERING_TIME = 0.1  # seconds for which a transaction may wait for the ends of more jobs
+LAST_ATTEMPTS_TIME = 5.0  # seconds in which a stopping process tries to record the ends of its jobs
+LEAST_REQUEST_TIME = 0.05  # seconds for a request to the ledger, however near the deadline is
+HEAD_START = timedelta(seconds=0.5)  # how long most idle nodes leave a due slot to a few
+SET_BACK = timedelta(seconds=1)  # a clock that goes back this far counts as changed
 
 LEAST_STEP = 10  # entries or slots of one transaction
 
@@ -213,12 +212,12 @@ class Scheduler:
         self.is_open = False
         self.step = MAX_STEP  # smaller after a failure, which too much work may have caused
         self.ends: list[End] = []  # not in the ledger yet
-        self.gathering_time = 0.0  # for which the next tick waits for jobs that have just begun
+        self.gathering_time = 0.0  # seconds that the next tick waits for jobs that have just begun
         self.next_delayed: datetime | None = None
         self.may_wait = True  # whether a slot may wait for the end of a job
         self.now = EPOCH  # by the ledger's clock, at the last tick
         self.next_poll = self.next_renewal = float("-inf")
-        self.idle_counters: dict[str, int] | None = None  # of the last poll, if it found no work
+        self.idle_counters: dict[str, int] | None = None  # what the last poll read, if it was idle
         self.expects_news = False  # whether the next poll needs more than the counters
         self.silent = False
         self.timer: Ref | None = None

@@ -24,7 +24,7 @@ from otpy.terms.errors import StoreRefused
 
 LOG = logger("otpy.cron")
 CREATION_TIME = 10.0  # seconds for which an empty file may be one that another program creates
-MAX_CHECKED_BYTES = 8 << 20  # of a file that is checked at the start, which keeps it locked
+MAX_CHECKED_BYTES = 8 << 20  # the largest file that is checked at the start; the check locks it
 
 
 class SqliteTransaction:

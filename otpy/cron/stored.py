@@ -49,7 +49,7 @@ from otpy.cron.open_slots import REPLACED, REQUESTED
 COUNTER = "stored"
 ENDED, REMOVED, PAUSED, FIRST_JOB = range(4)  # ranges
 RANGES = 2**24
-SECONDS = 2**38  # of a range, which reach beyond the year 9999
+SECONDS = 2**38  # seconds in one range; they reach beyond the year 9999
 MICROS = 1_000_000
 MAX_ORPHANS = 10  # jobs without a node that one transaction looks for
 COLUMNS = "name, schedule, given, last, paused, change"
@@ -58,7 +58,7 @@ OPEN = "state IN ('new', 'waiting', 'claimed')"
 OPEN_SLOTS = f"""SELECT name, slot, at, attempt, kept, COALESCE(started, until) FROM otpy_cron_slot
 WHERE {OPEN} AND name IN ({{}})"""
 POSTPONE = "UPDATE otpy_cron_slot SET state = 'waiting', until = ?"
-UNTIL_RESUMED = micros(datetime(9000, 1, 1, tzinfo=UTC))  # for the slot of a paused single run
+UNTIL_RESUMED = micros(datetime(9000, 1, 1, tzinfo=UTC))  # the time of a paused single run
 BY_KEY = "name = ? AND slot = ?"
 BETWEEN = "change BETWEEN ? AND ?"
 

@@ -28,7 +28,7 @@ from otpy.terms.errors import BadArgument
 
 LOG = logger("otpy.cron")
 NO_JOB, UNREADABLE = "cron_job_missing", "cron_entry_unreadable"
-RETRY_TIME = timedelta(seconds=60)  # after which an entry that cannot be read is tried again
+RETRY_TIME = timedelta(seconds=60)  # the time until an entry that cannot be read is tried again
 MAX_UNREADABLE = 20  # entries that a node reports
 
 
@@ -51,7 +51,7 @@ class StoredEntries:
         self.open: dict[str, Planned] = {}  # the entries that have open slots, or just had
         self.job_of: dict[str, str] = {}  # for each of those
         self.first_due: dict[str, datetime] = {}  # by job
-        self.version = 0  # of the counter, when ``first_due`` was read
+        self.version = 0  # the counter's value when ``first_due`` was read
         self.was_set_back = False
         self._has_set_back = False  # in the latest transaction
         self._read_in: tuple[Turn | None, set[str]] = (None, set())

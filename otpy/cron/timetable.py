@@ -9,7 +9,7 @@ from otpy.cron.claims import Due, slot_id
 from otpy.cron.entry import Planned
 from otpy.terms.errors import BadArgument
 
-MAX_SLOTS = 10_000  # of one request
+MAX_SLOTS = 10_000  # slots of one request
 
 
 class Timetable:
@@ -19,7 +19,7 @@ class Timetable:
         self.planned = planned
         self.paused: set[str] = set()
         self.last: dict[str, datetime] = {}  # the last slot of each entry that was dealt with
-        self.due_at: dict[str, datetime] = {}  # of each entry; other items of the heap are old
+        self.due_at: dict[str, datetime] = {}  # each entry's time; other items of the heap are old
         self._heap: list[tuple[datetime, str]] = []
         self._late: dict[str, None] = {}  # entries that are due, until the ledger has their slots
         self._latest_first = False

@@ -56,7 +56,7 @@ class Connection:
         self.in_id: bytes | None = None  # the id of the link that the other node opened
         self.in_creation: Creation | None = None  # the incarnation of the other node that opened it
         self.session: Session | None = None  # None without a link
-        self.inbox: Inbox | None = None  # of the session that is up
+        self.inbox: Inbox | None = None  # the inbox of the session that is up
         self.traffic = Traffic()
         self.hidden = False  # true if one of the two nodes is hidden, which hides the connection
         self.understood: tuple[str, ...] = ()  # words in its hello: see ``handshake.UNDERSTOOD``
@@ -69,7 +69,7 @@ class Connection:
         self.complaints: set[str] = set()  # the kinds of failures logged since the last session
         self.listed = False  # true if the discovery had the node when the last session began
         self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
-        self.ended_at = self.clock.now()  # of the last session or attempt
+        self.ended_at = self.clock.now()  # the end of the last session or attempt
 
     @property
     def inspects(self) -> bool:

@@ -53,7 +53,7 @@ class Network:
         self.delay = delay
         self.heap: list[tuple[float, int, Job, Direction | None, MemoryTransport | None]] = []
         self.held: list[tuple[float, int, Job, Direction | None, MemoryTransport | None]] = []
-        self.numbers = itertools.count(1)  # of jobs and links, in their order
+        self.numbers = itertools.count(1)  # numbers for jobs and links, in their order
         self.lock = threading.RLock()
         self.changed = threading.Condition(self.lock)
         self.listening: dict[str, MemoryTransport] = {}

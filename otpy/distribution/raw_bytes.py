@@ -6,7 +6,7 @@ from typing import Any
 
 # Private prototypes, because the whole program shares the attributes of ``pythonapi``.
 _new: Any = PYFUNCTYPE(py_object, c_void_p, c_ssize_t)(("PyBytes_FromStringAndSize", pythonapi))
-_address: Callable[[bytes], int]  # of the first byte
+_address: Callable[[bytes], int]  # it returns the address of the first byte
 _address = PYFUNCTYPE(c_void_p, py_object)(("PyBytes_AsString", pythonapi))
 
 

@@ -59,7 +59,7 @@ class Routing:
         self.wire = mesh.wire
         self.unnotified = mesh.node.connections.sessions.unnotified
         self.up: dict[str, Link] = {}
-        self.forms: dict[str, Form] = {}  # of the nodes in ``up``
+        self.forms: dict[str, Form] = {}  # the encodings of the nodes in ``up``
         self.encode: Callable[[Signal, Form], list[Buffer]] = encode_signal_apart
         self.run = closed_run()  # the latest run of all links
         self.early: deque[Early] = deque()

@@ -48,7 +48,7 @@ class DatabaseLedger(Database):
         self.using = using
         self._schema: object = None
         self._own: Database | None = None  # otpy's connection
-        self._origin: DatabaseLedger | None = None  # whose clock serves until this one connects
+        self._origin: DatabaseLedger | None = None  # its clock serves until this ledger connects
         self._in_memory: MemoryDatabase | None = None  # what stands in for the database in a test
         self._job_lock = JobLock()
 

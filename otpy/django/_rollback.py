@@ -21,7 +21,7 @@ class RollbackLedgers:
     """A ledger for each ``atomic`` block of a test. Any thread may ask for it."""
 
     def __init__(self) -> None:
-        self._connections: dict[str, Any] = {}  # of the main thread, which runs the tests
+        self._connections: dict[str, Any] = {}  # those of the main thread, which runs the tests
         self._ledgers: WeakKeyDictionary[Any, dict[object, MemoryDatabase]] = WeakKeyDictionary()
         self._lock = threading.Lock()
         connection_created.connect(self._connected)
@@ -37,7 +37,7 @@ class RollbackLedgers:
         connection = self._connections.get(alias)
         ledger = None
         for block in tuple(connection.atomic_blocks) if connection else ():
-            if block._from_testcase:  # that of the class, and then that of the test
+            if block._from_testcase:  # the class's block comes first, and then the test's
                 with self._lock:
                     known = self._ledgers.setdefault(block, {})
                     if schema not in known:

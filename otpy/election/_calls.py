@@ -29,8 +29,8 @@ class KnownLeader:
         self.node = node
         self.election = election
         self.pid: Pid | None = None
-        self.failure: StoreError | None = None  # of the latest look-up
-        self.lookups = 0  # that have ended
+        self.failure: StoreError | None = None  # the failure of the latest look-up
+        self.lookups = 0  # look-ups that have ended
         self._not_before = float("-inf")
 
     def refresh(self) -> None:

@@ -63,7 +63,7 @@ class ElectedTerm(_term.Term):
     def __init__(self, holder: Process, name: Any, elector: Pid, lease: Lease) -> None:
         super().__init__(holder, name)
         if isinstance(self.outer, ElectedTerm) and self.outer.holder is holder:
-            self.outer = self.outer.outer  # that was its previous term
+            self.outer = self.outer.outer  # the skipped one was its previous term
         self.elector = elector
         self.lease = lease
         self.has_resigned = False
@@ -247,7 +247,7 @@ class Elector:
         self.follows = False  # whether the log says that another process leads
         self.silent = False  # whether the latest request has failed
         self.may_hold = False  # whether a request without an answer may have left the key to it
-        self.token: int | None = None  # of the latest term that it knows of
+        self.token: int | None = None  # the token of the latest term that it knows of
         # A URL that was given in place of the name must not get into events and metrics.
         self.label = redacted(str(name_text(self.name)))
         self.problem = Problem(self.node, LOG, "election_store", self.label, owner=leader)

@@ -28,9 +28,9 @@ from typing import Any, Literal
 
 from otpy.terms._doubling import Doubling
 
-MAX_DRIFT = 0.02  # of the ttl: how much faster the store's clock may run than this one
+MAX_DRIFT = 0.02  # how much faster the store's clock may run than this one, as a share of the ttl
 RENEWALS_PER_TTL = 5  # requests within one ttl while all goes well
-DEADLINES_PER_TTL = 3  # of requests that fit into one ttl
+DEADLINES_PER_TTL = 3  # deadlines of requests that fit into one ttl
 PAUSES = Doubling(0.1, 2.0)  # seconds between attempts while the store does not answer
 RELEASE_TIME = 5.0  # seconds of attempts to give back the key of a process that has ended
 RESIGNED_PAUSE = 1.0  # seconds in which another candidate can be elected

@@ -21,7 +21,7 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown, text_of
 
 LOG = logger("otpy.election")
-GRACE = 0.25  # of a request's time: how long it may take longer before its process is killed
+GRACE = 0.25  # the share by which a request may exceed its time before its process is killed
 LOOKUP_GRACE = 1.0  # seconds for which ``look_up`` then waits for a store that ignores its timeout
 LONGEST_LOOKUP = 86_400.0  # seconds; sockets take no infinite timeout
 PAUSES = Doubling(0.05, 1.0)  # seconds that the watcher waits when changes follow each other

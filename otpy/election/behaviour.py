@@ -78,7 +78,7 @@ class LeaderLoop(Loop):
         super().__init__(module, *rest)
         self.options = self.election_options()  # raises in the caller of the start function
         self.elector: Pid | None = None
-        self.lease: Lease | None = None  # of the term that ``elected`` was called for
+        self.lease: Lease | None = None  # the lease of the term that ``elected`` was called for
 
     def election_options(self) -> Options:
         """Return the options for the elector."""

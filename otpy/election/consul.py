@@ -59,8 +59,8 @@ PORT = 8500
 LEAST_TTL = 10.0  # seconds of a ttl that a server accepts unless its ``session_ttl_min`` is lower
 LONGEST_TTL = 86_400.0  # seconds of a ttl that a server accepts
 LONGEST_LOCK_DELAY = 60.0  # seconds; Consul shortens a longer one
-LOCK_FLAGS = 0x2DDCCBC058A50C18  # of a key that is a lock, in Consul's own client
-DELAYED_RETRY = 0.1  # of a term until the next attempt at a free key that may not be locked yet
+LOCK_FLAGS = 0x2DDCCBC058A50C18  # the flags with which Consul's own client marks a key as a lock
+DELAYED_RETRY = 0.1  # the share of a term between attempts at a free key that cannot be locked yet
 JITTER_DIVISOR = 16  # Consul makes a wait longer by up to this part of it
 WATCH_TRUST_TTLS = 1.5  # ttls for which a waiting candidate relies on what its watch has seen
 

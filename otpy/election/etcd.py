@@ -56,7 +56,7 @@ from otpy.terms.texts import shown, shown_address
 from otpy.terms.values import Seconds
 
 PORT = 2379
-RENEWAL_WAIT = 0.6  # of the ttl until a waiting lease is renewed; then one request may fail in time
+RENEWAL_WAIT = 0.6  # the share of the ttl until a waiting lease is renewed; one request may fail
 
 FILES = ("cacert", "cert", "key")
 AUTHENTICATE = "/v3/auth/authenticate"
@@ -283,7 +283,7 @@ def _error(answer: Answer) -> tuple[int | None, str]:
     """Return the code of an error, or None if it is none of gRPC, and its text."""
     try:
         got: Any = json.loads(answer.body)
-        error: Any = got["error"] if isinstance(got.get("error"), dict) else got  # of a stream
+        error: Any = got["error"] if isinstance(got.get("error"), dict) else got  # streams nest it
         return int(error.get("code") or error["grpc_code"]), str(error.get("message"))
     except (ValueError, KeyError, AttributeError, TypeError):
         return None, answer.body[:500].decode(errors="replace").strip()

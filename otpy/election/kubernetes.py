@@ -56,7 +56,7 @@ from otpy.terms.values import Seconds
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")  # what each pod finds there
 LEASE_DURATION = 15  # seconds, as for Kubernetes' own controllers
 TOKEN, TRUE_TTL = "otpy/token", "otpy/ttl"  # annotations
-WHOLE_SECONDS = slice(len("2000-01-01T00:00:00"))  # of a time in a record
+WHOLE_SECONDS = slice(len("2000-01-01T00:00:00"))  # a record's time without its fraction
 POLLS_PER_TTL = 7.5  # requests within one ttl of a candidate that may not watch: each 2 s of 15
 # The number of ttls without a renewal or a new holder after which another server is watched.
 MAX_SILENT_TTLS = 2.0

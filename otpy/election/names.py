@@ -39,7 +39,7 @@ from otpy.terms.names import Global, pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
 
-SCOPE = "otpy_election"  # of groups whose elections name no other scope
+SCOPE = "otpy_election"  # the scope of groups whose elections name no other scope
 SETTLE_TIME = 0.25  # seconds in which a new scope of pg learns of the members on other nodes
 RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has changed
 

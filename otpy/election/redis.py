@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from otpy._stores.redis_connection import Connection
 
 LOG = logger("otpy.election")
-PREFIX = "otpy:election:"  # of the key, and of the channel
+PREFIX = "otpy:election:"  # the beginning of the names of the key and of the channel
 MICROSECONDS = 1_000_000
 
 # Returns whether the request was granted, the holder, the token, and the time until a take-over.

@@ -471,7 +471,7 @@ class RowIndex:
     """Finds equal rows in a list that only grows."""
 
     def __init__(self) -> None:
-        self._count = 0  # of the rows that it knows
+        self._count = 0  # the number of the rows that it knows
         self._rows: dict[int | None, list[Row]] = {}  # by fingerprint
 
     def has(self, held: list[Row], row: Row) -> bool:

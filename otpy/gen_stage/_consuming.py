@@ -49,7 +49,7 @@ class ConsumingLoop(Loop):
         self.upstreams: dict[Ref, Upstream] = {}
         self.again = False  # True while ``MORE`` is in the mailbox
         self.ending: tuple[Any, Any] | None = None  # reason and item, while events are left
-        self.number: int = 0  # of the list that is being handled or emitted, or was last
+        self.number: int = 0  # the number of the list that is being handled or emitted, or was last
         self.inputs: deque[tuple[int, Upstream, int]] = deque()  # handled lists to confirm
         self.flushing = False  # True once the stage is about to stop, and takes no new events
         self.stop_by: float | None = None  # from when on it handles no events, in a shutdown

@@ -12,8 +12,8 @@ from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 
-READ_ATTEMPTS = 10  # to read tables that change meanwhile
-MAX_STAGES = 100  # that the search for the one that all wait for passes
+READ_ATTEMPTS = 10  # attempts to read tables that change meanwhile
+MAX_STAGES = 100  # stages that the search for the bottleneck visits
 MAX_SUBSCRIPTIONS = 50
 
 

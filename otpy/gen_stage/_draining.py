@@ -32,7 +32,7 @@ from otpy.terms.plain import pid_text
 from otpy.terms.reasons import is_shutdown
 from otpy.terms.signals import Message
 
-DRAIN_SHARE = 0.8  # of a child's shutdown time
+DRAIN_SHARE = 0.8  # the share of a child's shutdown time
 STOP_TIMEOUT = 5.0  # seconds for which ``gen_stage.stop`` lets a consumer drain
 STALL_TIMEOUT = 2.0  # seconds without progress that end a drain which no supervisor limits
 

@@ -62,7 +62,7 @@ class StageLoop(DrainingLoop):
 
     def run_init(self) -> Any:
         """Run ``init``; consumers may subscribe meanwhile."""
-        from otpy.gen_stage._details import stage  # which imports this module
+        from otpy.gen_stage._details import stage  # that module imports this one
 
         self.proc.node.details["stage"] = stage
         accept_unread(self.proc.node, self.proc.pid, self)
@@ -101,7 +101,7 @@ class StageLoop(DrainingLoop):
                 return None
             if kind is not More:
                 self.progress += kind is Ask
-                self._later()  # which checks whether the drain is over
+                self._later()  # this checks whether the drain is over
         if own is None:
             if not isinstance(item, (Call, Cast)) or type_of(item.request) not in REQUESTS:
                 return super().handle(item)

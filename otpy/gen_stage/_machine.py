@@ -61,7 +61,7 @@ class Notice:
 
     def __init__(self, message: Any, queues: int) -> None:
         self.message = message
-        self.queues = queues  # that it has still to pass
+        self.queues = queues  # the queues that it has still to pass
 
 
 class Queue:
@@ -73,7 +73,7 @@ class Queue:
         self.chunks: deque[Chunk | Notice] = deque()
         self.size = 0  # events
         self.notices = notices  # receives the messages that have passed
-        self._begin = 0  # of the first chunk: the events before this index are taken
+        self._begin = 0  # the events of the first chunk before this index are taken
         self._returned = 0  # chunks in front that were put back, so their numbers have no order
 
     def __setstate__(self, state: tuple[None, dict[str, Any]]) -> None:

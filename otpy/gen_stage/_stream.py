@@ -60,7 +60,7 @@ class Stream(ClosingIterator, Generic[T]):
         self._absent: list[tuple[float, Again]] = []  # producers, and when to look for them again
         self._upstreams: dict[Any, Upstream] = {}
         self._me: Process | None = None
-        self._from: Upstream | None = None  # of the present events
+        self._from: Upstream | None = None  # the source of the present events
         self._size = 0
         self._events: Iterator[T] = iter(())
 

@@ -76,7 +76,7 @@ class Downstream:
     def __init__(
         self, subscription: Subscription, monitor: Ref, options: Options, address: Pid | Ref
     ) -> None:
-        self.address = address  # to which events are sent
+        self.address = address  # the address to which events are sent
         self.subscription = subscription
         self.monitor = monitor
         self.options = options

@@ -36,7 +36,7 @@ class Farewell:
 
     def _moved_keys(self) -> Iterator[Moved]:
         yield from self.rows.waiting()
-        yield from self.resting.values()  # that are to get entries for members of otpy 0.3
+        yield from self.resting.values()  # these keys need entries for members of otpy 0.3
 
     def _is_known(self, to_leaving: bool) -> bool:
         """Return whether a peer has seen all own changes; one that stops counts only on request."""

@@ -80,7 +80,7 @@ class Horde:
         self.has_keys = False  # True once any node may have such a key
         self.store = StoreQueue(me, options.table, options.store_concurrency)
         self.waker: Waker | None = None
-        self.checked_states: dict[type, int] = {}  # of keys: how many were encoded as a test
+        self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
 
     def members(self) -> list[Pid]:
         """Return the servers within reach, this one included."""

@@ -35,7 +35,7 @@ PAGE = 200  # alarms that are read, and keys that are started, at a time
 START_TIME = 2.0  # seconds for which the start of a key holds up the next page
 OTHERS_DELAY = 5.0  # seconds for which an alarm is left to the node whose share it is
 MEETING_TIME = 5.0  # seconds in which a new node may not know yet of others that run the keys
-PAUSES = Backoff(1.0, 60.0)  # between the attempts to wake a key whose alarm stays due
+PAUSES = Backoff(1.0, 60.0)  # seconds between the attempts to wake a key whose alarm stays due
 LONGEST_DELAY = 1e9  # seconds; a greater number is a timestamp that was given by mistake
 LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 

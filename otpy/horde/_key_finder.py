@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 TICK_INTERVAL = 0.05  # seconds between two checks of the keys for which somebody waits
 TICK_INTERVAL_PER_KEY = 0.0002  # further seconds, so that the checks take a small share of the time
 ANSWER_TIME = 1.0  # seconds after which an asker is told why it waits
-LASTING_REFUSALS = ("max_children", "not_a_member")  # of a supervisor; callers do not wait for them
+LASTING_REFUSALS = ("max_children", "not_a_member")  # callers do not wait for these to pass
 TICK = ("$askers",)
 ABSENT = ("absent",)
 STARTING = "its process is starting or moving"

@@ -119,7 +119,7 @@ class KeyHost:
         return tenure.data is not None or tenure.key in self.rows.active
 
     def started(self, tenure: Tenure, pid: Pid) -> bool:
-        """Handle the start of a key; return whether the server must settle."""
+        """Handle the start of a key; return whether the server has children to reconcile."""
         tenure.started_as = pid
         if tenure.runner is None:
             move = self.state.moves.all.get(tenure.key)
@@ -130,7 +130,7 @@ class KeyHost:
                 note_start(self.me, child, pid, child.since)
         self.eviction.check()
         if tenure.names:
-            self.enter(tenure)  # which keeps them reserved while it moves
+            self.enter(tenure)  # an entry keeps its names reserved while it moves
         if tenure.key not in self.keys:
             return True
         if self.rows.set_active(tenure.key, tenure.is_active):

@@ -170,7 +170,7 @@ class KeyLoop(Loop):
         checked, cls = self.supervisor.checked_states, self.child[0]
         checked[cls] = checked.get(cls, 0) + 1
         try:
-            if not hasattr(cls, "hand_off"):  # which may expect to be called only at the end
+            if not hasattr(cls, "hand_off"):  # that method may expect to be called only at the end
                 encode_stored(self.state)
         except NotSendable as error:
             checked[cls] = CHECKED_STATES

@@ -47,7 +47,7 @@ from otpy.terms.reasons import MAILBOX_FULL
 LOG = logger("otpy.horde")
 AT_ONCE = 100  # casts that are handled before other processes may run
 STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
-DRAIN_SHARE = 0.25  # of the time that a stopping node has left, for which it waits for casts
+DRAIN_SHARE = 0.25  # the share of its remaining time for which a stopping node waits for casts
 TICK = ("$tick",)
 
 
@@ -69,7 +69,7 @@ class Losses:
     """The requests that the limits in one horde have refused or dropped lately."""
 
     problem: Problem
-    route: Route  # that lost one last
+    route: Route  # the route with the latest loss
     count: int = 0
     at: float = 0.0
 

@@ -86,7 +86,7 @@ class Snapshot:
     alarm: Alarm
     is_awaited: bool  # True if a caller waits for each of its changes, and can get an error
     replies: Replies = field(default_factory=Replies)
-    copied: int = 0  # of the replies
+    copied: int = 0  # how many of the replies have been copied
 
 
 class Saving(ABC):

@@ -62,7 +62,7 @@ class Search:
     ) -> None:
         check_timeout(timeout)
         self.node, self.child, self.targets = me.node, child, me.node.own(Targets)
-        self.answer: tuple[Any, ...] = ()  # of the server that was asked last
+        self.answer: tuple[Any, ...] = ()  # the answer of the server that was asked last
         self.attempts = 0  # processes that were found, and did not handle it
         self.key = checked_key(me, horde, child)
         router(me.node)  # a stopping node waits only for the casts of a router that ran before
@@ -160,7 +160,7 @@ class Search:
                 raise self._error(answer)
         error = NotHandledTimeout("timeout", self.called)
         error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
-        error.final = True  # which ends the attempts
+        error.final = True  # this ends the attempts
         raise error
 
     def _error(self, failure: Any) -> Exception:

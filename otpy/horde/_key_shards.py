@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 TAG = "shards"  # begins each message; then come its sender and its body
 MOVES_AT_ONCE = 1_000  # keys that are moved in a second by an active redistribution
 RETURN_TIME = 30.0  # seconds in which the parcels of a node that was gone have been taken
-Rank = tuple[bool, float, str, Pid]  # of a process: whether it has a state, its start, its node
+Rank = tuple[bool, float, str, Pid]  # whether a process has a state, its start, its node, its pid
 
 
 class Contest(NodeMessage, frozen=True, tag="contest"):

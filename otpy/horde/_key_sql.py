@@ -12,7 +12,7 @@ from otpy._stores import mysql, postgres
 from otpy._stores.dialer import has_ended
 from otpy.terms.errors import StoreError, StoreRefused
 
-FORMAT = 1  # of each row; the default of that column is the format of the table
+FORMAT = 1  # the format of each row; the default of that column is the format of the table
 TIMEOUT = 5.0  # seconds for a request; a server gives up a second earlier
 TABLE = """CREATE TABLE otpy_keys (
     horde TEXT NOT NULL, class_name TEXT NOT NULL, key_text TEXT NOT NULL,
@@ -63,11 +63,11 @@ class Dialect(ABC):
 
     schema: str
     columns: str  # the query for the names and defaults of the table's columns
-    alarm = "alarm"  # that column as text, in ISO 8601
+    alarm = "alarm"  # the expression for the alarm as text, in ISO 8601
     after_cursor = "(alarm, id) > (:alarm, :id)"
     by_alarm = ""  # the hint to read a range of the index of alarms
     zone = ""  # the suffix of a time in UTC
-    path = ""  # of SQLite's file
+    path = ""  # the path of SQLite's file
     has_unicode = True
 
     @abstractmethod
@@ -176,7 +176,7 @@ class MySQL(Dialect):
     alarm = "CAST(alarm AS CHAR)"
     after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"  # only this uses the index
     by_alarm = "FORCE INDEX (otpy_keys_alarm)"
-    BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # which locks no gaps
+    BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # this level locks no gaps
     # The first query also finds the rows that others are inserting. ``wait_timeout`` ends the
     # transaction of a frozen node.
     LOCK = """SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; {0};

@@ -47,7 +47,7 @@ class TableSaving(Saving):
     """Saves in the table. A version is a tag, or None while the key has no row."""
 
     known = Known(None)
-    tag = ""  # of this process's attempts on the known version
+    tag = ""  # the tag of this process's attempts on the known version
 
     @property
     def records_each_message(self) -> bool:

@@ -37,7 +37,7 @@ class Row(NamedTuple):
     state: bytes
     tag: str
     alarm: float | None  # seconds since 1970
-    failures: int  # of the alarm's handler
+    failures: int  # failures of the alarm's handler
 
 
 class Write(NamedTuple):

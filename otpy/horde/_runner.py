@@ -64,8 +64,8 @@ from otpy.terms.values import is_hashable, is_tuple
 
 LOG = logger("otpy.supervisor")
 DEFAULT_BACKOFF = Backoff(0.25, 5.0, reset_after=10.0)
-NAME_PAUSES = Backoff(0.01, 0.5)  # between the checks of a child that waits for its name
-MAX_QUIET_CHECKS = 7  # of a name, in about a second; then the wait counts as a failure
+NAME_PAUSES = Backoff(0.01, 0.5)  # seconds between the checks of a child that waits for its name
+MAX_QUIET_CHECKS = 7  # checks of a name, in about a second; then the wait counts as a failure
 VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
 ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
 AGAIN = ("$again",)
@@ -92,7 +92,7 @@ class Running:
     again: bool
     rules: Rules
     pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
-    checks: int = 0  # of a name that it waits for
+    checks: int = 0  # checks of a name that it waits for
     watched: Pid | None = None  # the holder of that name
     recent: deque[float] = field(default_factory=deque[float])
 
@@ -208,7 +208,7 @@ class Runner(InternalServer[Running]):
         word = reason[0] if tenure.saving is not None and is_tuple(reason) and reason else None
         if is_word(word, UNREADABLE) and tenure.data is None:
             return self._end(state, "finished")  # so that the next request gets the error
-        if state.child.failures == 0 and not is_word(word, LOAD_FAILED):  # that is a problem
+        if state.child.failures == 0 and not is_word(word, LOAD_FAILED):  # loads report themselves
             report(state.child, "start_error", reason, "failed to start")
         return self._failed(state, reason, None)
 

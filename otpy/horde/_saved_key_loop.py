@@ -51,7 +51,7 @@ BATCH_TIME = 0.1  # seconds after which no further message joins those that shar
 LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to move, repeats its save
 LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
 FIRST_REQUEST_TIME = 1.0  # seconds for which ``max_running_keys`` spares a process without one
-ALARM_PAUSES = Backoff(1.0, 300.0)  # after a failure of ``handle_alarm``
+ALARM_PAUSES = Backoff(1.0, 300.0)  # seconds after a failure of ``handle_alarm``
 ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
 
 
@@ -91,10 +91,10 @@ class SavedKeyLoop(KeyLoop):
         self.interval = self.supervisor.options.save_interval
         self.is_unsaved = bool(self.inherited)  # the state that it begins with
         self.is_new = not (knowledge and saving.resume(knowledge))  # until the store has a row
-        self.replies: Replies = []  # of the message that is being handled
+        self.replies: Replies = []  # the replies to the message that is being handled
         self.batch, self.batch_ends = 0, 0.0  # the messages that may still share the next save
         self.interval_runs = self.pause_runs = False  # True while that timer for a save is armed
-        self.timer: Ref | None = None  # of the alarm
+        self.timer: Ref | None = None  # the timer of the alarm
         self.deletes = False  # True once a callback has deleted its own key
         self.is_ending = False
         self.state_counts = False  # True if the process ends with a state that is to be saved

@@ -5,7 +5,7 @@
 ``horde.call``, most of which need neither a runner nor that machine.
 
 A message only marks children as changed. When the server has caught up with its mailbox, it
-*settles* a batch of them: it compares, starts and stops, and sends all changes in one message. A
+reconciles a batch of them: it compares, starts and stops, and sends all changes in one message. A
 server that stops goes on in the same way until its children have moved.
 """
 
@@ -74,7 +74,7 @@ from otpy.terms.texts import shown
 
 LOG = logger("otpy.supervisor")
 SETTLED_AT_ONCE = 500  # children that are compared before the server reads its mailbox again
-STARTED_AT_ONCE = 50  # of them, those that have to start
+STARTED_AT_ONCE = 50  # children of such a batch that are started
 LARGE_HAND_OFF = 2**20  # bytes: such a hand-off gets a message of its own
 MOVES_AT_ONCE = 10  # children that are moved at a time by an active redistribution
 MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked again
@@ -100,7 +100,7 @@ class State:
     choosing: Choosing = field(default_factory=Choosing)
     tenures: dict[Key, Tenure] = field(default_factory=dict[Key, Tenure], repr=False)
     runners: dict[Pid, Tenure] = field(default_factory=dict[Pid, Tenure], repr=False)
-    changed: dict[Key, None] = field(default_factory=dict[Key, None])  # children to settle
+    changed: dict[Key, None] = field(default_factory=dict[Key, None])  # children to reconcile
     compare_all: bool = False  # True if the members or the time may have changed what is wanted
     settles: bool = False  # True while a ``SETTLE`` is in the mailbox
     has_names: bool = False  # True if a child has taken names since the last flush
@@ -364,7 +364,7 @@ class HordeServer(InternalServer[State]):
             self._redistribute(state, MOVES_AT_ONCE)
         state.compare_all = True
         self._settle(state)
-        # After settling, so that the others see first which children this node accepts.
+        # This follows the batch, so that the others see first which children this node accepts.
         state.reports.check(members, now, partial(_why_unreadable, children))
 
     def _reported(self, state: State, message: Report) -> None:
@@ -449,7 +449,7 @@ class HordeServer(InternalServer[State]):
     # Comparing what is wanted with what runs.
 
     def _settle_soon(self, state: State) -> None:
-        """Settle now, or after the messages that wait."""
+        """Reconcile the changed children now, or after the messages that wait."""
         if state.settles:
             return
         if queue_length(current()):
@@ -730,7 +730,7 @@ def _staying(state: State) -> list[Key]:
 
 
 def _next_batch(state: State) -> list[Key]:
-    """Take the children that are settled next."""
+    """Take the children that are reconciled next."""
     children = state.horde.children
     mine = children.owned.get(children.me, ())
     keys: list[Key] = []
@@ -815,7 +815,7 @@ def _list_hordes(node: Node, found: Hordes, own: bool) -> Iterator[dict[str, Any
             leads=False,
             members=sorted(pid.node for pid in horde.members()),
             children=states.count("running") + len(horde.keys),
-            keys=len(horde.keys),  # of those children, the ones that only this node lists
+            keys=len(horde.keys),  # the children that only this node lists
             here=len(horde.children.local) + len(horde.keys),
             given_up=states.count("given_up"),
         )

@@ -41,16 +41,16 @@ class Tenure:
     data: bytes | None = field(repr=False)  # the hand-off, until the child has started with it
     handed_over: Any = field(repr=False)  # its value
     runner: Pid | None = None  # a key may have none
-    pid: Pid | None = None  # of the child, while the runner is idle
+    pid: Pid | None = None  # the pid of the child, while the runner is idle
     starting: bool = True  # until the start function returns
     names: tuple[ChildName, ...] = ()
     refused: ChildName | None = None  # the name that the latest start did not get
-    saving: "Saving | None" = None  # of the latest process of a key with a saved state
+    saving: "Saving | None" = None  # the saves of the latest process of a key with a saved state
     is_dismissed: bool = False  # True once the server has asked it to stop for good
     # Only keys use these.
     born: float = 0.0  # when it started on this node, by the wall clock
     started_as: Pid | None = None  # the process of its latest start that the server knows
-    start_error: Any = None  # of a start without a runner, if the exit reason is another one
+    start_error: Any = None  # the error of a start without a runner, if the exit reason differs
     is_active: bool = False  # True if it may have work without a request
     winner: Pid | None = None  # the process on another node for which it is dismissed
     _user: str | None = "runner"  # who acts on the child: "runner", "server", or nobody
@@ -102,7 +102,7 @@ class Report:
 
 
 def tenure_of(proc: Process) -> Tenure | None:
-    """Return the tenure of the child to which a process belongs, if there is one."""
+    """Return the record of the child to which a process belongs, if there is one."""
     procs = proc.node.procs
     for one in (proc.pid, *proc.ancestors):
         above = procs.get(one) if isinstance(one, Pid) else None

@@ -20,7 +20,7 @@ from otpy.terms.plain import name_text, pid_text, plain, reason_text, sendable
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
-MAX_MESSAGES = 10_000  # of a queue that are counted by their kind
+MAX_MESSAGES = 10_000  # messages of a queue that are counted by their kind
 MAX_LINKS = 50
 MAX_TEXT = 4_000  # characters of a state
 MAX_EVENTS = 20

@@ -6,7 +6,7 @@ from typing import Any
 
 Answer = dict[str, Any]
 Key = tuple[str, str, str]  # the name, its kind and the scope of a group
-EXTENTS = {  # of kinds that nobody leads: the figure for how much there is, and its word for 1
+EXTENTS = {  # the field with the size of each kind that nobody leads, and its word in the singular
     "pg": ("members", "member"),
     "horde": ("children", "child"),
     "registry": ("names", "name"),

@@ -27,7 +27,7 @@ CRASH_LOOP_PERIOD = 60.0  # seconds
 CRASH_LOOP_COUNT = 3  # crashes of one child in a row within that period that cause a warning
 MAX_WARNINGS = 20  # warnings of one kind
 MAX_LED_NAMES = 50  # names that a node leads
-MAX_HOLDERS = 1_000  # of a node that are compared with those of other nodes
+MAX_HOLDERS = 1_000  # holders of a node that are compared with those of other nodes
 GRACEFUL = ("bye", "stopped")  # reasons of a disconnection that the other node has asked for
 # Events that cause a warning for a while, and the text about them.
 WARNING_TEXTS = {

@@ -21,7 +21,7 @@ from otpy.runtime.sampling import IDLE, Interval, Sampling
 from otpy.terms.plain import class_name, name_text
 
 PROCESSES_AT_ONCE = 1_000  # processes that are read in one go, in about a millisecond
-SHOWN_AT_ONCE = 50  # of those that are returned
+SHOWN_AT_ONCE = 50  # processes of the answer that are described in one go
 SORTS = (
     *("busy_ratio", "messages_per_second", "queued", "queued_change", "restarts"),
     *("name", "class", "pid"),

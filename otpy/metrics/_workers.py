@@ -41,7 +41,7 @@ class Workers:
     """The other workers of a node's web server."""
 
     def __init__(self) -> None:
-        self._is_worker: dict[Creation, bool] = {}  # of the connected nodes that have said it
+        self._is_worker: dict[Creation, bool] = {}  # the answers of the connected nodes
 
     def _find(self, node: Node, server: str) -> list[str]:
         """Return their names. Each node of the host is asked once whether it is one."""

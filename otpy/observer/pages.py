@@ -28,9 +28,9 @@ BUSIEST_SHOWN = 6  # processes on the first page
 LATEST_EVENTS = 7  # events on the first page
 HOUR = 3600.0  # seconds
 SHORTEST_GRAPH = 300.0  # seconds that a graph shows at least
-GRAPH_POINTS = 120  # of a graph
+GRAPH_POINTS = 120  # points of a graph
 STATE = ("status", "state", "state_error", "dictionary", "log")  # what a process itself reports
-OPEN_BRANCHES = 30  # of a tree that are open at the same time
+OPEN_BRANCHES = 30  # branches of a tree that are open at the same time
 
 
 def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:

@@ -22,7 +22,7 @@ from otpy.terms.values import in_seconds, is_seconds, type_of
 if TYPE_CHECKING:
     from otpy.peer._child import Child
 
-MAX_REPORTED_BYTES = 1 << 20  # of a state in a report or status; a larger one becomes a string
+MAX_REPORTED_BYTES = 1 << 20  # bytes of a state in a report; a larger one becomes a string
 MAX_SHOWN_BYTES = 4_096  # the same for the argument of ``continue_``
 OK, REPLY, NO_REPLY, STOP, STOP_AND_REPLY, OTHER, UNREADABLE = range(7)  # the kinds of results
 

@@ -90,7 +90,7 @@ def _refuse(why: str, *_: object) -> NoReturn:
 
 class _ThreadState(threading.local):
     talk: Conversation | None = None
-    depth = 0  # of the calls of user code that are under way
+    depth = 0  # the number of the calls of user code that are under way
 
 
 class Child(Side):

@@ -79,7 +79,7 @@ class OomKills:
 
     def __init__(self, count: Callable[[], int]) -> None:
         self._count = count
-        self._settled = self._seen = count()  # settled: explained, or too old
+        self._settled = self._seen = count()  # the first counts kills that are explained or old
         self._due = 0.0
 
     def age(self, now: float) -> None:

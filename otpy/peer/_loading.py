@@ -120,7 +120,7 @@ def _load_script(file: str | None, spec: str | None, source: bytes | None) -> No
         raise Unguarded("the whole program would run again")
     module = ModuleType(MAIN_IN_CHILD)
     module.__file__ = file
-    if spec is not None:  # of ``python -m``: relative imports work, and so do the parent's names
+    if spec is not None:  # with ``python -m`` relative imports work, and so do the parent's names
         module.__spec__ = ModuleSpec(spec, SourceFileLoader(spec, file), origin=file)
         module.__package__ = module.__spec__.parent
     sys.modules["__main__"] = sys.modules[MAIN_IN_CHILD] = module

@@ -73,7 +73,7 @@ class Programs:
         self.running: dict[Program, None] = {}
         self._lock = threading.Lock()
         self._server: ForkServer | None = None
-        self._privileges: object = None  # of the server; None before the first child
+        self._privileges: object = None  # the server's privileges; None before the first child
 
     def fork(self, owner: ThreadProcess, fds: Sequence[int], plan: dict[str, Any]) -> Forked:
         """Fork a child with the present privileges. Raises ``OSError`` and ``NodeStopped``."""
@@ -172,7 +172,7 @@ class Program(Side):
         self._stack: list[str] | None = []  # None while the child has not answered
         self._limit = limit  # None once it has started
         self._late: tuple[str, str] | None = None  # the crash, if it has exceeded a time limit
-        self._requests = 0  # of the owner that are under way; they nest
+        self._requests = 0  # the owner's requests that are under way; they nest
         self._waiters: list[Callable[[], None]] | None = []  # None once it has ended
         self._watcher = Watcher(target=self._watch, name="otpy-peer", daemon=True)
         self._watcher.program = weakref.ref(self)

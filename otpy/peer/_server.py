@@ -81,7 +81,7 @@ class IsolatedLoop(ForwardingLoop):
         own: float | None = kind._otpy_isolation.start_timeout
         self.start_timeout = None if own is None else max(own, timeout or 0)
         self.program: Program | None = None
-        self.item: Any = None  # that is being handled
+        self.item: Any = None  # the item that is being handled
         self.sealed: Sealed | None = None
         self.changing = False
         self.workers = getattr(getattr(current().server, "module", None), "_otpy_pool_size", None)
@@ -157,7 +157,7 @@ class IsolatedLoop(ForwardingLoop):
     def _handle_info(self, message: Any, _state: Any) -> Any:
         try:
             packed = pack(message)
-        except NotSendable as error:  # of a timer, or with the exit reason of another process
+        except NotSendable as error:  # the message is a timer's, or has another's exit reason
             if type_of(message) not in (Exit, Down):
                 return self._unread(str(error))
             packed = pack(msgspec.structs.replace(message, reason=("not_sendable", str(error))))

@@ -16,7 +16,7 @@ if sys.platform != "win32":
 LINUX = sys.platform == "linux"
 PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 RLIMIT_LOCKS, MARK = 10, 1 << 40  # Linux passes this limit on, but has not enforced it since 2.4
-OOM_SCORE = 500  # of 1000: the kernel takes such a process before its parent
+OOM_SCORE = 500  # the scale ends at 1000; the kernel kills such a process before its parent
 PS_TIMEOUT = 5.0  # seconds
 
 

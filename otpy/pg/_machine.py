@@ -116,7 +116,7 @@ class Sizes:
     """The limits of one message to another node."""
 
     groups: int = 16 * 1024  # bytes about many groups, by ``weight``
-    members: int = 50_000  # of one group, at most
+    members: int = 50_000  # members of one group, at most
 
 
 @dataclass(slots=True)

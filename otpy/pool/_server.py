@@ -47,7 +47,7 @@ from otpy.terms.values import type_of
 
 LOG = logger("otpy.pool")
 TRACEBACK_TIMEOUT = 1.0  # seconds for an overdue OS process to write its traceback and end
-BACKOFF = Backoff()  # for a worker that fails without a request, unless its class has its own
+BACKOFF = Backoff()  # the default pauses of a worker that fails without a request
 
 
 class Options(msgspec.Struct, frozen=True):

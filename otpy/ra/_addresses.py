@@ -19,7 +19,7 @@ from otpy.terms.names import At
 
 SERVER = "ra"  # the name of the process that manages the members of a node
 TAG = "ra_here"
-ABSENT = "absent-"  # before the name of a member whose last known node has another member now
+ABSENT = "absent-"  # it marks the name of a member whose last known node has another member now
 
 
 class Addresses:
@@ -29,12 +29,12 @@ class Addresses:
 
     def __init__(self, node: Node, cluster: str, uid: str, born: Identity) -> None:
         self.node, self.cluster, self.uid, self.born = node, cluster, uid, born
-        self.rank = (-born.index, node.clock.wall())  # of two with one name the lesser one stays
+        self.rank = (-born.index, node.clock.wall())  # the lesser of two with one name stays
         self.moved: dict[str, str] = {}  # the nodes of the members that have another name
         self.routes: dict[str, tuple[At, str]] = {}
         self.place(born.name, node.name)
         named = f"{uid} {born.name}"
-        self.tags = (named,) if self.moved else (uid, named)  # of the messages for this member
+        self.tags = (named,) if self.moved else (uid, named)  # the tags of this member's messages
 
     def node_of(self, name: str) -> str:
         """Return the node of a member."""

@@ -78,10 +78,10 @@ class Agreement:
         self.verdicts = applying.replicated.verdicts
         self.results = Results(applying.replicated, code)
         self.led_since = 0.0
-        self.statuses: dict[str, Status] = {}  # of the members that are connected
+        self.statuses: dict[str, Status] = {}  # the statuses of the members that are connected
         self.wanted: dict[str, int] = {}  # the indexes for which followers wait
         self.stopped = ""  # why the member applies nothing
-        self.tries = 0  # of a stopped member, to hand leadership over or to get a copy
+        self.tries = 0  # a stopped member's attempts to hand leadership over or to get a copy
         self.copy_after = COPY_AFTER
         self.asked: int = 0  # the entry about which a follower has asked last
         self.alarm = Alarm("check", least=0.001)

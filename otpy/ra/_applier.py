@@ -184,7 +184,7 @@ class Applier(GenServer["Applying"]):
 
 
 def end(applier: Pid, reason: Any) -> None:
-    """Stop an applier with the reason of its member, in order.
+    """Stop an applier gracefully, with the reason of its member.
 
     One that is busy for too long ends without a checkpoint.
     """

@@ -1,7 +1,7 @@
 """A copy of a member's data: its file, its way to another node, and the epoch that begins with it.
 
 The file has ``HEADER``, the SHA-256 of the rest, and a ``Backup`` in MessagePack. It has all that a
-restart would read, so the usual rules settle the last commands, and no machine runs for a restore.
+restart would read, so the usual rules decide the last commands, and no machine runs for a restore.
 """
 
 import hashlib

@@ -33,7 +33,7 @@ class View:
     leader: str
     term: int
     index: int
-    names: dict[str, str]  # of the members, by their nodes
+    names: dict[str, str]  # the names of the members, by their nodes
     silent: tuple[str, ...]  # the nodes of those that the leader does not hear
 
 

@@ -130,7 +130,7 @@ class CheckpointFiles(Checkpoints):
             path.write_bytes(data)
             path.replace(self._path(cluster, index))
         except OSError:
-            path.unlink(missing_ok=True)  # of a full disk
+            path.unlink(missing_ok=True)  # a full disk leaves a partial file
             raise
 
     def read(self, cluster: str, index: int) -> bytes:
@@ -142,7 +142,7 @@ class CheckpointFiles(Checkpoints):
     def forget(self, cluster: str, most: int | None = None) -> None:
         super().forget(cluster, most)
         if most is None:
-            self._path(cluster, "new").unlink(missing_ok=True)  # of a program that was killed
+            self._path(cluster, "new").unlink(missing_ok=True)  # a killed program may leave it
 
 
 class CheckpointsInMemory(Checkpoints):

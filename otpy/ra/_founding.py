@@ -280,7 +280,7 @@ class Joining:
         uids = {one.birth.uid for one in nodes.values() if one.birth is not None and one.has_run}
         if not uids:
             return self.found(nodes)
-        uids = uids - {""} or uids  # of a member whose record is damaged
+        uids = uids - {""} or uids  # a member whose record is damaged has an empty uid
         uids = {one for one in uids if not any(supersedes(other, one) for other in uids)}
         if own.birth is not None and own.birth.uid not in uids:
             for uid in uids:

@@ -84,10 +84,10 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
 
 LOG = logger("otpy.ra")
-MAX_COMMANDS_PER_STEP = 1000  # that enter the log while the member does nothing else
+MAX_COMMANDS_PER_STEP = 1000  # commands that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
 BURST_COMMANDS = 128  # commands after which a leader checks whether a heartbeat is due
-LONG_COMMAND_BYTES = 4096  # of a command after which it checks that, too
+LONG_COMMAND_BYTES = 4096  # a leader also checks that after a command of this size
 MAX_GATHERED_ENTRIES = 256  # committed entries that a follower gathers, unless a query waits
 
 
@@ -225,7 +225,7 @@ class Start:
     disk: Disk
     timings: Timings
     table: dict[str, "MemberState"]
-    rng: Random  # of all members, because one takes 2.5 kB
+    rng: Random  # all members share it, because one takes 2.5 kB
     system: Pid  # the member ends with it, and is no child of it, so that it ends quietly
     checkpoint: Snapshot | None = None
 

@@ -39,7 +39,7 @@ FIRST_TRY = 0.6  # seconds until another member is asked; each try is twice as l
 MIN_ATTEMPT_TIME = 0.05  # seconds that must be left for the members to be asked again
 NO_LEADER_PAUSE = 0.01  # seconds before members are asked again that know no living leader
 SILENT_MEMBER_PAUSE = 0.5  # seconds for which it is left alone, if there are others
-MAX_COMMAND_BYTES = 16 << 20  # of an encoded command, by default; a member copies it in one step
+MAX_COMMAND_BYTES = 16 << 20  # the default limit of an encoded command, which is copied in one step
 TOO_LARGE = "the command has "  # begins the error of a leader on otpy 0.3, which has a fixed limit
 
 
@@ -116,7 +116,7 @@ def call_leader(leader: At, request: bytes, deadline: float, others: list[At]) -
         left = max(0.0, deadline - clock.now())
         answer: Any = gen_server.wait_response(asked, min(left, FIRST_TRY))
         if answer == "timeout" and (left <= FIRST_TRY or is_deposed(leader, others)):
-            answer = gen_server.receive_response(asked, 0.0)  # which gives the request up
+            answer = gen_server.receive_response(asked, 0.0)  # this gives the request up
             if answer == "timeout":
                 raise CallTimeout("timeout", ("ra", "process_command", (leader,)))
         if answer != "timeout":

@@ -240,7 +240,7 @@ class SqliteStore(Store):
         db.execute("PRAGMA journal_mode=WAL")
         db.execute("PRAGMA synchronous=FULL")
         db.execute("PRAGMA wal_autocheckpoint=0")
-        db.execute(f"PRAGMA journal_size_limit={2 * self.round_bytes}")  # of the write-ahead log
+        db.execute(f"PRAGMA journal_size_limit={2 * self.round_bytes}")  # this limits the WAL file
         db.execute("PRAGMA secure_delete=OFF")  # or a deletion needs as much space as the data
         return db
 
@@ -301,7 +301,7 @@ class SqliteStore(Store):
         if self._writable:
             return
         if self._version:
-            self._connected()  # which raises if the store is closed
+            self._connected()  # this raises if the store is closed
         try:
             self._holds = True
             db = self._connect_for_writing()
@@ -395,7 +395,7 @@ class SqliteStore(Store):
         )
         snapshot = self._snapshot(number, where)
         entries: list[Entry] = []
-        start, index = number << INDEX_BITS, snapshot.index + 1  # of the next entry
+        start, index = number << INDEX_BITS, snapshot.index + 1  # ``index`` is the next entry's
         rows = db.execute(
             "SELECT key, term, kind, data FROM entries WHERE key BETWEEN ? AND ? ORDER BY key",
             (self._row_at(number, index), start + (1 << INDEX_BITS) - 1),

@@ -52,9 +52,9 @@ class StateChecks:
         self.compared = 0  # the last entry after which the leader has begun a comparison
         self.compare_index = 0  # the entry after which a follower has to compare
         self.round: int = 0  # the latest that this member has begun
-        self.leave_out: tuple[str, ...] = ()  # of the next round that it begins
+        self.leave_out: tuple[str, ...] = ()  # the fields that its next round leaves out
         self.asked: tuple[int, tuple[str, ...]] = (0, ())  # both, as the leader has sent them
-        self.fields: frozenset[str] | None = None  # of the own state, if a round has shown them
+        self.fields: frozenset[str] | None = None  # its state's fields, if a round has shown them
         self.digest_cost = 0.0
         self.compare_at, self.judge_at = float("-inf"), float("inf")
         self.judged = False  # a round has ended since a member or the leader has changed

@@ -24,7 +24,7 @@ from otpy.terms.values import is_mapping, is_tuple, is_whole
 
 Name = str | type
 TABLE = "$registry"  # the key of the table in the process dictionary of the supervisor
-ENTRIES_AT_ONCE = 1000  # of a dead process that are removed before other messages are handled
+ENTRIES_AT_ONCE = 1000  # a dead process's entries that are removed before other messages' turn
 Keys = Literal["unique", "duplicate"]
 
 

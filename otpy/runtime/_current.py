@@ -79,7 +79,7 @@ class ThreadState(threading.local):
     at: "LockedProcess | None" = None  # its record was locked last here: see ``threads.py``
     waking: "Scheduler | None" = None  # the scheduler that this thread is about to wake
     deferred_sends: "dict[Any, Callable[[Any], None]] | None" = None  # by link: see ``Together``
-    waits: "LoopWaits | None" = None  # of the event loop that runs on this thread
+    waits: "LoopWaits | None" = None  # the waits of the event loop that runs on this thread
     forked_from: "Process | None" = None  # in a forked child: the process of the parent
 
 

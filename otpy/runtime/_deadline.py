@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.runtime.process_state import Process
 
-RESERVE_SHARE = 0.25  # of the time for a stop
+RESERVE_SHARE = 0.25  # the share of the time for a stop
 LONGEST_RESERVE = 2.0  # seconds
 # The part of the remaining reserve that a step may use.
 WORK: Final = 0.25  # finishing a job, a request or events
@@ -65,7 +65,7 @@ class Deadline:
         """
         procs = self._node.procs
         self._needing_reserve = list(filter(needs_reserve, list(procs.values())))
-        for pid in list(self._earlier):  # of trees that have stopped before
+        for pid in list(self._earlier):  # these trees have stopped before
             if pid not in procs:
                 self._earlier.pop(pid, None)
                 self.kept_by.discard(pid)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _lock = threading.RLock()
 _node: Node | None = None
 _borrowed: Node | None = None  # the default node, as long as only ``borrowed_node`` has returned it
-_provider: Callable[[], Node] = Node  # of the default node, when there is none
+_provider: Callable[[], Node] = Node  # it makes the default node when there is none
 
 
 class _Guard:

@@ -39,7 +39,7 @@ class Allowance(NamedTuple):
     ``end(limit)`` returns what it has done, for the log, or None if it had nothing to end.
     """
 
-    subject: str = ""  # of the problem: the name of the class
+    subject: str = ""  # the subject of the problem: the name of the class
     report_after: float = INFINITE
     limit: float = INFINITE
     end: Callable[[float], str | None] = lambda _: None
@@ -69,7 +69,7 @@ class Stalls:
 
     def __init__(self, node: "Node") -> None:
         self._node = node
-        self._shortest = STALL_TIME  # of all allowances
+        self._shortest = STALL_TIME  # the shortest of all allowances
         self._interval = CHECK_INTERVAL
         self._checked_at = node.clock.now()
         self._problems: dict[str, Problem] = {}  # one for each class, because keys are many

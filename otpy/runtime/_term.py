@@ -97,7 +97,7 @@ class Term:
         term = _joined_by(dead)
         if term is not None:
             if _runs_code(dead):
-                term.running()  # which drops those that have finished
+                term.running()  # this drops the members that have finished
                 term.unfinished[dead] = None
             term.members.pop(dead, None)
 

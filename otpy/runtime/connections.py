@@ -138,7 +138,7 @@ class NodeMonitors:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self.table: dict[str, dict[Pid, list[int]]] = {}
-        self.ended: dict[str, dict[Pid, list[int]]] = {}  # of sessions that are over
+        self.ended: dict[str, dict[Pid, list[int]]] = {}  # the monitors of sessions that are over
 
     def add(self, peer: str, pid: Pid, number: int) -> None:
         """Add a monitor of ``peer`` for ``pid``."""

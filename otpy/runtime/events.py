@@ -25,7 +25,7 @@ Table = dict[str, dict[str, Handler]]  # handlers by event and id
 LOG = logger("otpy.telemetry")
 MAX_EVENTS = 1_000  # events that a node keeps
 LATE_SIZE = 300  # characters for which an event counts whose data is not built yet
-MAX_KEPT_CHARACTERS = 500_000  # of them all: about 1 MB with the objects around the strings
+MAX_KEPT_CHARACTERS = 500_000  # characters of all events: about 1 MB with the objects around them
 
 
 class KeptEvent(NamedTuple):
@@ -74,8 +74,8 @@ class EventHistory:
         self._of: dict[str, deque[KeptEvent | LateEvent]] = {}
         self._count = 0
         self._size = 0
-        self.number = 0  # of the latest event
-        self._waiting: list[threading.Event] = []  # of those who wait for an event
+        self.number = 0  # the number of the latest event
+        self._waiting: list[threading.Event] = []  # one for each thread that waits for an event
 
     def add(self, event: str, data: dict[str, Any]) -> None:
         """Keep an event."""

@@ -49,7 +49,7 @@ def user_places(stack: list[FrameType]) -> list[str]:
     while stack and not stack[-1].f_code.co_filename.startswith(OTPY):
         stack = stack[:-1]
     own = [place(one.f_code, one.f_lineno) for one in stack if not is_frame_of_loop(one)]
-    half = MAX_PLACES // 2  # of a deep stack the ends matter: the user's code, and the wait
+    half = MAX_PLACES // 2  # the ends of a deep stack matter: the user's code, and the wait
     return own if len(own) <= MAX_PLACES else [*own[:half], "...", *own[-half:]]
 
 

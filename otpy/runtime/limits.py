@@ -364,7 +364,7 @@ class Limit:
         )
         self._report_in(REPORT_INTERVAL, lost)
 
-    # The receiver's side. It locks the record to uncount or keep an item, and settles afterwards.
+    # The receiver's side. It uncounts or keeps an item under the lock, then passes free places on.
 
     def take(self, item: Any, position: int) -> bool:
         """Remove an item that was seen at a position; return False if it has been dropped since."""

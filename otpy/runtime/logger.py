@@ -23,7 +23,7 @@ from otpy.terms.values import is_exactly, is_tuple
 
 EXIT_TIMEOUT = 2.0  # seconds for which the program's exit waits for handlers
 LOCK_TIMEOUT = 0.2  # seconds for which it then waits for each handler's lock
-_NAMES: set[str] = set()  # of otpy's loggers
+_NAMES: set[str] = set()  # the names of otpy's loggers
 PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of arguments logged unchanged
 STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is

@@ -17,7 +17,7 @@ from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
-SAMPLED_MESSAGES = 1_000  # at each end of a mailbox, to find its commonest message
+SAMPLED_MESSAGES = 1_000  # messages at each end of a mailbox, to find its commonest message
 MAX_TAG_LENGTH = 40  # characters of a string that names a kind of message
 
 

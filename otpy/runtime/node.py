@@ -126,14 +126,14 @@ class Node:
         bits = self.entropy.getrandbits(32)
         # Pids keep the node's first name permanently; the mesh replaces it by the current one.
         self.original_identity = self.creation = Creation(int(self.clock.wall() * 1000), name, bits)
-        self.numbers = itertools.count(1)  # of references and requests
+        self.numbers = itertools.count(1)  # numbers for references and requests
         self.pid_numbers = itertools.count(1)  # apart, because BEAM nodes know fewer bits of a pid
         self.procs: dict[Pid, Process] = {}
         # Called with the pid of each process of this node that has ended. The signals that they
         # return are delivered before those that announce the end.
         self.end_listeners: dict[str, Callable[[Pid], list[Signal]]] = {}
         self.names = LocalNames()
-        self.tables: dict[str, Any] = {}  # of ``ets``, by name
+        self.tables: dict[str, Any] = {}  # the tables of ``ets``, by name
         self.timers = Timers(self)
         self.events = Events(name, self.clock.wall)
         self.counts = Counts()
@@ -141,8 +141,8 @@ class Node:
         self.problems = Problems(self)
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
-        self.listings: dict[str, Listing] = {}  # of what has a name in the cluster, by kind
-        self.questions: dict[str, Callable[..., dict[str, Any]]] = {}  # of inspection, by name
+        self.listings: dict[str, Listing] = {}  # the listings of named things, by kind
+        self.questions: dict[str, Callable[..., dict[str, Any]]] = {}  # what inspection may ask
         self.details: dict[str, Callable[[Process], Any]] = {}  # for inspecting a process, by key
         self.router: Router | None = None
         self.why_local: str | None = None  # set if it stands in for a node of a cluster
@@ -428,7 +428,7 @@ class Node:
 
             proc: Process = TaskProcess(self, pid, fn, args, self.loop)
         elif sched is not None:
-            if sched.thread is None:  # that of the cluster's servers starts with the first of them
+            if sched.thread is None:  # the cluster's scheduler starts with its first server
                 sched.begin()
             proc = (SimulatedThreadProcess if kind == "thread" else GreenProcess)(
                 self, pid, fn, args, sched

@@ -41,7 +41,7 @@ PAUSES = Doubling(0.1, 1.0)  # seconds until the next check of a reported orphan
 SUCCESSOR_TIMEOUT = 5.0  # seconds to look for a successor before the report is made without one
 LAST_SUCCESSION = 0.5  # the same, on a node that is about to disconnect
 POLL_INTERVAL = 0.01  # seconds between attempts to find a successor in that case
-MAX_ATTEMPTS = 50  # to find a thread where it can be interrupted, in one check
+MAX_ATTEMPTS = 50  # attempts to find a thread where it can be interrupted, in one check
 
 
 class _Case:

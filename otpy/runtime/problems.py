@@ -52,11 +52,11 @@ def duration_text(seconds: float) -> str:
 class _Open(msgspec.Struct, eq=False):
     """A problem that has not ended. Times are those of the node's monotonic clock."""
 
-    problem: "Problem"  # that reported it last
+    problem: "Problem"  # the object that reported it last
     text: str
     level: int
     since: float
-    due: float  # of the next repeat, or of the first line while it is not ``shown``
+    due: float  # the time of the next repeat, or of the first line while it is not ``shown``
     shown: bool = False
     logged_at: float = 0.0
     interval: float = REPEATS.first

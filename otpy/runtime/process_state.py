@@ -422,7 +422,7 @@ class Process:
     sending: AbstractContextManager[Any] = nullcontext()
     body_over = True  # True if no thread or task of its own runs its code
     is_task = False
-    os_process: "OsProcess | None" = None  # that runs its code
+    os_process: "OsProcess | None" = None  # the OS process that runs its code
 
     def __init__(self, node: "Node", pid: Pid, fn: Callable[..., Any] | None, args: Any) -> None:
         self.node = node
@@ -438,7 +438,7 @@ class Process:
         self.held_names: list[Any] | None = None  # while it lingers: its names in the cluster
         # While it lingers: the code that keeps its names taken.
         self.at_work: LingeringWork | None = None
-        # Of a dead process that waits for this one's code, too.
+        # The lingering work of a dead process that also waits for this one's code.
         self.part_of: LingeringWork | None = None
         self.offload_tag = 0  # the tag of the offloaded call that runs user code now
         self.spared = False  # True if a supervisor shuts it down, and will kill it if it is late
@@ -462,7 +462,7 @@ class Process:
         self.counted = 0  # the value of ``handled`` at the last reading: see ``sampling.py``
         self.taken = 0  # counts selective receives, because each shifts positions in the mailbox
         self.is_busy = False  # True while its behaviour works: see ``_stalls.py``
-        self.timing: Timing | None = None  # of the present callback, if a check has seen it
+        self.timing: Timing | None = None  # the present callback's timing, if a check has seen it
         self.handling: From | None = None
         self.deferred: dict[Ref, From] | None = None
         # Calls that were given up while they were in the mailbox. Only a pool records them.

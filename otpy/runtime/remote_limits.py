@@ -271,7 +271,7 @@ class RemoteLimits:
                 if known is not None and (why != ENDED or known.owner == sender):  # no successor's
                     self._end(address, is_free=why == FREE)
             case _:
-                pass  # of a later release
+                pass  # a later release has sent it
 
     def _understands(self, peer: str, word: str = LIMITS) -> bool:
         router = self.node.router

@@ -36,7 +36,7 @@ class Stopping:
         self.after: list[After] = []
         self._begun = False
         self._ended = threading.Event()
-        self._wakers: list[Callable[[], None]] = []  # of coroutines that wait for the end
+        self._wakers: list[Callable[[], None]] = []  # these wake coroutines that wait for the end
 
     def begin(self, reason: Any, timeout: float) -> bool:
         """Return whether the caller must stop the node; False if an earlier call does or did it."""

@@ -132,7 +132,7 @@ class LockedProcess(Process):
             return NOTHING
         if HAS_GIL and limit is None:
             item = mailbox[0]
-            kind = type_of(item)  # of a message it may have no hash, so it is compared only
+            kind = type_of(item)  # a message's type may have no hash, so it is only compared
             request = kind is Call or kind is System or kind is TracedCall
             if not request and mailbox and mailbox[0] is item:  # no destructor has received it
                 return mailbox.popleft()
@@ -238,7 +238,7 @@ class Parking(LockedProcess):
     def runs_elsewhere(self) -> bool:
         if self.waiting != RUNNING or self.body_over or THREAD.proc is self:
             return False
-        return self.node.stopping.caller is not self  # that one waits until its node has stopped
+        return self.node.stopping.caller is not self  # the caller waits until its node has stopped
 
     def interrupt_wait(self) -> None:
         """Wake a plain function that waits on a socket it owns; a callback may finish."""
@@ -384,7 +384,7 @@ class ThreadProcess(Parking):
                 self.serve(self.server)
             elif self.fn is not None:
                 self.fn(*self.args)
-        except BaseException as raised:  # noqa: BLE001 - a body's end, whatever it is, is its own
+        except BaseException as raised:  # noqa: BLE001 - any exception ends only this process
             error = raised
         if JOINED.framework is not None:
             JOINED.framework.close()
@@ -533,7 +533,7 @@ class PooledProcess(ThreadProcess):
             if closing(self.node, self._serve_pending):
                 THREAD.proc = None
                 return
-        except BaseException as raised:  # noqa: BLE001 - a body's end, whatever it is, is its own
+        except BaseException as raised:  # noqa: BLE001 - any exception ends only this process
             error = raised
         reason = outcome(self, error)
         error = None  # its traceback refers to this frame, and so to everything the process had

@@ -106,7 +106,7 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         self._timers: list[tuple[float, int, asyncio.TimerHandle, Any]] = []
         self._factory: Any = None
         self._handler: ExceptionHandler | None = None
-        self._guard: Any = None  # of the implicit process of callbacks outside tasks
+        self._guard: Any = None  # the guard of the implicit process of callbacks outside tasks
         self._tasks: WeakSet[NumberedTask[Any]] = WeakSet()
         self._closed = False
         self._debug = False

@@ -9,7 +9,7 @@ from otpy.ra._store import MemoryStore
 
 USUAL_SYNC = 0.002  # seconds that a write takes at most, unless it is a slow one
 SLOW_SYNC = 0.2  # seconds that a slow write takes at most
-SLOW_SHARE = 0.02  # of all writes
+SLOW_SHARE = 0.02  # the share of all writes
 
 
 class SimulatedStore(MemoryStore):

@@ -9,7 +9,7 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import Any, TypeGuard
 
-CO_COROUTINE, CO_ITERABLE_COROUTINE, CO_ASYNC_GENERATOR = 0x80, 0x100, 0x200  # of a code object
+CO_COROUTINE, CO_ITERABLE_COROUTINE, CO_ASYNC_GENERATOR = 0x80, 0x100, 0x200  # a code's flags
 PARTIAL = {"_partialmethod", "__partialmethod__"}  # attributes of what ``partialmethod`` makes
 
 
@@ -22,7 +22,7 @@ def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
     """Return whether ``await`` accepts a value."""
     if type(value) is types.CoroutineType:
         return True
-    if isinstance(value, types.GeneratorType):  # of ``types.coroutine``
+    if isinstance(value, types.GeneratorType):  # ``types.coroutine`` makes such generators
         return bool(value.gi_code.co_flags & CO_ITERABLE_COROUTINE)
     return isinstance(value, Awaitable)
 

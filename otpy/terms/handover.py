@@ -13,14 +13,14 @@ from typing import Any
 import msgspec
 
 PROVES = "unhandled"
-DRAINS = "drain"  # in the hello of a node whose stages know ``Drain`` and ``Flush``
+DRAINS = "drain"  # a word in the hello of a node whose stages know ``Drain`` and ``Flush``
 
 
 class Proof(enum.IntEnum):
     """The processes that may handle a request. Another one refuses it with a proof."""
 
     ANY = 1
-    HOLDER = 2  # of the ``Global`` name that was called
+    HOLDER = 2  # the holder of the ``Global`` name that was called
     LEADER = 3  # during its term
 
 

@@ -14,7 +14,7 @@ from otpy.terms.texts import shown, text_of, unwound
 from otpy.terms.values import is_list, is_mapping
 
 MAX_TEXT = 500  # characters of a string
-MAX_ITEMS = 50  # of a list or dict
+MAX_ITEMS = 50  # items of a list or dict
 MAX_VALUE_LENGTH = 5_000  # characters of a list or dict in an event; a larger one becomes a string
 MAX_LEVELS = 2  # levels of nested lists and dicts
 NUMBER_SIZE = 20  # characters for which a number or a container counts

@@ -16,9 +16,9 @@ KILL: Final = "kill"
 KILLED: Final = "killed"
 NOPROC: Final = "noproc"
 NOCONNECTION: Final = "noconnection"
-GREEN_LIMIT: Final = "green_limit"  # of a green process that blocked its scheduler for too long
-STALL_LIMIT: Final = "stall_limit"  # of a behaviour whose callback ran for too long
-MAILBOX_FULL: Final = "mailbox_full"  # of a call or a process, because of ``max_queue``
+GREEN_LIMIT: Final = "green_limit"  # a green process has blocked its scheduler for too long
+STALL_LIMIT: Final = "stall_limit"  # a behaviour's callback has run for too long
+MAILBOX_FULL: Final = "mailbox_full"  # ``max_queue`` has ended a call or a process
 same_reason = same  # compares reasons of any type
 MAX_TEXT = 10_000  # characters of an exception's text in a Crash
 

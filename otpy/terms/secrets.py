@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from urllib.parse import unquote
 
 HIDDEN = "***"
-HIDDEN_STATE = "<hidden>"  # in place of the state and the argument of a class with ``hide_state``
+HIDDEN_STATE = "<hidden>"  # it replaces the state and the argument of a class with ``hide_state``
 BYTE_ORDER_MARK = "\ufeff"
 LONGEST_SECRET = 4096  # characters; the limit keeps the time of a search linear
 SHORTEST_PIECE = 3  # characters of a piece of a secret that ``without`` looks for

@@ -72,7 +72,7 @@ class Hosts(Cluster):
         self._tree = self.named(tree)
         super().__init__(nodes, **options)
         self.all = [Host(slot.partition("@")[0], slot, slot) for slot in self._programs]
-        self.exits: list[str] = []  # of the OS processes that ended unasked
+        self.exits: list[str] = []  # the exits of the OS processes that ended unasked
         self._environment = environment
         self._new_names, self._min_nodes = new_names, min_nodes
         self._starts = 0

@@ -72,7 +72,7 @@ class Processes:
         ):
             return False
         if any(one in NODES_OWN or one in self._known for one in proc.ancestors):
-            return False  # of a running application, or the node's own: it ends with the node
+            return False  # it belongs to a running application or the node, and ends with the node
         # A thread that acts as a process for a while is reported as a thread, if it still runs.
         return not isinstance(proc, ThreadProcess) or not proc.lent
 

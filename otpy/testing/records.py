@@ -18,7 +18,7 @@ from typing import Any
 
 from otpy.terms.texts import text_of, type_name
 
-VARIABLE = "OTPY_DRILL"  # in the environment of a node: the file, the host and the node, as JSON
+VARIABLE = "OTPY_DRILL"  # a node's variable with the file, the host and the node, as JSON
 Key = str | int | None
 
 

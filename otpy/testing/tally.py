@@ -10,7 +10,7 @@ from typing import Any, Literal
 from otpy.terms.values import Seconds, in_seconds
 from otpy.testing.records import Key, Record, key_of
 
-SHOWN_ITEMS = 5  # of a list in a message
+SHOWN_ITEMS = 5  # items of a list in a message
 SHOWN_NOTICES = 20  # different lines of the log and of ``otpy ls`` in a message
 WIDEST_TEXT = 300  # characters of such an item or line
 

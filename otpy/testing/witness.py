@@ -150,7 +150,7 @@ class Clients(Traffic):
         self._request, self._interval, self._timeout = request, interval, timeout
         self._refusals = {name for kind in refusals for name in _names_of(kind)}
         self._answered: list[Request] = []
-        self._latest: list[Request | None] = [None] * count  # of each client
+        self._latest: list[Request | None] = [None] * count  # each client's latest request
         self._stopping = threading.Event()
         self._threads = [
             threading.Thread(target=self._send, args=(client,), name="otpy-client", daemon=True)

@@ -31,13 +31,12 @@ from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of, type_name
 
 LOG = logger("otpy.wsgi")
-# Seconds.
-START_WAIT, SHUTDOWN = 3.0, 25.0  # the defaults; gunicorn kills a silent worker after 30
+START_WAIT, SHUTDOWN = 3.0, 25.0  # default seconds; gunicorn kills a silent worker after 30
 PAUSES = Doubling(0.5, 10.0)  # seconds between two attempts
-BOOT_TIME = 15.0  # for which views that use processes wait for the first start of the tree
-OPEN_TIME = 5.0  # beyond ``start_wait``, for which a view waits for a node that is still opening
-INIT_GRACE = 1.0  # for which a stop waits for a child that is still starting
-SPARE_TIME = 3.0  # beyond ``shutdown``, for which the exit waits for the tree
+BOOT_TIME = 15.0  # seconds for which views that use processes wait for the first start of the tree
+OPEN_TIME = 5.0  # seconds beyond ``start_wait`` that a view waits for a node that is opening
+INIT_GRACE = 1.0  # seconds for which a stop waits for a child that is still starting
+SPARE_TIME = 3.0  # seconds beyond ``shutdown`` that the exit waits for the tree
 
 
 @dataclass(eq=False)

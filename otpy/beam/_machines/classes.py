@@ -210,7 +210,7 @@ def fit(value: Any, annotation: Any) -> Any:
         inner = getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None)
         if inner is None:
             raise TypeMismatch(f"the annotation {annotation!r} cannot be checked")
-        return fit(value, inner)  # of a NewType, or of an alias by the statement ``type``
+        return fit(value, inner)  # the inner type of a NewType, or of a ``type`` statement
     kind = type_of(value)
     if annotation is bytes and kind is str:
         return to_bytes(value)
@@ -235,7 +235,7 @@ def _fit_tagged(value: tuple[Any, ...], form: Form) -> Any:
     except TypeMismatch as misfit:
         misfit.is_near = True
         raise
-    except (ValueError, TypeError) as error:  # of its ``__post_init__``
+    except (ValueError, TypeError) as error:  # its ``__post_init__`` has raised
         refused = TypeMismatch(str(error))
         refused.is_near = True
         raise refused from None

@@ -11,7 +11,7 @@ ALIVE2, ALIVE2_X, ALIVE2_OLD = 120, 118, 121  # a registration, and its two kind
 PORT_PLEASE2, PORT2 = 122, 119
 HIDDEN = 72  # the type of hidden nodes and C nodes
 TCP = 0
-VERSION = 6  # of the distribution protocol
+VERSION = 6  # the version of the distribution protocol
 OTPY = b"otpy"  # the "extra" field of otpy's nodes, which reach each other by their own mesh
 
 SIZE = Struct(">H")

@@ -37,7 +37,7 @@ from otpy.terms.values import type_of
 MAX_DEPTH = 256  # levels of nested containers
 MAX_SHARED = 4_096  # incoming atoms that are kept for reuse; the others are garbage-collected
 MAX_REMEMBERED = 1_024  # pids and references
-MAX_BITS = 4_194_240  # of an integer that is sent; since OTP 26 a longer one ends the connection
+MAX_BITS = 4_194_240  # bits of an integer that is sent; since OTP 26 more end the connection
 MAX_SENT = 10_000  # different atoms that a node sends in its life, without ``_OF_PROTOCOLS``
 
 VERSION = 131
@@ -50,8 +50,8 @@ BINARY, BIT_BINARY = 109, 77
 NEW_PID, NEW_PORT, V4_PORT, NEWER_REFERENCE, NEW_FUN, EXPORT = 88, 89, 120, 90, 112, 113
 RECORD = 67
 TWO_ZEROS_SINCE, RECORDS_SINCE = 27, 29  # releases of OTP
-ID_BITS, SERIAL_BITS, PORT_BITS = 15, 13, 28  # that OTP 23 knows
-# Of the number of a process of otpy: those in its pid, and those that are added to its creation,
+ID_BITS, SERIAL_BITS, PORT_BITS = 15, 13, 28  # the widths that OTP 23 knows
+# The bits of an otpy process's number: those in its pid, and those that are added to its creation,
 # above the bits that change when a node restarts.
 PID_BITS, CREATION_BITS, RESTART_BITS = ID_BITS + SERIAL_BITS, 8, 24
 
@@ -421,7 +421,7 @@ class Codec:
         if made is not None:
             raw = b[start:i]
             _remember(self._read, raw, ref)
-            if not made.started:  # of a call of a BEAM, whose answer will have it
+            if not made.started:  # the answer to a BEAM's call will contain this reference
                 _remember(self._written, ref, b"Z" + raw)
         return ref, i
 
@@ -691,7 +691,7 @@ class Codec:
         if pid.started:
             creation = _creation_of(number, creation)
             out += _PID.pack(number & _ID, number >> ID_BITS & _SERIAL, creation)
-        else:  # of a BEAM
+        else:  # the pid is that of a BEAM
             out += _PID.pack(number & _LOW, number >> 32, creation)
 
     def _put_reference(self, out: bytearray, ref: Ref) -> None:
@@ -706,13 +706,13 @@ class Codec:
             last = (owner & _PROCESS) << 4 | number >> 50
             creation = _creation_of(owner, creation)
             out += _WORDS[3].pack(creation, number & _FIRST, number >> 18 & _LOW, last)
-        else:  # of a BEAM, as ``_reference`` made it
+        else:  # the reference is a BEAM's, as ``_reference`` made it
             first, count = ref.started >> 3, ref.started & 7 or 5
             out += b"Z" + _U16.pack(count)
             out += _atom_term(node)
             words = (first, number & _LOW, number >> 32, owner & _LOW, owner >> 32)
             out += _WORDS[count].pack(creation, *words[:count])
-        if own:  # of a call of this node, whose answer will have it
+        if own:  # the answer to this node's call will contain this reference
             _remember(self._read, bytes(out[1:]), ref)
 
 

@@ -30,7 +30,7 @@ from otpy.terms.values import is_tuple
 
 VERSION: Final = b"\x83"  # before each term of a frame, if the other node knows no fragments
 PASS_THROUGH: Final = b"p" + VERSION  # begins such a frame
-SIZE: Final = Struct(">I")  # of a frame, before it
+SIZE: Final = Struct(">I")  # the length that precedes a frame
 NO_SIZE: Final = bytes(SIZE.size)
 LARGEST_FRAME = 1 << 30  # bytes of a frame that can be sent
 MAX_CACHED_CONTROLS = 1_024  # control messages that are remembered
@@ -48,7 +48,7 @@ class Frames:
     """Packs and unpacks the frames of one connection, on any thread."""
 
     def __init__(self, codec: Codec, fragments: bool = True, largest: int = LARGEST_FRAME) -> None:
-        self.release = 0  # of the other node, once it is known
+        self.release = 0  # the OTP release of the other node, once it is known
         self._codec = codec
         self._fragments = fragments  # true if the other node knows them
         self._largest = largest  # bytes of a frame that can be sent

@@ -154,12 +154,12 @@ class BeamLink:
         self.published = published
         self.fragile = fragile
         self.spawned: dict[Ref, int] = {}  # the flags of processes that the BEAM has requested
-        self.calls: dict[Ref, PendingCall] = {}  # of this node, until they are answered
+        self.calls: dict[Ref, PendingCall] = {}  # this node's calls, until they are answered
         self.held: MonitorSignal | None = None  # the latest monitor of the BEAM: see rule 3
         self.watched: dict[Ref, Pid | At] = {}  # what the BEAM monitors here, without the next ones
         self.asked: dict[Ref, Pid | At] = {}  # the servers that the BEAM calls, by the monitor
-        self.tags: dict[int, Any] = {}  # of calls of the BEAM, where a number cannot hold them
-        self.numbers = count(1)  # of such tags
+        self.tags: dict[int, Any] = {}  # the tags of the BEAM's calls that a number cannot hold
+        self.numbers = count(1)  # numbers that stand for such tags
         self.names: dict[str, At] = {}  # the latest names to which the BEAM has sent
 
     # From otpy to the BEAM.

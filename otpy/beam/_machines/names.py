@@ -18,7 +18,7 @@ Rules:
 5. A BEAM node that does not know a held name could give it away. A name is given up if there has
    been such a node in ``MAX_FAILED_CHECKS`` checks in a row. Two checks are enough if another
    process has it. One is not, because that is also so while two clusters meet and ``global``
-   settles who wins.
+   decides who wins.
 6. The claims outlive the server that carries out the effects. A server that starts again cannot
    know which connections have ended meanwhile, so it gives up all names.
 """

@@ -19,7 +19,7 @@ from otpy.beam._machines.fragments import HEADER
 from otpy.beam._machines.link import ALIAS_SEND
 from otpy.terms.errors import NotSendable
 
-MAX_REF_WORDS = 3  # of a reference
+MAX_REF_WORDS = 3  # words of a reference
 TO_ALIAS: Final = HEADER + bytes((etf.SMALL_TUPLE, 3, etf.SMALL_INTEGER, ALIAS_SEND))
 _SIZE = 4  # bytes of the length before a frame
 

@@ -29,7 +29,7 @@ WORDS: Final = {
     word: Atom(word)
     for word in (NORMAL, SHUTDOWN, KILL, KILLED, NOPROC, NOCONNECTION, "timeout", "nodedown")
 }
-MAX_FRAMES = 20  # of a stacktrace
+MAX_FRAMES = 20  # frames of a stacktrace
 MAX_TEXT = 1_000  # characters of a part that has no term
 MAX_LEVELS = 20  # levels of a reason; a deeper part becomes a string
 MAX_NAME_LENGTH = 200  # characters of a function's name
@@ -89,7 +89,7 @@ def _stacktrace(text: str) -> list[Any]:
 
     The list is never empty, because Elixir would not recognize the reason as an exception.
     """
-    last = text[text.rfind("Traceback (most recent call last)") :]  # that of the final exception
+    last = text[text.rfind("Traceback (most recent call last)") :]  # only the final exception
     frames = _FRAME.findall(last)[-MAX_FRAMES:]
     return [_frame(*frame) for frame in reversed(frames)] or [_NO_FRAMES]
 

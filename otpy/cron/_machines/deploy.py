@@ -14,7 +14,7 @@ Times are microseconds.
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 
-MEMORY = 3600 * 1_000_000  # for which a crontab that no node runs may come back as if it had stayed
+MEMORY = 3600 * 1_000_000  # microseconds in which a crontab may come back as if it had stayed
 
 
 @dataclass(slots=True)
@@ -24,7 +24,7 @@ class Crontab:
     schedules: Mapping[str, str]
     arrived: int
     seen: int
-    jobs: frozenset[str] = frozenset()  # that it declares for stored entries
+    jobs: frozenset[str] = frozenset()  # the jobs that it declares for stored entries
 
     def is_related(self, other: "Crontab") -> bool:
         """Return whether two crontabs have an entry or a declared job in common."""

@@ -58,7 +58,7 @@ class Field:
     name: str
     least: int
     most: int
-    names: tuple[str, ...] = ()  # of the values, the first for ``least``
+    names: tuple[str, ...] = ()  # the names of the values, beginning with ``least``
 
     @property
     def allowed(self) -> str:

@@ -27,7 +27,7 @@ class Tables:
     version: int = 0
     rows: dict[Key, tuple[Any, ...]] = field(default_factory=dict[Key, tuple[Any, ...]])
     recent: list[Changes] = field(default_factory=list[Changes])
-    holder: str = ""  # of the lock, or "" if it is free
+    holder: str = ""  # the holder of the lock, or "" if it is free
     until: float = 0.0
 
 

@@ -48,7 +48,7 @@ MAX_NODE_DEATHS = 20  # nodes that may die while they run one slot, before it is
 DIED = "its node died"  # the reason of a slot whose claim has lapsed
 REMOVED_REASON = "its entry was removed"
 REPLACED_REASON = "its entry was replaced"
-STILL_RUNNING = "was still running"  # after the slot that has kept another one out
+STILL_RUNNING = "was still running"  # the text after the slot that has kept another one out
 YEAR = 365 * 86_400.0  # seconds
 
 
@@ -177,7 +177,7 @@ class OpenSlot:
     is_late: bool = False  # it has not begun within ``max_lateness``
     is_overdue: bool = False
     is_missed: bool = False  # its ``grace`` has run out while it waited
-    key: str = ""  # of its terms, unless that is its name
+    key: str = ""  # the key of its terms, unless that is its name
     is_undefined: bool = False  # the definition that made it is gone
 
 
@@ -192,7 +192,7 @@ class Terms:
     max_lateness: float | None = None  # seconds from the planned time to the latest start
     grace: float | None = None  # None if late slots must all run
     is_removed: bool = False  # then no further attempt begins
-    has_made: Callable[[int | None, int | None, int], bool] | None = None  # of its ``Definition``
+    has_made: Callable[[int | None, int | None, int], bool] | None = None  # see ``Definition``
 
     @property
     def skips_overdue(self) -> bool:
@@ -227,7 +227,7 @@ class _Decisions:
         self.made: list[Decision] = []
         self.room = dict(room)
         self.running: dict[str, list[OpenSlot]] = {}
-        self.waiting: dict[str, OpenSlot] = {}  # of each entry the one that is not kept
+        self.waiting: dict[str, OpenSlot] = {}  # each entry's waiting slot that is not kept
         known = [one for one in slots if (one.key or one.name) in terms]
         for one in slots:
             if one.status in ("running", "silent"):

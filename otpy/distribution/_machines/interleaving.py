@@ -35,10 +35,10 @@ class LargeMessage(msgspec.Struct, Generic[T], eq=False):
     after: int  # the number of small items to be sent before it
     behind: list[Entry[T]] = msgspec.field(default_factory=list[Entry[T]])  # by place
     senders: set[Hashable] = msgspec.field(default_factory=set[Hashable])
-    dests: set[Hashable] = msgspec.field(default_factory=set[Hashable])  # of all items
+    dests: set[Hashable] = msgspec.field(default_factory=set[Hashable])  # all items' destinations
     nameless: set[Hashable] = msgspec.field(
         default_factory=set[Hashable]
-    )  # of items without a sender
+    )  # the destinations of items without a sender
     vague: bool = False  # True if a destination is a name, which may be that of any process
     vague_nameless: bool = False
 

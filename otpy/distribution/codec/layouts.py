@@ -321,7 +321,7 @@ def _attrs_default(kind: type, field: Any) -> Default:
         return instance
 
     def converted(known: dict[str, Any]) -> Any:
-        if not hasattr(convert, "takes_field"):  # which an ``attrs.Converter`` has
+        if not hasattr(convert, "takes_field"):  # an ``attrs.Converter`` has this attribute
             return convert(plain.make(known))
         more = [begun(known)] * convert.takes_self + [field] * convert.takes_field
         return convert.converter(plain.make(known), *more)

@@ -35,7 +35,7 @@ from otpy.terms.texts import text_of
 
 LOG = logger("otpy.mesh")
 MAX_PLANS = 4096  # plans that are kept
-Getter = Callable[[Sequence[Any], dict[str, Any]], Any]  # of the written and the earlier values
+Getter = Callable[[Sequence[Any], dict[str, Any]], Any]  # it gets the written and earlier values
 _read_shape = msgspec.msgpack.Decoder(tuple[str, list[str], dict[str, bytes]]).decode
 
 

@@ -55,7 +55,7 @@ SLICE = 512  # items of a slice
 MAX_SLICED_DEPTH = 24  # deeper containers are packed item by item, which needs less of the stack
 MAX_NATIVE_LENGTH = 1 << 15  # items and characters of all that one slice holds
 MAX_DEFAULT_BYTES = 200  # a longer default is not recorded in a shape
-MAX_COPIES = 16  # of an attribute that lies within three others; a mesh has countless paths to it
+MAX_COPIES = 16  # copies of an attribute within three others; a mesh has countless paths to it
 _SMALL = 2**63
 _LENGTHY = (str, bytes)
 _SHORT = (bool, float, type(None))
@@ -97,7 +97,7 @@ class Packing:
     with_attributes = True
     has_attributes = False  # true once one has been met
     owners: tuple[int, ...] = ()  # ids of the instances whose attributes lead here
-    copies: dict[tuple[str, int], tuple[int, Any]] | None = None  # of attributes, by name and id
+    copies: dict[tuple[str, int], tuple[int, Any]] | None = None  # attributes, by name and id
 
     def __init__(self, form: Form, apart: bool = False) -> None:
         self.items: list[Any] = []

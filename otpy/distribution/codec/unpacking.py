@@ -67,8 +67,8 @@ class Unpacking:
     # Set only when a value needs them.
     shapes: tuple[bytes, ...] = ()
     missing = False  # true once there is a ``Missing``
-    objects: dict[int, Any] | None = None  # of a graph, by number
-    blanks: dict[int, Any]  # of the graph, still packed
+    objects: dict[int, Any] | None = None  # the objects of a graph, by number
+    blanks: dict[int, Any]  # the blank objects of the graph, still packed
     unfilled = 0  # blanks that objects hold already
     postponed: list[tuple[Plan, Any, Sequence[Any]]]  # conversions that wait for the blanks
 

@@ -70,7 +70,7 @@ from otpy.terms.pid import Pid
 
 WAITING, ASKING, HOLDING, ENDED = "waiting", "asking", "holding", "ended"
 # Fractions of the lease time.
-RENEW_SHARE = 1 / 4  # between two renewals; also the timeout of an attempt
+RENEW_SHARE = 1 / 4  # the share of a lease between two renewals; also the timeout of an attempt
 MARGIN_SHARE = 1 / 10  # left when the holder steps down
 WAITS = Doubling(1 / 100, 1 / 5)  # limits of the random wait between two attempts
 OVER = float("-inf")

@@ -27,8 +27,8 @@ State = Literal["free", "assigned", "running", "given_up", "ending", "ended"]
 STATES: tuple[State, ...] = ("free", "assigned", "running", "given_up", "ending", "ended")
 FINAL = ("ending", "ended")
 ENTRY_FIELDS = 7
-AGE_TICKS = 20  # per second: children that are added within one tick are of the same age
-AGE_BITS, EPOCH_BITS, SCORE_BITS = 38, 16, 8  # of ``name_epoch``; a row has room for 63
+AGE_TICKS = 20  # ticks per second: children that are added within one tick are of the same age
+AGE_BITS, EPOCH_BITS, SCORE_BITS = 38, 16, 8  # the parts of ``name_epoch``; a row has room for 63
 
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -36,7 +36,7 @@ class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     born: float = 0.0  # when the child was added, in seconds since 1970; 0 if otpy 0.2 added it
     ran: bool = False  # True from its first start on
-    names: tuple[bytes, ...] = ()  # that it has taken in registries, see ``claim``
+    names: tuple[bytes, ...] = ()  # the names that it has taken in registries, see ``claim``
     failure: str | None = None  # why it does not run, although it has an owner
     kept: bytes | None = None  # the hand-off of a child that was given up
     moved: tuple[str, str] | None = None  # its last node and why it has left, until it starts

@@ -30,8 +30,8 @@ Key = tuple[str, bytes]  # the name of the horde, and the encoded class and key
 QueueLimit = tuple[float, str]  # ``max_queue`` and ``overflow``
 NO_LIMIT: QueueLimit = (float("inf"), "wait")
 MAX_UNACKNOWLEDGED = 1_000  # casts that are on their way to one process
-MAX_IDLE_ROUTES = 10_000  # that keep their targets for later casts
-SENT_SHARE = 0.1  # of ``max_queue``, that may be on its way with "drop_oldest"
+MAX_IDLE_ROUTES = 10_000  # idle routes that keep their targets for later casts
+SENT_SHARE = 0.1  # the share of ``max_queue`` that may be on its way with "drop_oldest"
 PAUSES = Doubling(0.05, 2.0)  # seconds between two attempts to locate a process
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
 CAST_TIMEOUT = 300.0  # seconds for which a cast waits for its key to have a process
@@ -84,7 +84,7 @@ class Route:
     asked: str | None = None  # the node that is locating the process
     tried: list[str] = field(default_factory=list[str])  # nodes that could not
     pause: float = 0.0
-    due: float = 0.0  # of the next attempt
+    due: float = 0.0  # the time of the next attempt
     cause: str | None = None  # why it has no process
     no_host: bool = False  # no node could locate it at the last attempt
 

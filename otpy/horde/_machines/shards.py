@@ -83,9 +83,9 @@ class Other:
 
     meeting: object
     granted: int = 0  # the shards that it has granted
-    keys: Identities = field(default_factory=Identities)  # that it has in them
+    keys: Identities = field(default_factory=Identities)  # its keys in those shards
     asked: int = 0  # the shards of the open claim to it
-    number: int = 0  # of that claim
+    number: int = 0  # the number of that claim
     since: float = 0.0  # when that was sent, or the inbox has last moved
     inbox: deque[Grant | Release] = field(default_factory=deque[Grant | Release])
     claim: Claim | None = None  # its claim, while that waits
@@ -106,10 +106,10 @@ class Directory:
         here: Callable[[], Iterable[bytes]],
         timeout: float,
     ) -> None:
-        self.longest_gap = max(timeout, SHORTEST_FREEZE)  # between two calls of ``advance``
+        self.longest_gap = max(timeout, SHORTEST_FREEZE)  # seconds between calls of ``advance``
         self.valid_until = float("inf")
         self.me, self.map, self.here = me, replicated, here
-        self.servers: dict[Pid, str] = {}  # that own shards, with their nodes
+        self.servers: dict[Pid, str] = {}  # the servers that own shards, with their nodes
         self.owners: list[Pid] = []
         self.known: set[Pid] = set()
         self.others: dict[Pid, Other] = {}

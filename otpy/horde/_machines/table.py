@@ -59,7 +59,7 @@ class Table:
         self.joined: dict[Pid, Any] = {}  # the values under ``LEAVING``; False from otpy 0.2
         self.leaving: dict[Pid, None] = {}
         self.listed: tuple[str, ...] | None = None  # the nodes that may have children; None for all
-        self.now = float("-inf")  # of the last call of ``forget``
+        self.now = float("-inf")  # the time of the last call of ``forget``
         self.last_loss = float("-inf")  # when the member was lost that has been away the shortest
         self.known_since: dict[Key, float] = {}
         self.ended_at: dict[Key, float] = {}

@@ -40,7 +40,7 @@ class Digest(msgspec.Struct, frozen=True, array_like=True):
 
     index: int
     content: bytes
-    fields: tuple[str, ...] = ()  # that went into ``content``
+    fields: tuple[str, ...] = ()  # the fields that went into ``content``
     code: bytes = b""
     suspect: bool = False
     unconfirmed: Unconfirmed = {}

@@ -51,7 +51,7 @@ class Members(Replication):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self.changes: list[Wanted] = []  # that may not begin yet
+        self.changes: list[Wanted] = []  # the changes that may not begin yet
         self.removal: tuple[Any, int] | None = None  # its key and index, until it is committed
         self.leaving: tuple[str, ...] = ()  # removed members, to be notified of it
         self.last_change = (0, 0)  # the term and index of its latest addition or removal as leader

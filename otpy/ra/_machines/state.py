@@ -293,7 +293,7 @@ class State:
         self.born = me if isinstance(me, Identity) else Identity(me)
         self.me = self.born.name
         self.timings = timings or Timings()
-        self.now, self.draw = now, draw  # of the current event
+        self.now, self.draw = now, draw  # the time and random number of the current event
         self.effects: list[Effect] = []
         # On the disk.
         self.term = max(stored.term, self.born.term)
@@ -309,7 +309,7 @@ class State:
         self.changed = False
         self.promises: list[tuple[str, Message]] = []
         self.snapshot: tuple[Snapshot, bool] | None = None  # to be written, and if it was received
-        self.snapshot_index = stored.snapshot.index  # of the latest one
+        self.snapshot_index = stored.snapshot.index  # the index of the latest snapshot
         # Any role.
         self.role: Role = "follower"
         self.leader: str | None = None

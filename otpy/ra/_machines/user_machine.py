@@ -50,10 +50,10 @@ from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple
 
 S = TypeVar("S")
 
-KEPT_CLIENTS = 10_000  # whose latest replies are kept at least
+KEPT_CLIENTS = 10_000  # clients whose latest replies are kept at least
 KEPT_TIME = 60.0  # seconds for which the replies to every client are kept
 KEPT_REPLIES = 16  # numbers of a client, counted back from its greatest, that are told apart
-KEPT_BYTES = 8 << 20  # of long replies to all clients; the latest one is kept in any case
+KEPT_BYTES = 8 << 20  # bytes of long replies to all clients; the latest one is kept in any case
 LONG_REPLY = 64  # bytes from which on a reply counts as long
 KEPT_SOURCES = 1000  # senders of commands whose pids are kept in both forms
 
@@ -480,7 +480,7 @@ class Replicated:
         self.encode = self.encoders[self.format]
         self.version = type(machine).version if version is None else version  # in force
         self.machine = self.machine_of(self.version)
-        self.index = 0  # of the last entry that was applied
+        self.index = 0  # the index of the last entry that was applied
         self.state: Any = None
         # The latest replies to each client, and when the client was heard last.
         self.sessions: OrderedDict[str, tuple[float, Replies]] = OrderedDict()

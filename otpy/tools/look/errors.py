@@ -4,11 +4,11 @@ from otpy.tools.look.text import clean
 
 SUCCESS, PROBLEM, MISUSED, UNREACHED = 0, 1, 2, 3  # exit codes
 INTERRUPTED, CLOSED = 130, 141  # as if ended by SIGINT or SIGPIPE
-REFUSED = "handshake refused"  # in the log of a node with another cookie
+REFUSED = "handshake refused"  # the text in the log of a node with another cookie
 WRONG_COOKIE = (
     "the cookie is refused; set OTPY_COOKIE or OTPY_COOKIE_FILE to the cookie of the cluster"
 )
-ERRORS = {  # of nodes that have not answered, as the end of a sentence
+ERRORS = {  # why a node has not answered, as the end of a sentence
     "timeout": "does not answer",
     "noconnection": "cannot be reached",
     "wrong_cookie": "has a different cookie",

@@ -21,7 +21,7 @@ EVENT_WAIT = 2.0  # seconds for which a node waits for its next event
 RETRY_PAUSE = 1.0  # seconds until a node that does not answer is asked again
 FIRST = ("pid", "name", "class", "supervisor", "child", "reason", "error", "text")
 LEFT_OUT = ("label",)  # keys that repeat the name of the event
-LINE = re.compile(r'\s*File "(.*?)", line (\d+), in (\S+)(?:\n.*)?', re.DOTALL)  # of a traceback
+LINE = re.compile(r'\s*File "(.*?)", line (\d+), in (\S+)(?:\n.*)?', re.DOTALL)  # one stack frame
 Event = dict[str, Any]
 
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # the mesh takes long to import, and ``otpy --help`` needs no
 
 MAX_MATCHES = 20  # processes that are listed when a text stands for several
 MAX_RETURNED_MATCHES = 100  # processes that a node returns at most when it is asked for one
-MAX_NAMES = 1_000  # of a node, among which similar ones are searched
+MAX_NAMES = 1_000  # names of a node, among which similar ones are searched
 Answer = Mapping[str, Any]
 
 

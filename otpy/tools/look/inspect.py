@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 STATE_TIMEOUT = 1.0  # seconds in which the process must answer with its state
-MAX_EVENTS = 5  # of the process, the latest ones
-MAX_PREDECESSORS = 3  # of the process's predecessors, the latest ones
+MAX_EVENTS = 5  # the latest events of the process that are shown
+MAX_PREDECESSORS = 3  # the latest predecessors of the process that are shown
 LABEL_WIDTH = 12  # columns
 Part = tuple[str, str]  # a label and a text
 

@@ -178,7 +178,7 @@ class Top:
         self.selected = 0
         self.inspected: Row | None = None  # the process that is shown instead of the list
         self.snapshot: Snapshot | None = None
-        self.parts: list[tuple[str, str]] = []  # of the inspected process
+        self.parts: list[tuple[str, str]] = []  # the sections about the inspected process
         self._error: BaseException | None = None
         self._soon = threading.Event()
         self._ended = False

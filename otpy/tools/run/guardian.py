@@ -39,7 +39,7 @@ STACKS_TIMEOUT = 3.0  # seconds in which a program on a busy machine begins to w
 QUIET_TIME = 0.25  # seconds without output after which the stacks of a program are complete
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
-MAX_RESTARTS = 3  # of a node that does not recover
+MAX_RESTARTS = 3  # restarts of a node that does not recover
 MAX_REPORT_BYTES = 1 << 16  # bytes of one report
 REPEAT_TIME = 0.25  # seconds in which the same signal again is no second request to stop
 
@@ -80,7 +80,7 @@ class Member:
         self.stops_on_hangup = False
         self.passed = 0  # signals that the guardian sent to it
         self.budget: float | None = None  # seconds for its stop; None until it handles signals
-        self.deadline = float("inf")  # of its stop
+        self.deadline = float("inf")  # the deadline of its stop
         self.up: float | None = None  # since when its tree is up
         self.reported_code: int | None = None  # its exit code, by its own account
         self.last = ""  # a line to write when it has ended

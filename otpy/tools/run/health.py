@@ -21,7 +21,7 @@ from otpy.tools.run.probe_port import MAX_CONNECTIONS, TEXT, Answer, ProbeServer
 LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
 PROBE_INTERVAL = 1.0  # seconds between two questions to the scheduler
 SHOWN_NAMES = 10  # names in the status for systemd
-MAX_SCRAPES = MAX_CONNECTIONS // 2  # at the same time, so that slow ones leave room for probes
+MAX_SCRAPES = MAX_CONNECTIONS // 2  # scrapes at once, so that slow ones leave room for probes
 
 
 class Health:

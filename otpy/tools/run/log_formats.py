@@ -16,9 +16,9 @@ from otpy.terms.texts import shown, text_of, traceback_of
 
 TEXT_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 MAX_TEXT = 2_000  # characters of a value that is no JSON
-MAX_LEVELS = 4  # of nested lists and dicts; deeper ones become text
-MAX_ITEMS = 1_000  # of a list or dict; a longer one becomes text
-INDENT = "    "  # of each line of a record but the first
+MAX_LEVELS = 4  # levels of nested lists and dicts; deeper ones become text
+MAX_ITEMS = 1_000  # items of a list or dict; a longer one becomes text
+INDENT = "    "  # the indentation of each line of a record but the first
 # Control characters but tab and newline, line separators, controls of direction, and surrogates.
 UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 # The attributes of a record that do not come from ``extra=``.

@@ -369,7 +369,7 @@ OPTIONS = (
     *node_options(),
 )
 PYTHONS_SWITCH_INTERVAL = 0.005  # seconds
-NODE_VARIABLE = "OTPY_NODE"  # of the commands that look at a cluster
+NODE_VARIABLE = "OTPY_NODE"  # the commands that look at a cluster read it
 # Kubernetes sets such variables for a service called "otpy": OTPY_PORT=tcp://10.0.0.1:80.
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
 

@@ -238,7 +238,7 @@ class Program:
                     process.sleep(float("inf"))
         except ProcessExit as exit_:
             self.events.put(("ended", exit_.reason))
-        except BaseException as error:  # noqa: BLE001 - whatever it is, it is the end of the start
+        except BaseException as error:  # noqa: BLE001 - any exception ends the start
             self.events.put(("failed", error))
 
     # The main thread.
@@ -387,7 +387,7 @@ class Program:
                 return
 
     def _stop_tree(self, node: Node, until: float) -> bool:
-        """Stop the tree in order; return whether it has ended in time."""
+        """Stop the tree gracefully; return whether it has ended in time."""
         top_supervisor, starter = self.top_supervisor, self.starter
         if self.app is not None:
             # Without a timeout of its own, because that would end in a kill that nobody names.
