@@ -530,14 +530,6 @@ def _list_clusters(node: Node, members: Members, own: bool) -> Iterator[dict[str
             continue
         leads = figures["role"] == "leader"
         found = item(node, cluster, "raft", member.me.pid if leads else figures["leader"])
-        yield found | {
-            "node": figures["leader"],
-            "leads": leads,
-            "token": figures["term"],
-            "role": figures["role"],
-            "members": list(figures["members"]),
-            "last_index": figures["last_index"],
-            "commit_index": figures["commit_index"],
-            "last_applied": figures["last_applied"],
-            "snapshot_index": figures["snapshot_index"],
-        }
+        shown = ("role", "last_index", "commit_index", "last_applied", "snapshot_index")
+        found |= {"node": figures["leader"], "leads": leads, "token": figures["term"]}
+        yield found | {"members": list(figures["members"])} | {key: figures[key] for key in shown}
