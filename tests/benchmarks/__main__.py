@@ -6,8 +6,12 @@ absolute times depend on the machine. What every row must reach stands at its en
 
 import argparse
 import json
+import multiprocessing
 import sys
+import time
+import traceback
 from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from tests.benchmarks import (
@@ -30,8 +34,10 @@ from tests.benchmarks import (
     looks,
     methods,
     names,
+    pools,
     pubsub,
     raft,
+    raft_writes,
     redis_history,
     registry,
     remote,
@@ -71,6 +77,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "isolated_cores": isolated.cores,
     "isolated_array": isolated.array,
     "isolated_frame": isolated.frame,
+    "pool": pools.echo,
     "remote_call": remote.remote_call,
     "remote_cast": remote.remote_cast,
     "remote_beside": remote.remote_beside,
@@ -127,29 +134,53 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "pubsub_tasks": web.broadcast,
     "presence": pubsub.presence,
     "raft": raft.raft,
+    "raft_write": raft_writes.write,
     "raft_idle": raft.idle,
     "import": startup.import_,
     "workers_replaced": workers.replaced,
 }
 
 
-def run(rows: list[str], plan: Plan) -> list[Figure]:
-    """Measure the rows and print them as they come."""
+def _measure(row: str, plan: Plan) -> list[Figure]:
+    """Measure a row in a new interpreter, so that no row inherits another's heap or threads."""
+    context, interval = multiprocessing.get_context("spawn"), sys.getswitchinterval()
+    with ProcessPoolExecutor(1, context, sys.setswitchinterval, (interval,)) as executor:
+        return executor.submit(ROWS[row], plan).result()
+
+
+def run(rows: list[str], plan: Plan, file: Path | None = None, measure=_measure) -> list[str]:
+    """Measure the rows, print and save each as it comes, and return those that failed."""
     made: list[Figure] = []
+    failed: list[str] = []
+    seconds: dict[str, float] = {}
+    version = (beam.absent(plan) or beam.version()) if file else ""
     print(head(), flush=True)
     for row in rows:
-        found = ROWS[row](plan)
+        began, found = time.monotonic(), []
+        try:
+            found = measure(row, plan)
+        except Exception:  # noqa: BLE001 - the other rows go on, and the exit code tells
+            traceback.print_exc()
+            failed.append(row)
+        seconds[row] = time.monotonic() - began
         made += found
         for figure in found:
-            print(line(figure, found), flush=True)
-    return made
+            print(line(figure, found))
+        outcome = "FAILED after" if row in failed else "took"
+        print(f"({row} {outcome} {seconds[row]:.0f} s)", flush=True)
+        if file:
+            saved = document(made, plan, version) | {"seconds": seconds, "failed": failed}
+            file.write_text(json.dumps(saved, indent=2))
+    return failed
 
 
 def main() -> int:
     """Print the table; the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="small counts, fewer rounds")
-    parser.add_argument("--only", choices=sorted(ROWS), help="one row")
+    parser.add_argument(
+        "--only", nargs="+", choices=sorted(ROWS), metavar="ROW", help="some of: %(choices)s"
+    )
     parser.add_argument("--json", type=Path, help="write the figures there")
     parser.add_argument(
         "--switch-interval", type=float, metavar="S", help="in place of Python's, as otpy run does"
@@ -158,10 +189,10 @@ def main() -> int:
     if options.switch_interval:
         sys.setswitchinterval(options.switch_interval)
     plan = QUICK if options.quick else FULL
-    made = run([options.only] if options.only else list(ROWS), plan)
-    if options.json:
-        options.json.write_text(json.dumps(document(made, plan, beam.version()), indent=2))
-    return 0
+    failed = run(options.only or list(ROWS), plan, options.json)
+    if failed:
+        print(f"These rows failed: {', '.join(failed)}", file=sys.stderr)
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor
 
 IMPORTS = {
     "import otpy": "import otpy",
+    "otpy, a server": "from otpy import GenServer, gen_server, supervisor",
     "otpy, a node and a mesh": (
         "from otpy import GenServer, Node, gen_server, supervisor, global_; "
         "from otpy.distribution.start import start_mesh"
@@ -44,11 +45,11 @@ def _import(code: str) -> float:
 
 
 def installed_size(name: str) -> int:
-    """Bytes of a distribution's files."""
+    """Bytes of a distribution's files, without the bytecode that Python compiles from them."""
     files = {Path(str(file.locate())).resolve() for file in metadata.files(name) or ()}
     if name == "otpy-actors":  # an editable install lists no sources
-        files.update(Path(otpy.__file__).parent.rglob("*.py"))
-    return sum(file.stat().st_size for file in files if file.is_file())
+        files.update(Path(otpy.__file__).parent.rglob("*"))
+    return sum(file.stat().st_size for file in files if file.is_file() and file.suffix != ".pyc")
 
 
 def import_(plan: Plan) -> list[Figure]:

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from tests.benchmarks import beam, border, cluster, tasks, versions
-from tests.benchmarks.__main__ import ROWS
+from tests.benchmarks.__main__ import ROWS, run
 from tests.benchmarks.plan import TINY
 from tests.benchmarks.table import Reach, document, figures, head, judge, line, show_floor
 from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
@@ -40,6 +40,23 @@ def test_a_row_measures_otpy_and_says_why_it_skips_a_peer(row: str) -> None:
     assert any("otpy" in figure.candidate for figure in measured)
     assert all(figure.rounds for figure in measured)
     assert all(figure.skipped for figure in made if figure.value is None)
+
+
+def test_a_run_goes_on_after_a_row_that_fails_and_saves_after_each(tmp_path, capsys):
+    file, seen = tmp_path / "figures.json", []
+
+    def measure(row, plan):
+        if row == "broken":
+            seen.extend(json.loads(file.read_text())["seconds"])
+            raise RuntimeError("the server did not start")
+        return figures(row, "s", {"otpy": [1.0]})
+
+    assert run(["first", "broken", "last"], TINY, file, measure) == ["broken"]
+    saved = json.loads(file.read_text())
+    assert seen == ["first"]
+    assert [figure["row"] for figure in saved["figures"]] == ["first", "last"]
+    assert saved["failed"] == ["broken"]
+    assert "the server did not start" in capsys.readouterr().err
 
 
 def test_the_table_tells_ratios_and_what_was_reached() -> None:

@@ -5,33 +5,70 @@ import itertools
 import json
 import os
 import threading
-import time
 from contextlib import suppress
 from functools import partial
 
+import redis
 import uvicorn
 from fastapi import FastAPI
 from redis.asyncio import Redis
 
-from otpy import PubSub, ReceiveTimeout, aio, asgi, process, pubsub
+from otpy import PubSub, ReceiveTimeout, aio, asgi, horde, process, pubsub
 from otpy.testing import eventually
 from tests.benchmarks.key_costs_ends import PATIENT, Count, Member, join
 
 NEWS = {"user": "ann", "text": "hello", "at": 1.5}
+SAVE = """
+local stored = tonumber(redis.call('hget', KEYS[1], 'version') or 0)
+if stored + 1 ~= tonumber(ARGV[2]) then return 0 end
+redis.call('hset', KEYS[1], 'state', ARGV[1], 'version', ARGV[2])
+return 1
+"""
+
+
+class Saved(Count):
+    """A key that is saved in Redis before each reply."""
+
+    client: redis.Redis
+
+    def load_state(self, key):
+        state, version = self.client.hmget(f"saved {key}", "state", "version")
+        return state and (int(state), int(version))
+
+    def save_state(self, key, state, version):
+        return self.client.eval(SAVE, 1, f"saved {key}", state, version) == 1
 
 
 class Web:
-    """A web server whose node is no member of the horde, so that every key is remote."""
+    """A web server. Its node is the only member of the horde "near", and no member of "keys"."""
 
     def __init__(self, folder, url):
-        app = FastAPI(lifespan=asgi.lifespan([], node=partial(join, folder)))
-        store = Redis.from_url(url)
+        children = [horde.child_spec(name="near")]
+        app = FastAPI(lifespan=asgi.lifespan(children, node=partial(join, folder)))
+        store, Saved.client = Redis.from_url(url), redis.Redis.from_url(url)
 
-        @app.post("/{way}/{key}")
-        async def count(way: str, key: str) -> int:
-            if way == "redis":
-                return await store.incr(key)
-            return (await aio.horde.call("keys", (Count, key), 1))[0]
+        async def empty(key):
+            return 0
+
+        async def checked(key):
+            found = await store.hmget(f"plain {key}", "state", "version")
+            return await store.eval(SAVE, 1, f"plain {key}", *(int(one or 0) + 1 for one in found))
+
+        async def call(name, cls, key):
+            return (await aio.horde.call(name, (cls, key), 1))[0]
+
+        handlers = {
+            "empty": empty,
+            "redis": store.incr,
+            "checked": checked,
+            "local": partial(call, "near", Count),
+            "saved": partial(call, "near", Saved),
+            "remote": partial(call, "keys", Count),
+        }
+
+        @app.post("/{handler}/{key}")
+        async def count(handler: str, key: str) -> int:
+            return await handlers[handler](key)
 
         self.server = uvicorn.Server(uvicorn.Config(app, "127.0.0.1", 0, log_level="error"))
         threading.Thread(target=self.server.run, daemon=True).start()
@@ -39,9 +76,6 @@ class Web:
     def port(self):
         eventually(lambda: self.server.started, PATIENT)
         return self.server.servers[0].sockets[0].getsockname()[1]
-
-    def cpu(self):
-        return time.process_time()
 
     def close(self):
         os._exit(0)

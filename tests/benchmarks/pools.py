@@ -1,0 +1,34 @@
+"""A pool of two isolated servers beside ``ProcessPoolExecutor``. Coroutines are the callers."""
+
+from functools import partial
+
+from tests.benchmarks.load import costs, family
+from tests.benchmarks.plan import Plan
+from tests.benchmarks.table import Figure
+from tests.benchmarks.worker import worker
+
+LOADS = [  # the value, the callers, and the requests of a round
+    ("a tuple", 1, 2000),
+    ("a tuple", 32, 4000),
+    ("1,000 dicts", 4, 400),
+    ("1 MB", 4, 200),
+]
+
+
+def echo(plan: Plan) -> list[Figure]:
+    """A worker returns its argument. The CPU time is that of the program and all its children."""
+    made = []
+    with worker("pools_ends:Pool") as ours, worker("pools_ends:Executor") as theirs:
+        programs = {"otpy pool": ours, "ProcessPoolExecutor": theirs}
+        for program in programs.values():
+            program.do("echo", "a tuple", 4, 10)  # the workers exist after this
+        for value, callers, count in LOADS:
+            ways = {
+                name: (family(program.child.pid), partial(program.do, "echo", value, callers))
+                for name, program in programs.items()
+            }
+            used, elapsed = costs(
+                f"pool, {callers} x {value}", ways, plan.count(count), plan.rounds
+            )
+            made += used + elapsed
+    return made
