@@ -69,9 +69,9 @@ def idle(plan: Plan) -> list[Figure]:
             for count in counts:
                 workers.do("start", count, plan.rest + count * 0.3)
                 adds = partial(view.do, "add", plan.count(25))
-                taken |= alternate({f"beside {count}": adds}, plan.rounds)
+                taken |= alternate({f"otpy, beside {count}": adds}, plan.rounds)
         found = figures(row, "s", taken)
         for count in counts[1:]:
-            judge(found, f"beside {count}", Reach("<= 1.5 x beside 1", 1.5, "beside 1"))
+            judge(found, f"otpy, beside {count}", Reach("<= 1.5 x beside 1", 1.5, "otpy, beside 1"))
         made += found
     return made
