@@ -4,11 +4,13 @@ Those that start several programs run only in ``tox -e search``.
 """
 
 import json
+import re
+from collections import defaultdict
 from dataclasses import replace
 
 import pytest
 
-from tests.benchmarks import beam, border, cluster, tasks, versions
+from tests.benchmarks import beam, border, cluster, page, tasks, versions
 from tests.benchmarks.__main__ import ROWS, run
 from tests.benchmarks.plan import TINY
 from tests.benchmarks.table import Reach, document, figures, head, judge, line, show_floor
@@ -57,6 +59,21 @@ def test_a_run_goes_on_after_a_row_that_fails_and_saves_after_each(tmp_path, cap
     assert [figure["row"] for figure in saved["figures"]] == ["first", "last"]
     assert saved["failed"] == ["broken"]
     assert "the server did not start" in capsys.readouterr().err
+
+
+def test_a_run_fills_every_cell_of_the_speed_page():
+    text, measured = page.PAGE.read_text("utf-8"), page.Run([])
+    measured.values = defaultdict(lambda: 1.0)
+    marked = re.sub(r"(?<= \| )[\d.,]+", "STALE", text)
+    filled = page.fill(marked, measured)
+    assert "STALE" in marked
+    assert "STALE" not in filled
+    assert filled.count("|") == text.count("|")
+
+
+def test_the_speed_page_is_not_filled_from_a_run_that_lacks_a_figure():
+    with pytest.raises(KeyError, match="FastAPI"):
+        page.fill(page.PAGE.read_text("utf-8"), page.Run([]))
 
 
 def test_the_table_tells_ratios_and_what_was_reached() -> None:
