@@ -61,5 +61,13 @@ def post_worker_init(worker: Any) -> None:
     WORKER.gunicorn_ready(worker)
 
 
-__all__ = ["Lifespan", "post_worker_init"]
+def tree_runs() -> bool:
+    """Return whether this worker's tree, of ``Lifespan`` or of Django, has started and still runs.
+
+    It never waits. The result is False where no tree starts, as in a test or a command.
+    """
+    return WORKER.host is not None and WORKER.host.tree_runs()
+
+
+__all__ = ["Lifespan", "post_worker_init", "tree_runs"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

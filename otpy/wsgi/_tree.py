@@ -84,6 +84,11 @@ class Host:
         self._opened.wait(self._wait_until + grace - time.monotonic())
         return self._node or self._stand_in("its node is still opening")
 
+    def tree_runs(self) -> bool:
+        """Return whether all children have started, and the tree has not ended since."""
+        tree = self._tree
+        return tree is not None and tree.runs
+
     def stop(self) -> None:
         """Stop the tree and the node, and wait for that."""
         if os.getpid() == self.pid and self._thread.is_alive():
@@ -168,6 +173,11 @@ class Tree:
         node.takeover_pause = asgi.TAKEOVER_PAUSE
         self._report("is still starting", after=plan.start_wait)
         threading.Thread(target=self._run, name="otpy-tree", daemon=True).start()
+
+    @property
+    def runs(self) -> bool:
+        """True from the start of the last child until the end of the tree."""
+        return self._top is not None
 
     def _report(self, what: str, **options: Any) -> None:
         if not self._stopping.is_set():

@@ -33,6 +33,7 @@ class Witness(GenServer):
 def create_app():
     app = Flask(__name__)
     app.add_url_rule("/price/<product>", view_func=shop.price)
+    app.add_url_rule("/ready", "ready", lambda: str(wsgi.tree_runs()))
     app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [*shop.children("shop.db"), Witness], start_wait=100)
 
     @app.cli.command()
@@ -74,6 +75,7 @@ def test_each_worker_runs_the_tree_from_before_its_first_request(shop, command, 
     program = shop.start(command.format(port=port))
     soon(lambda: len(pids("started")) == workers)
     assert soon(lambda: fetch(port, "/price/lamp")) == "2500"
+    assert fetch(port, "/ready") == "True"
     os.kill(pids("started").pop() if "--debug" in command else program.pid, signal.SIGTERM)
     program.wait(WAIT)
     assert len(pids("started")) == len(pids("stopped")) == workers
@@ -101,5 +103,6 @@ def test_a_worker_whose_tree_hangs_serves_and_stops(shop):
     program = shop.start(f"{GUNICORN.format(port=port)} --graceful-timeout 999")
     soon(lambda: list(shop.home.glob("*.started")) and "is still starting" in shop.log)
     assert fetch(port, "/price/lamp") == "2500"
+    assert fetch(port, "/ready") == "False"
     program.terminate()
     assert program.wait(WAIT) == 0
