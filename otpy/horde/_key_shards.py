@@ -187,7 +187,7 @@ class Shards:
                     text = "has lost any unsaved state of %s, such as %s: " + why.replace("%", "%%")
                     self.state.reports.count(identity, text)
         elif self.is_announced:
-            text = "%s has lost the node %s, whose keys start again; unsaved state is lost"
+            text = "%s has lost the node %s, whose keys start again; any unsaved state is lost"
             LOG.warning(text, self.state.reports.title, pid.node)
 
     def _restart_active(self) -> None:

@@ -575,7 +575,7 @@ class HordeServer(InternalServer[State]):
         if entry.facts.moved is not None:
             _events.taken_over(horde, spec, *entry.facts.moved)
             if type(key) is bytes and entry.data is None and entry.facts.moved[1] == "node_lost":
-                text = "has restarted %s of a lost node, such as %s; unsaved state is lost"
+                text = "has restarted %s of a lost node, such as %s; any unsaved state is lost"
                 state.reports.count(key, text)
             elif type(key) is not bytes:  # a child of ``start_child``
                 state.reports.count(key, "takes over %s, such as %s", logging.INFO)
