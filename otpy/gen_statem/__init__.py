@@ -1,8 +1,8 @@
 """GenStatem: a process that is a state machine. Erlang's ``gen_statem``.
 
 A callback receives an event and returns a *result*, which gives the next state and may contain
-*actions*. ``_machines/types.py`` lists all events, results and actions beside their Erlang
-forms. This module exports them: ``gen_statem.NextState``, ``gen_statem.Reply``.
+*actions*. This module has them all, such as ``gen_statem.NextState`` and ``gen_statem.Reply``.
+Annotate callbacks with ``EventType``, ``Result[State, Data]`` and ``InitResult[State, Data]``.
 
 A machine handles one event at a time, and takes the next from the first of these that has one:
 
@@ -123,7 +123,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
     ``handle_event``, "state_functions" for a method per state, where the state is a str and the
     method's name: ``def open(self, event_type, content, data)``. ``state_enter=True`` for a call
     with ``Enter(old_state)`` at the start, when the state changes and when it is repeated.
-    ``green``, ``interrupt``, ``restart``, ``shutdown``, ``significant`` and ``id`` as for a
+    ``name``, ``green``, ``interrupt`` and the options of a child, such as ``restart``, are as for a
     GenServer. A class with an ``async def`` callback runs as a task on the node's event loop.
     """
 

@@ -574,7 +574,9 @@ class HordeServer(InternalServer[State]):
             children.named.setdefault(key, named)  # otpy 0.2 has added the child
         if entry.facts.moved is not None:
             _events.taken_over(horde, spec, *entry.facts.moved)
-            if type(key) is bytes and entry.data is None and entry.facts.moved[1] == "node_lost":
+            classes = spec.code
+            moves_state = type(key) is bytes or any(hasattr(one, "hand_off") for one in classes)
+            if moves_state and entry.data is None and entry.facts.moved[1] == "node_lost":
                 text = "has restarted %s of a lost node, such as %s; any unsaved state is lost"
                 state.reports.count(key, text)
             elif type(key) is not bytes:  # a child of ``start_child``

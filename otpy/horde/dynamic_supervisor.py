@@ -53,7 +53,7 @@ from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
-from otpy.terms.errors import BadArgument, ChildError
+from otpy.terms.errors import BadArgument, CallTimeout, ChildError, with_request
 from otpy.terms.names import Via, local_key, quorum_of
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
@@ -282,7 +282,12 @@ def start_child(
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
     timeout = check_timeout(timeout)
-    return add_child(_running(me.node, horde), _check_child(child), node, timeout)
+    try:
+        return add_child(_running(me.node, horde), _check_child(child), node, timeout)
+    except CallTimeout as error:
+        error.add_note("If a child of this name fails or waits for newer code, `otpy ls` says so.")
+        called = ("horde.dynamic_supervisor", "start_child", (horde, child))
+        raise with_request(error, called) from None
 
 
 def _running(node: Node, horde: Name) -> Horde:

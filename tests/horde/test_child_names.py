@@ -68,6 +68,14 @@ def test_a_newcomer_waits_for_the_takeover_of_a_child_whose_node_was_killed(shop
     assert sim.ask(B, "count_children").specs == 1
 
 
+def test_a_kill_that_costs_a_child_its_hand_off_is_a_warning(shop, caplog):
+    sim = shop()
+    sim.cart("ann", A)
+    sim.kill(A)
+    sim.let_pass(30.0)
+    assert "any unsaved state is lost" in caplog.text
+
+
 def test_a_newcomer_waits_for_a_child_with_a_hand_off_whose_init_fails(shop):
     sim = shop(open_on=(A, B))
     sim.cart("ann", A)
@@ -75,7 +83,8 @@ def test_a_newcomer_waits_for_a_child_with_a_hand_off_whose_init_fails(shop):
     sim.stop(A)
     sim.open(C)
     sim.let_pass(10.0)
-    with suppress(AlreadyStarted), pytest.raises(CallTimeout):  # an attempt has the name briefly
+    timed_out = pytest.raises(CallTimeout, match=r"start_child\(.*'ann'")
+    with suppress(AlreadyStarted), timed_out:  # an attempt has the name briefly
         sim.ask(C, "start_child", (Cart, "ann"), node=C, timeout=10.0)
     sim.on(B).database_is_away = False
     assert sim.call(C, add, "ann") == ["tea"]
