@@ -161,6 +161,7 @@ def played(made, operations):
 @pytest.mark.skipif(bool(missing()), reason=missing())
 @pytest.mark.usefixtures("node")
 @pytest.mark.timeout(120 + CASES)
+@pytest.mark.search
 def test_ets_does_what_erlang_does(tmp_path):
     cases = []
     for seed in range(FIRST, FIRST + CASES):

@@ -138,6 +138,7 @@ SEARCH = Search(leads, start, faults=5, window=(1.0, 20.0), kinds=(Crash, Pause,
 
 
 @pytest.mark.second_tier
+@pytest.mark.search
 def test_elec_03_elected_and_surrendered_come_in_pairs():
     assert SEARCH.run(range(SEEDS)) == SEEDS
 

@@ -13,6 +13,7 @@ from tests.election.pure.elections import play
 SEEDS = int(os.environ.get("OTPY_ELECTION_SEEDS", "400"))
 
 
+@pytest.mark.search
 def test_never_two_valid_leases_and_tokens_grow():
     terms = 0
     for seed in range(SEEDS):
