@@ -28,10 +28,10 @@ class KeepsWhoWantsNoProcess(Dynamic):
 
 
 class FailedStartsAreFree(Dynamic):
-    def retry(self, child: Child, now: float) -> list[DynamicStep]:
+    def retry(self, child: Child, now: float, *more: float) -> list[DynamicStep]:
         if child.restarting:
             self.recent.clear()
-        return super().retry(child, now)
+        return super().retry(child, now, *more)
 
 
 class DemotionsCount(Dynamic):
@@ -46,7 +46,7 @@ class KeepsTemporaryChildren(Dynamic):
 
 
 class NeverGivesUp(Dynamic):
-    def retry(self, child: Child, now: float) -> list[DynamicStep]:
+    def retry(self, child: Child, now: float, *more: float) -> list[DynamicStep]:
         return [StartChild(child)]
 
 

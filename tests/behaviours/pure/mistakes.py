@@ -20,21 +20,21 @@ class OneRestartMore(Restarts):
 
 
 class StopsInStartOrder(Restarts):
-    def retry(self, child: Child, now: float) -> list[Step]:
-        steps = super().retry(child, now)
+    def retry(self, child: Child, now: float, *more: float) -> list[Step]:
+        steps = super().retry(child, now, *more)
         stops = [step for step in steps if isinstance(step, StopChild)]
         return [*stops[::-1], *steps[len(stops) :]]
 
 
 class LeavesLaterSiblings(Restarts):
-    def retry(self, child: Child, now: float) -> list[Step]:
-        steps = super().retry(child, now)
+    def retry(self, child: Child, now: float, *more: float) -> list[Step]:
+        steps = super().retry(child, now, *more)
         return steps if self.strategy != "rest_for_one" else steps[-1:]
 
 
 class RestartsTemporarySiblings(Restarts):
-    def retry(self, child: Child, now: float) -> list[Step]:
-        steps = super().retry(child, now)
+    def retry(self, child: Child, now: float, *more: float) -> list[Step]:
+        steps = super().retry(child, now, *more)
         stopped = [step.child for step in steps if isinstance(step, StopChild)]
         return [*steps, *(StartChild(one) for one in stopped if one.restart == "temporary")]
 
@@ -46,10 +46,10 @@ class RemembersTemporaryChildren(Restarts):
 
 
 class FailedStartsAreFree(Restarts):
-    def retry(self, child: Child, now: float) -> list[Step]:
+    def retry(self, child: Child, now: float, *more: float) -> list[Step]:
         if child.restarting:
             self.recent.clear()
-        return super().retry(child, now)
+        return super().retry(child, now, *more)
 
 
 class DemotionsCount(Restarts):
