@@ -234,7 +234,7 @@ class Connection(GenServer[Closable | None], restart="temporary"):
     ) -> CallResult[Closable | None]:
         match request:
             case Run(function):
-                return Reply(function(state))
+                return Reply(function(state))  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
         raise ValueError(f"a connection knows Run, not {request!r}")
 
     def handle_cast(self, request: Any, state: Closable | None) -> Next[Closable | None]:
