@@ -11,6 +11,7 @@ from typing import Any, Literal
 from otpy.distribution.codec import DecodeError
 from otpy.erpc import _value_of
 from otpy.terms.reasons import Crash
+from otpy.terms.values import Seconds, in_seconds
 from otpy.testing._drill_node import LOGGED
 from otpy.testing._hosts import Host, Hosts, Named, Target
 from otpy.testing.records import Record, Records
@@ -114,17 +115,17 @@ class Traffic(ABC):
     def _missing(self, count: int, since: float) -> str | None:
         """Describe what is missing of ``count`` successes that began after ``since``, if any."""
 
-    def wait(self, count: int = 1, timeout: float = WAIT_TIMEOUT) -> None:
+    def wait(self, count: int = 1, timeout: Seconds = WAIT_TIMEOUT) -> None:
         """Wait for ``count`` successes that begin from now on. Raises ``DrillFailed``."""
-        since = time.monotonic()
+        since, timeout = time.monotonic(), in_seconds(timeout)
         while (missing := self._missing(count, since)) is not None:
             if time.monotonic() > since + timeout:
                 raise self._witness.failure(f"{self.subject}: {missing} within {timeout} s")
             time.sleep(POLL_INTERVAL)
 
-    def settle(self, timeout: float) -> None:
+    def settle(self, timeout: Seconds) -> None:
         """Wait until the traffic flows. Raises ``DrillFailed``."""
-        self.wait(1, timeout)
+        self.wait(1, in_seconds(timeout))
 
     def stop(self) -> float:
         """End the time in which pauses count, and return that instant."""
@@ -134,20 +135,21 @@ class Traffic(ABC):
 
 
 class Clients(Traffic):
-    """Clients that never stop sending. ``requests`` has every ``Request`` that has ended."""
+    """The result of ``Drill.clients``. ``requests`` has every request that has ended."""
 
     def __init__(
         self,
         witness: Witness,
         request: Named,
         count: int,
-        interval: float,
-        timeout: float,
+        interval: Seconds,
+        timeout: Seconds,
         refusals: Iterable[type[BaseException]],
     ) -> None:
+        self._interval, self._timeout = in_seconds(interval), in_seconds(timeout)
         super().__init__(witness, request[2])
         self.requests: list[Request] = []
-        self._request, self._interval, self._timeout = request, interval, timeout
+        self._request = request
         self._refusals = {name for kind in refusals for name in _names_of(kind)}
         self._answered: list[Request] = []
         self._latest: list[Request | None] = [None] * count  # each client's latest request
@@ -205,9 +207,9 @@ class Clients(Traffic):
             return None
         return f"{found} of {count} requests were answered; the latest: {self.requests[-1:]}"
 
-    def settle(self, timeout: float) -> None:
+    def settle(self, timeout: Seconds) -> None:
         """Wait until each client has an answer to a new request. Raises ``DrillFailed``."""
-        since = time.monotonic()
+        since, timeout = time.monotonic(), in_seconds(timeout)
         for client in range(len(self._latest)):
             while (one := self._latest[client]) is None or (
                 one.sent < since or one.outcome != "answered"
