@@ -52,6 +52,8 @@ def name_in(module: str, name: str) -> str:
 
 def name_text(name: Any) -> str | None:
     """Return the text of a process's name: without ``Global`` or ``Via``. None stays None."""
+    if name is None:  # most processes have none, and a listing asks for each
+        return None
     if isinstance(name, Global):
         name = name.name
     elif isinstance(name, Via):

@@ -17,7 +17,7 @@ from tests.inspection.crowd import LOOKS, crowded
 from tests.inspection.looking import B
 from tests.work import counted
 
-STEPS_OF_A_PROCESS = 35  # a look takes 2 to 24
+STEPS_OF_A_PROCESS = 35  # a look takes 9 to 31, and up to 4 more for readings of the counters
 STEPS_OF_A_SLICE = 35_000  # about 2 ms
 
 
