@@ -59,8 +59,11 @@ class BothYield(g.Names):
 
 
 class LosersLiveOn(g.Names):
+    """A loser gets no exit signal, nor the check of its name that follows ``Unwatch``."""
+
     def _lost(self, name: Any, mine: Pid, fate: g.Effect) -> g.Effects:
-        return [e for e in super()._lost(name, mine, fate) if not isinstance(e, g.ExitPid)]
+        effects = super()._lost(name, mine, fate)
+        return [effect for effect in effects if not isinstance(effect, (g.ExitPid, g.Unwatch))]
 
 
 class TellsNewNodesNothing(g.Names):
