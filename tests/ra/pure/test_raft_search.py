@@ -37,7 +37,7 @@ FOUND = [
     (mistakes.TakesTheCommitIndexAsItIs, 13, {}),
     (mistakes.ComparesLengthsOnly, 96, {}),
     (mistakes.ReadsWithoutAskingAMajority, 6, {}),
-    (mistakes.KeepsOverwrittenMemberships, 374, {}),
+    (mistakes.KeepsOverwrittenMemberships, 80, {**CALM, **FOUR}),
     (mistakes.SnapshotsWithoutMembers, 33, {}),
     (mistakes.CountsAnswersToEarlierRounds, 735, {**CALM, "tail": 0.8, "pace": 0.7, "grudge": 0}),
     (mistakes.ChangesMembersBeforeItsFirstEntry, 2602, {**CALM, **FOUR}),
