@@ -35,6 +35,7 @@ BOUNDED = {
     "Replicated.sessions": "KEPT_CLIENTS",
     "Replicated.sources": "KEPT_SOURCES",
     "ReplicatedMap.dropped": "MAX_DROPPED_REPLICAS",
+    "Targets.known": "MAX_KNOWN",
     "Vitals.records": "KEPT_RECORDS",
     "vitals.Record": "KEPT_RECORDS",
 }
