@@ -73,7 +73,9 @@ class Player:
                     self.begun += 1
                     self.term = term
                     tokens = self.world.tokens
-                    assert not tokens or term.token > tokens[-1], (
+                    # If the key is deleted while the answer travels, a successor may hear first.
+                    may_be_late = term.token in self.world.deleted and term.token not in tokens
+                    assert may_be_late or term.token > max(tokens, default=0), (
                         f"token {term.token} after {tokens}"
                     )
                     tokens.append(term.token)
@@ -145,6 +147,7 @@ class World:
         self.now = 0.0
         self.events, self.numbers = [], itertools.count()
         self.tokens = []
+        self.deleted = set()  # the tokens of the keys that an operator has deleted
         self.store = KeyStore(self.draw)
         self.calm = False
         self.by_hand = ("delete",) if seed % 4 == 0 else ()
@@ -178,6 +181,8 @@ class World:
             case "restart":
                 self.store.restart(self.now)
             case "delete":
+                if self.store.holder is not None:
+                    self.deleted.add(self.store.holder[1])
                 self.store.holder = None
             case what:
                 player = self.draw.choice(self.players)
