@@ -146,7 +146,7 @@ def test_a_seeded_mistake_is_found(
 
 def without_extra_arguments(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
     """Not of the machine: a child that is started again gets its own arguments only."""
-    return start(child, extra if child.pid is None else ())
+    return start(child)
 
 
 def without_shutdown_timeout(children: list[Child]) -> list[Any]:
@@ -158,7 +158,7 @@ def without_shutdown_timeout(children: list[Child]) -> list[Any]:
 
 
 DYNAMIC_MISTAKES: list[tuple[str, Any]] = [
-    ("start", without_extra_arguments),
+    ("start_or_stand_by", without_extra_arguments),
     ("stop_children", without_shutdown_timeout),
     *(
         ("Dynamic", one)
