@@ -17,6 +17,8 @@ from tests.drills.census import census, growing
 # Replicas forget a node in several steps, and each waits ten minutes for nodes killed meanwhile.
 WARM_UP = 2700.0  # seconds
 PAUSE = 4.0  # seconds between two replacements
+# Deleted entries are kept for a time, so their number would rise if the rounds became faster.
+ROUND = 30.0  # seconds; a round needs about 17 on an idle machine
 ENV = {"RAFT": "{disk}/raft", "LEDGER": "sqlite:///{shared}/cron.db"}
 # A constant bounds each of these, and the run may be too short to reach it.
 BOUNDED = {
@@ -51,6 +53,7 @@ def leaks(samples):
 
 
 def replace_three_times(drill):
+    time.sleep(-time.monotonic() % ROUND)
     for replace in (drill.restart, drill.restart, drill.kill):
         for host in drill.hosts:
             drill.call(host, "tests.drills.soak:visit", 5, timeout=120)
