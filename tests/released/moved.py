@@ -40,6 +40,9 @@ for present, old, new in NAMES:
 for owner, old, new in ATTRIBUTES:
     setattr(resolve_name(owner), old, property(attrgetter(new)))
 
+transport = import_module("otpy.distribution.transport")
+transport.MAX_MESSAGE = resolve_name("otpy.distribution.fragments:MAX_MESSAGE")
+
 # A test replaces ``mask``, so otpy must call the method by that name.
 DeadPids = resolve_name("otpy.cluster._dead_pids:DeadPids")
 DeadPids.mask = DeadPids.mark_dead
