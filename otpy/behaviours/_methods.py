@@ -186,7 +186,7 @@ def request(method: Any = None, /, *, raises: Any = ()) -> Any:
     exception crashes it. ``receive_response`` returns an expected exception as the reason of an
     "error", and ``multi_call`` lists its node among those without a reply.
 
-    A server that lacks the method, or a parameter that has no default, fails the call with
+    A server that lacks the method, or whose required parameters differ, fails the call with
     ``NotHandled(("unknown_request", why))``. Raises ``BadArgument``.
     """
     kinds = raises if is_tuple(raises) else (raises,)
@@ -235,7 +235,8 @@ def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> An
     method = server._otpy_methods.get(request.name)
     if method is None:
         return refusal(f"{type(server).__qualname__} has no request {request.name!r}")
-    if request.optional is not method.optional:  # or else this very method has checked it
+    # A request with the method's own list was built by that method, which checked its arguments.
+    if request.optional is not method.optional:
         arguments = method.fitted(request)
         if isinstance(arguments, str):
             return refusal(arguments)
