@@ -188,7 +188,7 @@ class Member:
     def do(self, event, *args):
         """Give the member an event, and carry its effects out."""
         raft = self.raft
-        commit = raft.commit
+        commit, members = raft.commit, raft.members
         draw = self.world.dice.random()
         if self.on_disk:
             raft.note_written(self.on_disk, self.now(), draw)
@@ -196,6 +196,8 @@ class Member:
         effects = getattr(raft, event)(*args, self.now(), draw)
         check(raft.commit >= commit, "commit index went back")
         self.world.check_leader(self)
+        if raft.role == "leader" and raft.members != members:
+            self.world.check_change(self)
         for effect in effects:
             self.carry_out(effect)
         if self.on_disk and raft.awaits_disk:
@@ -483,13 +485,31 @@ class World:
         This finds a mistake long before the faults come that would turn it into a loss.
         """
         for name, member in self.members.items():
-            disk = member.disk
-            if not disk.has(index, entry):
-                end = disk.end
-                votes = {other for other, one in self.members.items() if one.end <= end}
-                if len(votes) > 1 and name in votes and name in (members := disk.members).voters:
-                    elected = len(votes.intersection(members.voters)) >= members.majority
-                    check(not elected, name, "could lead without the committed entry", index)
+            if not member.disk.has(index, entry):
+                elected = self.could_lead(member)
+                check(not elected, name, "could lead without the committed entry", index)
+
+    def check_change(self, leader):
+        """Check that no member of an earlier term could lead with a majority of its own.
+
+        The leader has just changed the members. As in ``check_safe``, a loss needs further faults.
+        """
+        new = leader.raft.members
+        for name, member in self.members.items():
+            if member.disk.end[0] < leader.raft.term and self.could_lead(member):
+                old = member.disk.members
+                overlap = old.majority + new.majority > len({*old.voters, *new.voters})
+                check(overlap, name, "and", leader.name, "could have disjoint majorities")
+
+    def could_lead(self, member):
+        """Return whether the member could be elected if all restarted now."""
+        end = member.disk.end
+        votes = {name for name, one in self.members.items() if one.end <= end}
+        if len(votes) < 2 or member.name not in votes:
+            return False
+        members = member.disk.members
+        votes.intersection_update(members.voters)
+        return member.name in votes and len(votes) >= members.majority
 
     def send(self, sender, to, message):
         fate = self.dice.random()

@@ -40,7 +40,7 @@ FOUND = [
     (mistakes.KeepsOverwrittenMemberships, 80, {**CALM, **FOUR}),
     (mistakes.SnapshotsWithoutMembers, 33, {}),
     (mistakes.CountsAnswersToEarlierRounds, 735, {**CALM, "tail": 0.8, "pace": 0.7, "grudge": 0}),
-    (mistakes.ChangesMembersBeforeItsFirstEntry, 2602, {**CALM, **FOUR}),
+    (mistakes.ChangesMembersBeforeItsFirstEntry, 350, {**CALM, **FOUR}),
     (mistakes.TakesTheIdentityOfItsPredecessor, 0, REPLACING),
     (mistakes.ReportsARemovalBeforeItIsCommitted, 0, REPLACING),
 ]
