@@ -35,12 +35,13 @@ class Grant(Protocol):
 class Lease:
     """The right to lead for one term, in any kind of election. Reading it never waits."""
 
-    __slots__ = ("_now", "_term", "name")
+    __slots__ = ("_assigned_token", "_now", "_term", "name")
 
     def __init__(self, name: Any, term: Grant, now: Callable[[], float]) -> None:
         self.name = name
         self._term = term
         self._now = now
+        self._assigned_token: int | NoToken | None = None
 
     def __repr__(self) -> str:
         return f"<Lease of {self.name!r}, {'valid' if self.valid() else 'over'}>"
@@ -52,8 +53,12 @@ class Lease:
         A store that refuses a token lower than the greatest it has seen is safe from a leader that
         does not know yet that its term is over. ``NO_TOKEN`` if the election has none.
         """
-        token = self._term.token
+        token = self._term.token if self._assigned_token is None else self._assigned_token
         return NO_TOKEN if token is None else token
+
+    @token.setter
+    def token(self, token: int | NoToken) -> None:
+        self._assigned_token = token  # a test may assign one; the election keeps the real token
 
     @property
     def until(self) -> float:

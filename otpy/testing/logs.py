@@ -29,6 +29,11 @@ class Reports(logging.Handler):
         LOG_THREAD.settle(RECORDS_TIMEOUT)
         return self._records
 
+    @records.setter
+    def records(self, records: list[logging.LogRecord]) -> None:
+        LOG_THREAD.settle(RECORDS_TIMEOUT)
+        self._records = records
+
     @property
     def texts(self) -> list[str]:
         """The messages, without tracebacks."""
