@@ -3,7 +3,19 @@
 import asyncio
 from dataclasses import dataclass, field
 
-from otpy import CallExit, GenServer, Global, Leader, NoReply, Ok, Reply, Stop, gen_server, self_pid
+from otpy import (
+    CallExit,
+    GenServer,
+    Global,
+    Leader,
+    NoReply,
+    Ok,
+    Reply,
+    Stop,
+    gen_server,
+    process,
+    self_pid,
+)
 from otpy.gen_server import request
 
 
@@ -83,6 +95,12 @@ class Auction(Bidding, GenServer):
 
 class Green(Auction, green=True):
     pass
+
+
+class Trapping(Auction):
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        return super().init(arg)
 
 
 class Async(Auction):

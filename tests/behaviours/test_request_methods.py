@@ -43,6 +43,7 @@ from tests.behaviours.auctions import (
     Lot,
     Newer,
     TooLow,
+    Trapping,
 )
 
 LONG = 60
@@ -71,7 +72,7 @@ def start(way, kind, start_supervised, folder):
 
 
 WAYS = ("pid", "wait", "aio", "pool", "key", "saved key", "aio saved key", "election")
-SERVERS = [(way, kind) for way in WAYS for kind in (Auction, Green, Async)]
+SERVERS = [(way, kind) for way in WAYS for kind in (Auction, Green, Trapping, Async)]
 SERVERS += [("election", Leading)]
 SERVERS += [
     pytest.param(way, kind, marks=pytest.mark.second_tier)

@@ -35,7 +35,9 @@ make_server("127.0.0.1", int(sys.argv[1]), application).serve_forever()
 """
 CALLING_COMMAND = """
 import otpy.django
-with otpy.django.connected(), otpy.django.connected():
+from concurrent.futures import ThreadPoolExecutor
+with otpy.django.connected(), otpy.django.connected(), ThreadPoolExecutor() as threads:
+    assert threads.submit(otpy.self_pid).result().node == otpy.self_pid().node
     print("held by", otpy.gen_server.call(otpy.Global("probe"), "pid", 60, wait=True))
 """
 
