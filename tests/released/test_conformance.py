@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import FIRST, RELEASES, SECOND, unpack_for_tests
+from tests.released.released import FIRST, RELEASES, SECOND, THIRD, unpack_for_tests
 
 # It checks the release's own tests and examples, not otpy.
 OWN_TESTS = "test_core_ids.py::test_every_core_behaviour_has_a_test_or_is_a_departure"
@@ -55,6 +55,8 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
     )
     if release in (FIRST, SECOND):
         shutil.copy(Path(__file__).with_name("moved.py"), released / "tests" / "__init__.py")
+    elif release == THIRD:
+        shutil.copy(Path(__file__).with_name("codec_hook.py"), released / "conftest.py")
     current = Path(otpy.__file__).parents[1]
     kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
     left_out = [
