@@ -54,11 +54,15 @@ class Server(Program):
         subprocess.run(command, check=True, capture_output=True, timeout=200)
         return []
 
-    def close(self):
-        self.kill()
+    def kill(self):
+        super().kill()
+        # MySQL does not start while the lock names a process, even one that is only not reaped yet.
         for path in (self.socket, f"{self.socket}.lock"):
             with suppress(FileNotFoundError):
                 os.unlink(path)
+
+    def close(self):
+        self.kill()
         shutil.rmtree(self.data)
 
     @property
