@@ -24,6 +24,7 @@ from otpy.behaviours._calls import (
     unsent,
 )
 from otpy.behaviours._handover import call_name
+from otpy.behaviours._later_replies import answer_later
 from otpy.behaviours._methods import refusal, request
 from otpy.behaviours._requests import (
     KINDS,
@@ -54,7 +55,6 @@ from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking, running_task
 from otpy.runtime._mistakes import note_dropped_cast
 from otpy.runtime.arguments import check_timeout, listed
-from otpy.runtime.delivery import answer
 from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.mailbox import end_position
@@ -69,7 +69,6 @@ from otpy.runtime.process_state import (
     Process,
 )
 from otpy.runtime.reports import called
-from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.threads import LockedProcess, put_from
 from otpy.runtime.traces import TRACING, Sending
 from otpy.terms.errors import (
@@ -80,7 +79,7 @@ from otpy.terms.handover import Failure, Proof, tag_with
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOPROC, NORMAL
-from otpy.terms.signals import CallSignal, CancelCallSignal, CastSignal
+from otpy.terms.signals import CallSignal, CastSignal
 from otpy.terms.texts import shown
 from otpy.terms.values import UNSET, Seconds, in_seconds, type_of
 
@@ -548,22 +547,8 @@ def reply(from_: From, value: Any) -> None:
         raise BadArgument(f"reply({shown(from_)}): expected the from_ of a handle_call")
     me = current()
     holds = getattr(me.server, "holds_reply", None)  # a key does until its state is saved
-    if holds is not None and holds(from_, value):
-        return
-    if me.pid == from_.server:
-        answer(me, from_, True, value)  # first: if it raises, our end still answers the caller
-        if me.handling == from_:
-            me.handling = None
-        if me.deferred is not None:
-            me.deferred.pop(from_.ref, None)
-        return
-    answer(me, from_, True, value)
-    server = me.node.procs.get(from_.server)
-    cancel = CancelCallSignal(from_.pid, from_.server, from_.ref)
-    if isinstance(server, GreenProcess):
-        server.submit_later(cancel)  # it frees memory, which does not hurry
-    else:
-        me.node.delivery.send_signal(me, cancel)
+    if holds is None or not holds(from_, value):
+        answer_later(me, from_, True, value)
 
 
 def reply_error(from_: From, error: Exception) -> None:

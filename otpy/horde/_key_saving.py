@@ -18,12 +18,12 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from otpy.behaviours._later_replies import answer_later
 from otpy.distribution.codec import decode, encode, encode_stored
 from otpy.horde._horde import Horde
 from otpy.horde._key_queue import Job
 from otpy.horde._key_values import HAND_OFF, KeyedChild, described
 from otpy.runtime._current import current
-from otpy.runtime.delivery import answer
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import From
 from otpy.terms._doubling import Doubling
@@ -165,8 +165,12 @@ class Saving(ABC):
                 unsaved[-1] = new
             else:
                 unsaved.append(new)
-        if unsaved:
-            unsaved[-1].replies += replies
+        self.send_when_saved(replies)
+
+    def send_when_saved(self, replies: Replies) -> None:
+        """Send replies once the snapshots so far are saved."""
+        if self.unsaved:
+            self.unsaved[-1].replies += replies
         else:
             send(replies)
 
@@ -267,10 +271,7 @@ def send(replies: Replies, ok: bool = True) -> None:
     """Send replies that have waited, or with ``ok=False`` the reasons why their calls fail."""
     me = current()
     for from_, value in replies:
-        answer(me, from_, ok, value.value() if type(value) is Copied else value)
-        if me.handling == from_:
-            me.handling = None
-        (me.deferred or {}).pop(from_.ref, None)
+        answer_later(me, from_, ok, value.value() if type(value) is Copied else value)
 
 
 def copy_of(reply: Any) -> Maybe:

@@ -1,7 +1,8 @@
 """The message loop of a key whose state is saved, in the horde's table or through callbacks.
 
 - Without a ``save_interval``, a reply waits until the state is saved. The messages that were in the
-  mailbox together are handled first, and share that save.
+  mailbox together are handled first, and share that save. With the table, other processes of the
+  node give their replies to the key's calls to this loop, so that those wait too.
 - Whatever ends the process, its snapshots are saved, or else go to a successor. A successor that
   gets none loads the state.
 - ``handle_alarm`` runs when the alarm is due. A snapshot with a later alarm is taken before it, and
@@ -78,7 +79,9 @@ class SavedKeyLoop(KeyLoop):
         "is_ending",
         "is_new",
         "is_unsaved",
+        "last_save_done",
         "pause_runs",
+        "relayed",
         "replies",
         "saving",
         "state_counts",
@@ -92,11 +95,13 @@ class SavedKeyLoop(KeyLoop):
         self.is_unsaved = bool(self.inherited)  # the state that it begins with
         self.is_new = not (knowledge and saving.resume(knowledge))  # until the store has a row
         self.replies: Replies = []  # the replies to the message that is being handled
+        self.relayed: dict[From, Maybe] = {}  # the replies that other processes have given
         self.batch, self.batch_ends = 0, 0.0  # the messages that may still share the next save
         self.interval_runs = self.pause_runs = False  # True while that timer for a save is armed
         self.timer: Ref | None = None  # the timer of the alarm
         self.deletes = False  # True once a callback has deleted its own key
         self.is_ending = False
+        self.last_save_done = False  # True once the last save has succeeded
         self.state_counts = False  # True if the process ends with a state that is to be saved
         if self.has_table and is_coroutine_function(getattr(self.module, "handle_alarm", None)):
             self.is_async = True
@@ -211,6 +216,23 @@ class SavedKeyLoop(KeyLoop):
             self._note_change()
         return holds
 
+    def relays_reply(self, from_: From, value: Any) -> bool:
+        """Keep another process's reply until the state is saved, or return False.
+
+        That process calls this. If the last save fails, the end of the key fails the call.
+        """
+        if not self.has_table or self.interval is not None:
+            return False
+        self.relayed.setdefault(from_, copy_of(value) or (value,))
+        if self.last_save_done:  # whichever thread removes the reply sends it
+            return not self.relayed.pop(from_, ())
+        self.proc.put(Step(lambda: self._changed() if self.relayed else None))
+        return True
+
+    def _take_relayed(self) -> Replies:
+        relayed = self.relayed
+        return [(from_, value) for from_ in relayed.copy() for value in relayed.pop(from_, ())]
+
     def _note_change(self) -> None:
         """Ask for a save if the caller is a task or thread that may have outlived its callback."""
         if self.is_async and running_task() is not getattr(self.proc, "task", None):
@@ -261,6 +283,8 @@ class SavedKeyLoop(KeyLoop):
         self.saving.record(kept, replies if self.interval is None else [])
         if self.interval is not None:
             send(replies)
+        elif self.relayed:
+            self.saving.send_when_saved(self._take_relayed())
         return (kept,)
 
     def _attempt(self, write: Callable[[], None]) -> StoreError | None:
@@ -408,7 +432,8 @@ class SavedKeyLoop(KeyLoop):
             self._tell_winner()
         failure = failure or saving.doubt
         if self.state_counts and failure is None:
-            send(replies)
+            self.last_save_done = True
+            send(replies + self._take_relayed())
         elif self.state_counts:
             callers = [*(from_ for from_, _ in replies), self.proc.handling]
             send([(from_, failure) for from_ in callers if from_ is not None], ok=False)
