@@ -6,6 +6,7 @@
 import json
 import os
 import time
+from collections import Counter
 
 import pytest
 
@@ -16,6 +17,9 @@ from tests.drills.census import census, growing
 
 # Replicas forget a node in several steps, and each waits ten minutes for nodes killed meanwhile.
 WARM_UP = 2700.0  # seconds
+# They forget nodes in bursts, so a count may rise for minutes and then fall. A leak must therefore
+# also exceed its peak in this last part of the warm-up.
+PEAK_TIME = 1200.0  # seconds
 PAUSE = 4.0  # seconds between two replacements
 # Deleted entries are kept for a time, so their number would rise if the rounds became faster.
 ROUND = 30.0  # seconds; a round needs about 17 on an idle machine
@@ -43,13 +47,18 @@ BOUNDED = {
 }
 
 
-def leaks(samples):
-    """Return what grows among otpy's objects, the threads and the files."""
+def leaks(samples, peaks):
+    """Return what grows beyond its peak, among otpy's objects, the threads and the files."""
     return {
         name: counts
         for name, counts in growing(samples).items()
         if name.startswith(("otpy.", "OS ")) and not name.endswith(tuple(BOUNDED))
+        if counts[-1] > peaks[name]
     }
+
+
+def census_of(drill, host):
+    return drill.call(host, "tests.drills.census:census", timeout=120)
 
 
 def replace_three_times(drill):
@@ -66,6 +75,7 @@ def replace_three_times(drill):
 @pytest.mark.timeout(0)
 def test_nothing_grows_beside_a_node_that_is_replaced_again_and_again(otpy_fork_server, tmp_path):
     samples = {"a": [], "b": []}
+    peaks = {host: Counter() for host in samples}
     warm = time.monotonic() + WARM_UP
     end = warm + 60 * float(os.environ.get("OTPY_SOAK_MINUTES", "10"))
     options = {"new_names": True, "env": ENV, "timeout": 120, "forks": otpy_fork_server}
@@ -73,16 +83,19 @@ def test_nothing_grows_beside_a_node_that_is_replaced_again_and_again(otpy_fork_
         pids = list(map(drill.pid, samples))
         while time.monotonic() < warm:
             replace_three_times(drill)
+            if time.monotonic() > warm - PEAK_TIME:
+                for host in samples:
+                    peaks[host] |= census_of(drill, host)
         while time.monotonic() < end or len(samples["a"]) < 12:
             replace_three_times(drill)
             for host, taken in samples.items():
-                taken.append(drill.call(host, "tests.drills.census:census", timeout=120))
+                taken.append(census_of(drill, host))
             (tmp_path / "samples.json").write_text(json.dumps(samples))
         assert list(map(drill.pid, samples)) == pids
     for host, taken in samples.items():
         for name, counts in sorted(growing(taken).items()):
-            print(host, name, *counts)
-    assert {host: leaks(taken) for host, taken in samples.items()} == {"a": {}, "b": {}}
+            print(host, name, *counts, "after a peak of", peaks[host][name])
+    assert {host: leaks(samples[host], peaks[host]) for host in samples} == {"a": {}, "b": {}}
 
 
 @pytest.mark.long
@@ -92,4 +105,6 @@ def test_a_planted_leak_is_found_with_its_owner():
     for number in range(4):
         owner.planted["inner"].append(number)
         samples.append(census())
-    assert "otpy.runtime.dead_pids.DeadPids.planted" in leaks(samples)
+    name = "otpy.runtime.dead_pids.DeadPids.planted"
+    assert name in leaks(samples, Counter(samples[0]))
+    assert name not in leaks(samples, Counter(samples[-1]))
