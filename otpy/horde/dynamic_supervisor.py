@@ -278,7 +278,8 @@ def start_child(
     Raises ``BadChildSpec``, ``NotSendable``, ``StartError`` (``AlreadyStarted`` if its name is
     taken), ``ChildError`` ("max_children", "not_a_member", "quorum_not_met", or "shutting_down" if
     this node's supervisor stops); ``CallTimeout`` if the child has not started in time, and then it
-    will not start later.
+    will not start later. If the child's node is lost during the start, another node repeats the
+    start until that timeout.
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
     timeout = check_timeout(timeout)

@@ -172,3 +172,23 @@ def test_a_child_in_a_pause_is_terminated_by_its_last_pid_and_moves_at_once(shop
     assert sim.stop(A) < 0.1
     sim.let_pass(0.1)
     assert list(running(sim)) == ["bob"]
+
+
+def test_a_takeover_that_has_missed_the_first_start_does_not_end_the_child_if_it_fails(shop):
+    sim = shop()
+    sim.on(C).init_takes = 1.0
+    sim.on(A).database_is_away = True
+    pids = []
+
+    def start():
+        pids.append(dynamic_supervisor.start_child("carts", (Cart, "ann"), node=C))
+
+    sim.call(B, process.spawn, start)
+    sim.let_pass(0.5)
+    sim.partition([A], [B, C])
+    sim.wait(lambda: pids and sim.on(A).inits)
+    sim.let_pass(0.1)
+    sim.on(A).database_is_away = False
+    sim.heal()
+    sim.let_pass(30.0)
+    assert sim.items("ann") == []

@@ -35,7 +35,7 @@ class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The fields of an entry that otpy 0.2 does not have."""
 
     born: float = 0.0  # when the child was added, in seconds since 1970; 0 if otpy 0.2 added it
-    ran: bool = False  # True from its first start on
+    ran: bool = False  # True once it has started, or a lost owner may have started it
     names: tuple[bytes, ...] = ()  # the names that it has taken in registries, see ``claim``
     failure: str | None = None  # why it does not run, although it has an owner
     kept: bytes | None = None  # the hand-off of a child that was given up

@@ -457,7 +457,10 @@ class Children(Table):
                 effects.append(Dropped(key, f"{lost.node} ended before it had handed it over"))
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
-            entry = replace(entry, facts=replace(entry.facts, failure=None, moved=moved))
+            # The lost owner may have started the child, so a failed start must no longer end it.
+            # A key's failure still goes to its caller, because the next request adds it again.
+            ran = entry.facts.ran or type(key) is not bytes
+            entry = replace(entry, facts=replace(entry.facts, ran=ran, failure=None, moved=moved))
             if self.agreed is not None:
                 self._assign(key, entry, self.me)
                 return lost
