@@ -18,6 +18,7 @@ from otpy.horde._machines.liveness import Liveness
 from otpy.horde._machines.registry import Names
 from otpy.horde._machines.supervisor import Children
 from otpy.horde._machines.table import Table
+from otpy.node import list_ as list_nodes
 from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
 from tests.horde.shop import add, close_shop, logged, name, open_shop, running
 from tests.testing.searches import Search, breaks_within
@@ -42,8 +43,9 @@ def redeploy(pause, options, alone):
     close_shop()
     process.sleep(pause)
     open_shop(**options)
+    is_cut_off = not list_nodes()  # as for some milliseconds after a long pause
     process.sleep(0.05)
-    if len(dynamic_supervisor.members("carts")) == 1:
+    if is_cut_off or len(dynamic_supervisor.members("carts")) == 1:
         alone.append(process.self_pid().node)
 
 
