@@ -420,7 +420,10 @@ class HordeServer(InternalServer[State]):
             state.changed[other] = None
 
     def _contest(self, state: State, key: Key, holder: Key) -> None:
-        loser = state.horde.children.contest(key, holder)
+        children = state.horde.children
+        pid = None if type(key) is bytes else children.last_pid.get(holder)
+        reason = None if pid is None else _reason(("already_started", pid))
+        loser = children.contest(key, holder, reason)
         if loser is not None:
             text = "has ended %s, such as %s, losing unsaved state: another child has the same name"
             state.reports.count(loser, text)

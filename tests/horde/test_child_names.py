@@ -246,3 +246,13 @@ def test_no_request_meets_an_empty_cart_while_the_nodes_stop_in_turn(shop, seed)
         sim.let_pass(0.05)
     assert len(answers) > 10
     assert all(answer == ["tea"] for answer in answers)
+
+
+def test_a_second_start_whose_node_is_lost_still_raises_already_started(shop):
+    sim = shop()
+    sim.cart("ann", C)
+    sim.pause(C)
+    with pytest.raises(AlreadyStarted) as caught:
+        sim.ask(B, "start_child", (Cart, "ann"), node=C)
+    sim.kill(C)
+    assert running(sim) == {"ann": [caught.value.pid]}

@@ -132,8 +132,11 @@ class Children(Table):
         entry = replace(self.entries[key][1], data=data, facts=Facts(time, True, moved=origin))
         self._put(key, entry if origin is None else replace(entry, owner=None, state="free"))
 
-    def terminate(self, key: Key) -> bool:
-        """End a child permanently; return whether there is such a child."""
+    def terminate(self, key: Key, reason: bytes | None = None) -> bool:
+        """End a child permanently; return whether there is such a child.
+
+        ``reason`` is for a caller that still waits for the child's start.
+        """
         entry = self.entry(key)
         if entry is None or entry.state in FINAL:
             return False
@@ -141,7 +144,8 @@ class Children(Table):
         if entry.state == "given_up":  # nothing runs, so its owner has nothing to do
             self._put(key, Entry(b"", entry.epoch + 1, entry.owner, "ended", facts=facts))
         else:
-            self._put(key, Entry(entry.spec, entry.epoch + 1, entry.owner, "ending", facts=facts))
+            ending = Entry(entry.spec, entry.epoch + 1, entry.owner, "ending", facts=facts)
+            self._put(key, replace(ending, data=reason))
         return True
 
     def revive(self, key: Key) -> bool:
@@ -276,7 +280,7 @@ class Children(Table):
 
     # Two children with one name.
 
-    def contest(self, key: Key, holder: Key) -> Key | None:
+    def contest(self, key: Key, holder: Key, reason: bytes | None = None) -> Key | None:
         """End a child of this node or the one that holds its name; return the loser.
 
         The holder runs, so it loses only against an older child that brings a hand-off.
@@ -286,7 +290,7 @@ class Children(Table):
             return None
         older = not 0 < other.facts.born < mine.facts.born
         loser = holder if mine.data is not None and older else key
-        return loser if self.terminate(loser) else None
+        return loser if self.terminate(loser, reason if loser == key else None) else None
 
     def replaced(self, key: Key, names: Iterable[bytes]) -> list[Key]:
         """Return the failing children whose names a child has taken with its start."""
@@ -486,7 +490,7 @@ class Children(Table):
         if key in self.local:
             self._assert(key, entry, effects)
         elif entry.state == "ending":
-            self._end(key, entry, entry.epoch)
+            self._end(key, entry, entry.epoch, entry.data)
         elif not self._is_confirmed(key, entry, taken_from, view, may, effects):
             return
         elif taken_from is not None or self.me not in view.able or self._is_over(entry):

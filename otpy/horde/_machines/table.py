@@ -174,7 +174,8 @@ class Table:
         self._set(key, new)
         born, _ = self.tombstones.pop(key, (None, None))
         if born is not None and new[1].facts.born <= born and new[1].state not in FINAL:
-            self._put(key, replace(new[1], epoch=new[1].epoch + 1, state="ending", pid=None))
+            ending = replace(new[1], epoch=new[1].epoch + 1, state="ending", pid=None, data=None)
+            self._put(key, ending)
 
     def _put(self, key: Key, entry: Entry) -> None:
         self.map.put(key, written(entry, None if entry.state == "ended" else self.named.get(key)))
