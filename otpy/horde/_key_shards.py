@@ -65,7 +65,9 @@ class Shards:
         self.placed_among: list[Pid] | None = None  # the owners for which no key is misplaced
         self.searched = 0  # the shards in which no active key is missing
         self.lost: str | None = None  # the node that was lost last
-        self.leaving: set[Pid] = set()  # the map may forget them before their end is known here
+        # The map may forget that a member has joined or is leaving before its end is known here.
+        self.joined: set[Pid] = set()
+        self.leaving: set[Pid] = set()
         self.returning: dict[str, float] = {}  # nodes that were found gone, and until when
         self.is_stranded = False  # True while no node that ``set_members`` names is within reach
 
@@ -158,6 +160,7 @@ class Shards:
         horde, me = self.horde, self.horde.pid
         children, exchange = horde.children, horde.replica.exchange
         others: dict[Pid, object] = {peer.pid: peer.met_at for peer in exchange.peers.values()}
+        self.joined = self.joined & self.directory.known | children.joined.keys()
         self.leaving = self.leaving & self.directory.known | children.leaving.keys()
         absent = [*self.directory.known, *exchange.away]
         if horde.options.quorum is not None:  # a node that this one has never met may run keys
@@ -186,7 +189,7 @@ class Shards:
                     why = f"{pid.node} ended before it had handed it over"
                     text = "has lost any unsaved state of %s, such as %s: " + why.replace("%", "%%")
                     self.state.reports.count(identity, text)
-        elif self.is_announced:
+        elif self.is_announced and pid in self.joined:
             text = "%s has lost the node %s, whose keys start again; any unsaved state is lost"
             LOG.warning(text, self.state.reports.title, pid.node)
 

@@ -357,6 +357,23 @@ def test_a_node_that_has_returned_to_the_majority_is_waited_for_again(shop):
     assert s.sim.wait(lambda: begun) > 20.0
 
 
+def test_a_member_that_stops_before_it_has_joined_is_no_loss(shop, caplog):
+    s = shop(hosts="ab")
+    fill(s)
+    s.sim.call(C, lambda: dynamic_supervisor.stop(dynamic_supervisor.start_link(name="carts")))
+    s.sim.let_pass(25.0)
+    assert "has lost" not in caplog.text
+
+
+def test_each_member_reports_a_killed_node(shop, caplog):
+    s = shop()
+    home, *_ = s.places()
+    s.sim.let_pass(0.5)
+    s.sim.kill(home)
+    s.sim.let_pass(25.0)
+    assert caplog.text.count(f"has lost the node {home}") == 2
+
+
 def test_a_graceful_stop_is_no_loss_if_the_map_forgets_the_node_early(shop, caplog):
     s = shop(SlowToStop)
     fill(s)
