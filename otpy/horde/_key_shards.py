@@ -107,8 +107,8 @@ class Shards:
                 own = self.horde.keys.get(key[1])
                 if own is not None and own.is_active and not children.is_listed(own.key):
                     rows.set_active(own.key, True)
-        for shard in rows.parcels.values():  # until ``settle`` has taken them, keys look missing
-            self.directory.ready &= ~(1 << shard)
+        # The keys of a parcel look missing until ``settle`` has taken it.
+        self.directory.ready &= ~rows.parcel_shards
         return others
 
     def note_use(self) -> None:

@@ -18,8 +18,9 @@ A key with a saved state repeats its last save, and its time does not run while 
 its queue. If the store fails or stands still, the unsaved changes go to another node instead.
 
 Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
-if the node runs out of time. Slow ones do not count, and get more collectors. On the last node, the
-keys that wait for a working store do count, because more of them would only slow it down.
+if the node runs out of time. Slow ones do not count, and get more collectors. Two kinds of slow
+keys do count, because more of them would slow each other down: those that have run all of their
+code, whose threads compete for locks, and on the last node those that wait for a working store.
 """
 
 from collections import deque
@@ -44,6 +45,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, SHUTDOWN, is_word
 
 AT_ONCE = 200  # children that move at a time
+BATCH = 50  # stopped keys that are passed on together while more children wait for their turn
 SLOW = 0.1  # seconds after which a child counts as slow
 SLOW_SAVE = 1.0  # seconds without any save after which unsaved changes go to another node
 TRAVEL_TIME = 1.5  # seconds before the program's deadline at which they do so in any case
@@ -193,6 +195,11 @@ class Moves:
             move.finished = not wants_restart(move.tenure.spec.restart, reason)
         self._end(move)
 
+    @property
+    def is_filling_batch(self) -> bool:
+        """True if ``take_over`` can wait for more children to stop, or else for the next check."""
+        return self.armed and bool(self.waiting) and 0 < len(self.over) < BATCH
+
     def take_over(self) -> list[Move]:
         """Return and forget the moves whose children have stopped."""
         over, self.over = self.over, []
@@ -227,8 +234,11 @@ class Moves:
         """Kill the children whose time is over, and send the hand-offs of slow ones ahead."""
         self.armed = False
         now, collecting = self.node.clock.now(), 0
-        slow = () if has_successor else (x for x, at in self.begun.items() if now - at >= SLOW)
-        self.queued = sum(_is_queued(move, now) for move in slow)
+        self.queued = sum(
+            self._is_ending(move) or (not has_successor and _is_queued(move, now))
+            for move, began in self.begun.items()
+            if now - began >= SLOW
+        )
         for move in self.begun:
             tenure, waited = move.tenure, now - move.since
             limit = tenure.spec.shutdown_timeout
@@ -251,6 +261,10 @@ class Moves:
         if self.suspended and collecting == len(self.collectors):
             more = min(collecting, len(self.suspended), MAX_COLLECTORS - collecting)
             self._add_collectors(more)
+
+    def _is_ending(self, move: Move) -> bool:
+        """Return whether a key has run all of its code, so that its exit signal is on the way."""
+        return move.has_finished and move.tenure.pid not in self.node.procs
 
     def _check_asked(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         if is_late or self.hand_off_timeout is None:
@@ -288,8 +302,8 @@ class Moves:
 
     def _check_stopping(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         key, is_key = move.tenure.key, hasattr(move.loop, "handed_off")
-        if move.has_finished and move.tenure.pid not in self.node.procs:
-            return  # the news of its end waits in the mailbox of a busy server
+        if self._is_ending(move):
+            return
         if waited >= SLOW and not move.secured and (data := move.data) is not None:
             move.secured = True
             if move.why != "no_quorum" and (move.loop is None or move.loop.proc.alive):

@@ -287,6 +287,8 @@ class HordeServer(InternalServer[State]):
                 self._reported(state, message)
             case Exit(Pid() as pid, reason) if pid in state.keys.direct:
                 state.keys.exited(pid, reason)
+                if state.moves.is_filling_batch:
+                    return None
             case Exit(Pid() as pid, _):
                 if pid not in state.runners:
                     return None

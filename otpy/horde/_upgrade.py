@@ -54,7 +54,7 @@ class OldMembers:
         if (tenure := horde.keys.get(identity)) is not None and tenure.started_as is not None:
             state.keys.enter(tenure)  # before its turn
         has_key = state.keys.has(identity) and not (entry and entry.state == "given_up")
-        is_packed = shard_of(identity) in horde.rows.parcels.values()
+        is_packed = shard_of(identity) in horde.rows.parcel_counts
         may_have_key = is_packed or identity in state.finder.adding
         is_known = any(pid.node == claimant for pid in self.pids)
         if has_key or may_have_key or not is_known or horde.away(self.node.clock.now()):

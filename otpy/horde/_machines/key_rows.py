@@ -8,6 +8,7 @@
 Nodes of otpy 0.3 pass these rows on, and ignore them.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -41,6 +42,8 @@ class KeyRows:
     def __init__(self, replicated: ReplicatedMap) -> None:
         self.map = replicated
         self.parcels: dict[Key, int] = {}  # the shard of each
+        self.parcel_counts = Counter[int]()  # by shard
+        self.parcel_shards = 0  # the set of shards that have a parcel
         self.active: Identities = {}
         self.packing: dict[int, list[Moved]] = {}  # by shard, until ``write``
         self.packed_bytes = 0
@@ -52,10 +55,10 @@ class KeyRows:
             if not is_tuple(key) or key[0] not in (PARCEL, ACTIVE):
                 others.append(key)
             elif not (versions := self.map.versions(key)):
-                self.parcels.pop(key, None)
+                self._forget_parcel(key)
                 self.active.pop(key[1], None)
             elif key[0] == PARCEL:
-                self.parcels[key] = versions[0].value[0]
+                self._add_parcel(key, versions[0].value[0])
             else:
                 self.active[key[1]] = None
         return others
@@ -82,20 +85,35 @@ class KeyRows:
         packing, self.packing, self.packed_bytes = self.packing, {}, 0
         for shard, keys in packing.items():
             key = PARCEL, unique()
-            self.parcels[key] = shard
+            self._add_parcel(key, shard)
             self.map.put(key, (shard, _encode(keys)))
 
     def take(self, shards: int) -> Iterator[Moved]:
         """Remove the parcels of a set of shards, and yield their keys."""
+        if not shards & self.parcel_shards:  # a server that stops asks after each of its keys
+            return
         for key in [key for key, shard in self.parcels.items() if shards >> shard & 1]:
             yield from self._read(key)
-            del self.parcels[key]
+            self._forget_parcel(key)
             self.map.delete(key)
 
     def waiting(self) -> Iterator[Moved]:
         """Yield the keys of all parcels."""
         for key in self.parcels:
             yield from self._read(key)
+
+    def _add_parcel(self, key: Key, shard: int) -> None:
+        if key not in self.parcels:
+            self.parcels[key] = shard
+            self.parcel_counts[shard] += 1
+            self.parcel_shards |= 1 << shard
+
+    def _forget_parcel(self, key: Key) -> None:
+        if (shard := self.parcels.pop(key, None)) is not None:
+            self.parcel_counts[shard] -= 1
+            if not self.parcel_counts[shard]:
+                del self.parcel_counts[shard]
+                self.parcel_shards &= ~(1 << shard)
 
     def _read(self, key: Key) -> list[Moved]:
         return _decode(self.map.versions(key)[0].value[1])
