@@ -16,49 +16,50 @@ from tests.work import counted
 
 class Staggered(Cart):
     def terminate(self, reason, items):
-        process.sleep(items[0] % 20 / 1000)
+        process.sleep(items[0] % 199 / 10_000)
 
 
 def keys_on(sim, node):
     return sum(place == node for _, place in processes(sim))
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("hosts", ["a", "ab"])
 def test_no_further_keys_stop_while_many_are_slow_to_send_their_exits(
     shop, monkeypatch, caplog, hosts
 ):
     """Threads that end compete for locks and the GIL, so more of them would slow all down."""
     s, late = shop(hosts=hosts), []
-    for key in range(60):
+    for key in range(3 * _moves.AT_ONCE * len(hosts)):
         s.call(A, 1, key)
     before = keys_on(s.sim, A)
-    monkeypatch.setattr(_moves, "AT_ONCE", 5)
     with monkeypatch.context() as patch:
         patch.setattr(KeyHost, "exited", lambda host, *exit: late.append((host.me, Exit(*exit))))
         s.stop_node(A)
         s.sim.let_pass(2.0)
-    assert 5 <= before - keys_on(s.sim, A) <= 10 < before
+    assert _moves.AT_ONCE <= before - keys_on(s.sim, A) <= 2 * _moves.AT_ONCE < before
     for server, message in late:
         server.put(message)
     s.sim.let_pass(1.0)
     assert (keys_on(s.sim, A), errors(caplog)) == (0, [])
 
 
+@pytest.mark.second_tier
 def test_keys_that_stop_one_after_another_are_passed_on_in_batches(shop, monkeypatch):
     s, batches, take_over = shop(Staggered, hosts="a"), [], _moves.Moves.take_over
-    for key in range(200):
+    for key in range(3 * _moves.AT_ONCE):
         s.call(A, key + 1, key)
 
     def recorded(moves):
-        batches.append(len(moves.over))
+        if moves.waiting and moves.over:
+            batches.append(len(moves.over))
         return take_over(moves)
 
-    monkeypatch.setattr(_moves, "AT_ONCE", 20)
     monkeypatch.setattr(_moves.Moves, "take_over", recorded)
     s.stop_node(A)
     s.sim.let_pass(1.0)
-    assert sum(batches) == 200
-    assert sum(size > 0 for size in batches) < 40
+    assert keys_on(s.sim, A) == 0
+    assert sum(batches) / len(batches) > 20
 
 
 def rows_with(*identities):
