@@ -19,8 +19,10 @@ its queue. If the store fails or stands still, the unsaved changes go to another
 
 Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
 if the node runs out of time. Slow ones do not count, and get more collectors. Two kinds of slow
-keys do count, because more of them would slow each other down: those that have run all of their
-code, whose threads compete for locks, and on the last node those that wait for a working store.
+keys do count, because more of them would slow each other down:
+
+- Keys that have ended, until their exit signals arrive. Their threads compete for locks.
+- On the last node, keys that wait for a working store.
 """
 
 from collections import deque
@@ -197,7 +199,7 @@ class Moves:
 
     @property
     def is_filling_batch(self) -> bool:
-        """True if ``take_over`` can wait for more children to stop, or else for the next check."""
+        """True while stopped keys may wait for a full batch. The next check ends that wait."""
         return self.armed and bool(self.waiting) and 0 < len(self.over) < BATCH
 
     def take_over(self) -> list[Move]:

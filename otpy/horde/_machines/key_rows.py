@@ -43,7 +43,7 @@ class KeyRows:
         self.map = replicated
         self.parcels: dict[Key, int] = {}  # the shard of each
         self.parcel_counts = Counter[int]()  # by shard
-        self.parcel_shards = 0  # the set of shards that have a parcel
+        self.parcel_shards = 0  # one bit for each shard that has a parcel
         self.active: Identities = {}
         self.packing: dict[int, list[Moved]] = {}  # by shard, until ``write``
         self.packed_bytes = 0
@@ -90,7 +90,7 @@ class KeyRows:
 
     def take(self, shards: int) -> Iterator[Moved]:
         """Remove the parcels of a set of shards, and yield their keys."""
-        if not shards & self.parcel_shards:  # a server that stops asks after each of its keys
+        if not shards & self.parcel_shards:  # the usual case, which needs no scan
             return
         for key in [key for key, shard in self.parcels.items() if shards >> shard & 1]:
             yield from self._read(key)
