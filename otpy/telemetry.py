@@ -172,7 +172,7 @@ EVENTS: dict[str, Event] = {
         metrics=("otpy_orphans_total",),
     ),
     "orphan_interrupted": Event(
-        meaning="An orphan that went on to compute was interrupted",
+        meaning="An orphan that went on working was interrupted",
         metadata={"pid": "the process", "reason": "the exit reason"},
     ),
     # Names and leaders.
@@ -393,6 +393,10 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "child_failing": (
         "the child and its supervisor",
         "A child with `backoff=` has failed three times in a row",
+    ),
+    "orphan_running": (
+        "the class or function",
+        "Its code still runs `orphan_grace` after its term, perhaps beside a successor",
     ),
     "mailbox_full": (
         "the process",

@@ -36,6 +36,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process
+from otpy.runtime.reports import stands_for_another
 from otpy.runtime.spawning import launch
 from otpy.terms.errors import ReceiveTimeout, StoreError, StoreRefused
 from otpy.terms.messages import Down, Notice
@@ -45,6 +46,7 @@ from otpy.terms.plain import name_text, pid_text
 from otpy.terms.reasons import KILL
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown, text_of
+from otpy.terms.values import type_of
 
 LOG = logger("otpy.election")
 START_TIMEOUT = 1.0  # seconds for which the start of a candidate waits for the first answer
@@ -72,10 +74,21 @@ class ElectedTerm(_term.Term):
         return not self.is_over and self.lease.valid()
 
     def is_lost(self) -> bool:
-        return not (self.has_resigned or self.lease.valid())
+        return not (self.has_resigned or self.lease._lasts())
 
     def check(self) -> None:
         process.send(self.elector, CheckHolder())
+
+    def watch_callback(self) -> None:
+        """Have the leader reported if it stays in a callback that it has begun in this term."""
+        holder = self.holder
+        loop: Any = holder.server
+
+        def runs() -> bool:
+            return holder.alive and holder.is_busy and loop.lease is self.lease
+
+        if loop is not None and not stands_for_another(type_of(loop.module)):
+            holder.node.old_terms.watch(holder, [self], runs)
 
 
 # Messages. ``elector`` names the sender, because any process can send such an object.
@@ -481,17 +494,25 @@ class Elector:
                 case Ended(term, why):
                     process.send(self.leader, LostTerm(self.pid, why))
                     self.surrendered(term, why)
-                    left = self.kept_until - self.now()
-                    self.limit_members(left if why == "resigned" else _term.HAND_OVER_TIME)
+                    self.limit_term(why)
 
-    def limit_members(self, seconds: float) -> None:
-        """Have the processes of a past term killed, in case the leader is too busy to end them."""
-        node = self.node
-        proc = node.procs.get(self.leader)
+    def held_term(self) -> ElectedTerm | None:
+        """Return the latest term that the candidate's process has begun."""
+        proc = self.node.procs.get(self.leader)
         term = None if proc is None else proc.term
-        if isinstance(term, ElectedTerm) and term.holder is proc and seconds < FOREVER:
-            due = node.clock.now() + seconds
-            node.timers.arm(due, node.new_ref(), None, action=term.kill)
+        return term if isinstance(term, ElectedTerm) and term.holder is proc else None
+
+    def limit_term(self, why: Why) -> None:
+        """Prepare for a leader that is too busy to end its term: report it, and kill its tasks."""
+        node = self.node
+        term = self.held_term()
+        reserved = self.kept_until - self.now() if why == "resigned" else 0.0
+        if term is None or reserved == FOREVER:
+            return
+        free_at = node.clock.now() + reserved
+        kill_at = free_at if why == "resigned" else free_at + _term.HAND_OVER_TIME
+        node.timers.arm(free_at, node.new_ref(), None, action=term.watch_callback)
+        node.timers.arm(kill_at, node.new_ref(), None, action=term.kill)
 
     def check_token(self, token: int | None) -> None:
         """Warn if a term, of any candidate, has a smaller token than the one seen before it."""

@@ -224,6 +224,8 @@ class LeaderLoop(Loop):
         proc, term = self.proc, self.proc.term
         done = partial(proc.node.delivery.put_message, item.elector, Surrendered())
         if term is None or not term.close():
+            if term is not None:
+                term.is_released = True
             done()
             return
         # A follower must not take the end of its tasks for a failure, and start them again.

@@ -24,6 +24,14 @@ groups:
         annotations:
           summary: "{{ $value }} processes lead {{ $labels.election }}"
           description: "`otpy names` shows who they are, and which nodes do not see each other."
+      - alert: OtpyOrphanRuns
+        # Only one process leads, but the code of an earlier leader has not stopped.
+        expr: otpy_problem_seconds{kind="orphan_running",level="error"}
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.subject }} still runs after its term"
+          description: "`otpy ls` shows its stack. Restart {{ $labels.instance }} to stop it."
       - alert: OtpyProblemLasts
         # The problem's own age takes the place of `for`, so a missed scrape does not start it anew.
         expr: otpy_problem_seconds{level="warning",kind!="cron_ledger"} > 60

@@ -71,6 +71,11 @@ class Deadlocks:
         finally:
             self._helped.pop(thread, None)
 
+    def thread_working_for(self, proc: Process) -> Thread | None:
+        """Return the thread that is in ``working_for(proc)``, if there is one."""
+        helpers = self._helped.copy().items()
+        return next((thread for thread, (helped, _) in helpers if helped is proc), None)
+
     def _watch(self, child: Pid, stopper: Pid) -> None:
         if child in self.node.procs:
             self._stoppers[child] = stopper

@@ -19,7 +19,7 @@ from otpy.runtime.process_state import Leave, Process
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_shutdown, is_word
 from otpy.terms.signals import DownSignal, ExitSignal, UnlinkSignal
 from otpy.terms.texts import shown
 
@@ -32,13 +32,25 @@ PAUSES = Doubling(0.001, 0.05)  # seconds between two checks of the members that
 class Term:
     """One term of a holder. Any thread may use it, so loops run over copies of its dicts."""
 
-    __slots__ = ("elsewhere", "holder", "is_over", "members", "name", "outer", "unfinished")
+    __slots__ = (
+        "elsewhere",
+        "holder",
+        "is_over",
+        "is_released",
+        "members",
+        "name",
+        "outer",
+        "unfinished",
+        "was_lost",
+    )
 
     def __init__(self, holder: Process, name: Any) -> None:
         self.holder = holder
         self.name = name
         self.outer: Term | None = holder.term  # the term in which the holder works
         self.is_over = False
+        self.was_lost = False  # ``is_lost()`` at the moment of its end
+        self.is_released = False  # True once a successor no longer waits for it
         self.members: dict[Process, Process] = {}  # the starter of each member
         self.unfinished: dict[Process, None] = {}  # dead members whose code may still run
         self.elsewhere: dict[Pid, Process] = {}  # the owners of linked tasks on other nodes
@@ -116,8 +128,20 @@ class Term:
 
     def close(self) -> bool:
         """Mark the term as over; return whether anything is left for ``end``."""
+        if not self.is_over:
+            self.was_lost = self.is_lost()
         self.is_over = True
         return bool(self.members or self.elsewhere or self.running())
+
+    def is_finished(self) -> bool:
+        """Return whether the holder has ended it by its own choice, as with ``Stop("normal")``."""
+        reason = self.holder.reason
+        return not self.was_lost and is_shutdown(reason) and not is_word(reason, SHUTDOWN)
+
+    def may_have_successor(self) -> bool:
+        """Return whether another process may do the holder's work by now."""
+        holder = self.holder
+        return self.is_released or self.is_lost() or holder.pid not in holder.node.procs
 
     def end(self, done: Callable[[], None]) -> None:
         """End the members; call ``done()`` on the kernel's thread when a successor may begin."""
@@ -125,7 +149,7 @@ class Term:
 
     def kill(self) -> None:
         """Kill the members, because their time has expired. The holder gets no exit signal."""
-        self.is_over = True
+        self.close()
         living = [proc for proc in self.members.copy() if proc.alive]
         if living:
             pids = ", ".join(repr(proc.pid) for proc in living[:10])
@@ -277,6 +301,7 @@ class _Ending:
         for proc in term.running():
             if proc.part_of is None:  # else the holder has reported it
                 node.orphans.name_part(holder.pid, proc.offload_tag or proc.pid, [term.name])
+        term.is_released = True
         self.done()
 
     def signal(self, starter: Process, proc: Process) -> None:

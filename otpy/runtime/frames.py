@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from otpy.runtime.interrupt import callers_of, frames_of, frames_within
+from otpy.runtime.interrupt import all_stacks, callers_of, frames_of, frames_within
 from otpy.runtime.process_state import Process, is_task
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.source_lines import MAX_PLACES, OTPY, place
@@ -13,6 +13,7 @@ from otpy.runtime.threads import ThreadProcess
 
 if TYPE_CHECKING:
     import asyncio
+    from concurrent.futures import Future
 
 
 def frames(proc: Process) -> Iterator[FrameType]:
@@ -38,15 +39,15 @@ def frames_now(proc: Process) -> list[FrameType]:
 
 
 def is_frame_of_loop(frame: FrameType) -> bool:
-    """Return whether a frame belongs to otpy, or to the beginning of a thread."""
+    """Return whether a frame belongs to otpy, or to the beginning of a thread or its job."""
     file, function = frame.f_code.co_filename, frame.f_code.co_name
     begins = function in ("run", "_bootstrap", "_bootstrap_inner")
-    return file.startswith(OTPY) or (begins and file == threading.__file__)
+    return file.startswith(OTPY) or (begins and file == threading.__file__) or _runs_job(frame)
 
 
 def user_places(stack: list[FrameType]) -> list[str]:
     """Return the texts for the frames of a stack that otpy has called, the innermost first."""
-    while stack and not stack[-1].f_code.co_filename.startswith(OTPY):
+    while stack and not (stack[-1].f_code.co_filename.startswith(OTPY) or _runs_job(stack[-1])):
         stack = stack[:-1]
     own = [place(one.f_code, one.f_lineno) for one in stack if not is_frame_of_loop(one)]
     half = MAX_PLACES // 2  # the ends of a deep stack matter: the user's code, and the wait
@@ -65,3 +66,16 @@ def frames_of_task(task: "asyncio.Task[Any] | None") -> list[FrameType]:
             found.insert(0, frame)
         coro = getattr(coro, "cr_await", None)
     return found
+
+
+def frames_of_job(job: "Future[Any]") -> list[FrameType]:
+    """Return the frames of the thread that runs a job of a ``ThreadPoolExecutor``."""
+    for stack in all_stacks():
+        for frame in filter(_runs_job, stack):
+            if getattr(frame.f_locals.get("self"), "future", None) is job:
+                return stack
+    return []
+
+
+def _runs_job(frame: FrameType) -> bool:
+    return frame.f_code.co_qualname == "_WorkItem.run"

@@ -9,9 +9,7 @@ interrupted, so it leaves no lock held. No call is interrupted either, so a lock
 takes just before a ``try`` is released, too.
 
 - Python 3.12 and later: ``sys.monitoring`` watches the user's functions that are on the stack. The
-  thread itself raises the exception when one of them starts another loop iteration or begins. It
-  does so at the loop's first instruction, because an exception from the jump event itself bypasses
-  the function's own ``except``, ``finally`` and ``with``.
+  thread itself raises the exception when one of them starts another loop iteration or begins.
 - Python 3.11: ``PyThreadState_SetAsyncExc``, if the thread waits for the GIL at such a place. This
   version of the interpreter then raises the exception at once. Checking and setting are one C call,
   so the thread cannot move in between. A loop cannot be ended this way if at every check it is
@@ -20,6 +18,9 @@ takes just before a ``try`` is released, too.
 Orphans (``orphans.py``) are interrupted by the second method on 3.12, too, because the few tool ids
 of ``sys.monitoring`` are not spent on them. From 3.13 on a thread no longer checks for exceptions
 when it gets the GIL, so only the first method works.
+
+A thread that mostly sleeps gets a ``PendingExit``, which stays until the thread next runs any
+function of the user. That uses the first method, or a trace function on Python 3.11.
 """
 
 import gc
@@ -28,13 +29,15 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import accumulate, chain, repeat, starmap, tee
 from operator import attrgetter, itemgetter, mul
 from traceback import FrameSummary, StackSummary
 from types import CodeType, FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
+from otpy.runtime._loop_places import BACKWARD_JUMPS, loop_places
+from otpy.runtime._thread_states import call_on_thread
 from otpy.runtime.marks import begins_process, expects_exit, uninterrupted
 from otpy.runtime.reports import function_name, server_class, user_function
 from otpy.runtime.source_lines import OTPY
@@ -43,6 +46,7 @@ from otpy.terms.errors import Interruption, ProcessExit
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
     from otpy.runtime.scheduler import Scheduler
+    from otpy.runtime.threads import ThreadProcess
 
 
 # Reading the stack of a thread: does it run user code, and may the process be ended there?
@@ -84,11 +88,6 @@ current_frames = sys._current_frames  # documented
 # or swallow the exception.
 SPARED = frozenset(("__exit__", "__aexit__", "__del__"))
 INTERRUPT_INTERVAL = 0.002  # seconds between attempts to end a process
-_JUMPS = frozenset(
-    number
-    for name, number in opcode.opmap.items()
-    if "JUMP_BACKWARD" in name and "NO_INTERRUPT" not in name
-)
 _RESUME = opcode.opmap.get("RESUME", -1)
 
 
@@ -97,9 +96,14 @@ def frames_of(thread: threading.Thread | None) -> list[FrameType]:
     return [] if thread is None else callers_of(_top_frames().get(thread.ident or 0))
 
 
+def all_stacks() -> Iterator[list[FrameType]]:
+    """Yield the frames of each thread, the innermost first."""
+    return map(callers_of, _top_frames().values())
+
+
 def frames_within(outer: FrameType) -> list[FrameType]:
     """Return the frames of the thread that runs ``outer``, from the innermost to that one."""
-    for stack in map(callers_of, _top_frames().values()):
+    for stack in all_stacks():
         if outer in stack:
             return stack[: stack.index(outer) + 1]
     return []
@@ -151,6 +155,8 @@ def shown_stack(frames: list[FrameType]) -> list[str]:
 
 def package_of(thing: Any) -> str:
     """Return the top-level package of a class or function."""
+    if type(thing) is partial:
+        return package_of(thing.func)  # pyright: ignore[reportUnknownMemberType]
     return str(getattr(thing, "__module__", None) or "").partition(".")[0]
 
 
@@ -344,13 +350,16 @@ def _stands_safe(frames: list[FrameType]) -> bool:
 
     At a backward jump and at a function's beginning, only that check can release the GIL.
     """
-    code, at = frames[0].f_code, frames[0].f_lasti
-    if at < 0:
-        return False
-    bytecode = code.co_code
-    if bytecode[at] == _RESUME:
-        return bytecode[at + 1] == 0 and not _spared(frames)
-    return bytecode[at] in _JUMPS
+    top = frames[0]
+    if _is_beginning(top):
+        return not _spared(frames)
+    return top.f_lasti >= 0 and top.f_code.co_code[top.f_lasti] in BACKWARD_JUMPS
+
+
+def _is_beginning(frame: FrameType) -> bool:
+    """Return whether a function is at its beginning; a generator that resumes is not."""
+    at = frame.f_lasti
+    return at >= 0 and tuple(frame.f_code.co_code[at : at + 2]) == (_RESUME, 0)
 
 
 def _spared(frames: Iterable[FrameType]) -> bool:
@@ -358,102 +367,198 @@ def _spared(frames: Iterable[FrameType]) -> bool:
     return any(outer.f_code.co_name in SPARED for outer in frames)
 
 
+class PendingExit:
+    """An exception that a thread is to raise itself, at the next safe place in the user's code."""
+
+    def __init__(self, target: Target, turn: int, package: str, reason: Any) -> None:
+        self.target = target
+        self.ident = target.thread.ident if target.thread else None
+        self.turn = turn
+        self.package = package
+        self.reason = reason
+        self.is_raised = False
+        self.is_cancelled = False
+
+    def own_frames(self, frames: list[FrameType]) -> list[FrameType]:
+        """Return those frames of the thread's stack that run the user's code."""
+        self.package = own_package(frames, self.package)
+        return [frame for frame in frames if is_own(frame, self.package)]
+
+    def function_begins(self, frame: FrameType) -> None:
+        """Raise the exception at the beginning of a function, if that is safe."""
+        if is_own(frame, self.package) and not _spared(outwards(frame)):
+            self.raise_in(frame)
+
+    def raise_in(self, frame: FrameType) -> None:
+        """Raise the exception in a frame of the user, if the process may be ended there."""
+        if self.is_raised or self.is_cancelled or self.target.turn != self.turn:
+            return
+        # A new thread may have the id of one that has ended.
+        if self.target.thread is threading.current_thread() and may_end(outwards(frame)):
+            self.is_raised = True
+            raise exit_class(self.reason)
+
+
 if sys.version_info >= (3, 12):
     MONITORING = sys.monitoring
+    EVENTS = MONITORING.events
     TOOLS = (4, 3)  # ids that Python reserves for no kind of tool
+
+    class PendingExits:
+        """Pending exits that share one tool id of ``sys.monitoring``, while there are any."""
+
+        def __init__(self) -> None:
+            self._tool: int | None = None
+            self._exits: dict[int | None, PendingExit] = {}  # by the id of the thread
+            self._places: dict[int, tuple[CodeType, frozenset[int]]] = {}  # by the id of the code
+            self._packages: frozenset[str] = frozenset()  # all of their functions are watched
+            self._own_codes: set[int] = set()  # the ids of those functions that have run
+
+        def watch_stack(self, pending: PendingExit) -> bool:
+            """Watch the user's functions on the thread's stack; False if no tool id is free."""
+            tool = self._tool = self._tool or self._take_tool()
+            if tool is None:
+                return False
+            self._exits[pending.ident] = pending
+            for frame in pending.own_frames(frames_of(pending.target.thread)):
+                code = frame.f_code
+                if id(code) not in self._places:
+                    self._places[id(code)] = code, loop_places(code)
+                    MONITORING.set_local_events(tool, code, EVENTS.INSTRUCTION | EVENTS.PY_START)
+            return True
+
+        def watch_thread(self, pending: PendingExit, proc: "ThreadProcess") -> bool:
+            """Do as ``watch_stack``, and also watch the functions that a library may call."""
+            if not self.watch_stack(pending) or self._tool is None:
+                return False
+            if pending.package not in self._packages:
+                self._packages |= {pending.package}
+                MONITORING.set_events(self._tool, EVENTS.PY_START)
+                MONITORING.restart_events()  # ``_begun`` may have disabled them in this package
+            return True
+
+        def _take_tool(self) -> int | None:
+            for tool in TOOLS:
+                try:
+                    MONITORING.use_tool_id(tool, "otpy watchdog")
+                except ValueError:
+                    continue  # another tool uses this id
+                MONITORING.register_callback(tool, EVENTS.PY_START, self._begun)
+                MONITORING.register_callback(tool, EVENTS.INSTRUCTION, self._reached)
+                return tool
+            return None
+
+        def _reached(self, code: CodeType, at: int) -> object:
+            _, places = self._places.get(id(code), (code, None))
+            if places is not None and at not in places:
+                return MONITORING.DISABLE
+            if places and (pending := self._exits.get(threading.get_ident())):
+                pending.raise_in(sys._getframe(1))
+            return None
+
+        def _begun(self, code: CodeType, at: int) -> object:
+            frame = sys._getframe(1)
+            if pending := self._exits.get(threading.get_ident()):
+                pending.function_begins(frame)
+            if id(code) in self._places or id(code) in self._own_codes:
+                return None
+            if not any(is_own(frame, package) for package in self._packages):
+                return MONITORING.DISABLE  # so that libraries run at full speed on all threads
+            self._own_codes.add(id(code))
+            return None
+
+        def cancel(self, pending: PendingExit) -> None:
+            """Stop watching for an exit; release the tool id with the last one."""
+            pending.is_cancelled = True
+            if self._exits.get(pending.ident) is pending:
+                del self._exits[pending.ident]
+            tool = self._tool
+            if self._exits or tool is None:
+                return
+            MONITORING.register_callback(tool, EVENTS.PY_START, None)
+            MONITORING.register_callback(tool, EVENTS.INSTRUCTION, None)
+            for code, _ in self._places.values():
+                MONITORING.set_local_events(tool, code, 0)
+            if self._packages:
+                MONITORING.set_events(tool, 0)
+                MONITORING.restart_events()  # for the next user of the id
+            MONITORING.free_tool_id(tool)
+            self._tool = None
+            self._places = {}
+            self._packages = frozenset()
+            self._own_codes = set()
 
     class MonitoringInterrupter:
         """Lets the thread itself raise the exception, at the next safe place."""
 
         def __init__(self, target: Target) -> None:
             self.target = target
-            self._tool: int | None = None
-            self._codes: list[CodeType] = []
-            self._aim: tuple[int, str, Any] | None = None
-            self._raised = False
-            self._round: tuple[CodeType, int] | None = None  # where a loop's next iteration begins
+            self._exits = PendingExits()
+            self._pending: PendingExit | None = None
 
         def interrupt(self, turn: int, package: str, reason: Any) -> bool:
             """See ``Interrupter``."""
-            if self._aim is None and not self._arm(turn, package, reason):
-                return False
-            if not self._raised:
-                self._watch(package)
-            return self._raised
-
-        def _arm(self, turn: int, package: str, reason: Any) -> bool:
-            for tool in TOOLS:
-                try:
-                    MONITORING.use_tool_id(tool, "otpy watchdog")
-                except ValueError:
-                    continue  # another tool uses this id
-                self._tool, self._aim, self._raised = tool, (turn, package, reason), False
-                events = MONITORING.events
-                MONITORING.register_callback(tool, events.JUMP, self._jumped)
-                MONITORING.register_callback(tool, events.PY_START, self._begun)
-                MONITORING.register_callback(tool, events.INSTRUCTION, self._went_round)
-                return True
-            return False  # all ids are taken; the next call tries again
-
-        def _watch(self, package: str) -> None:
-            """Watch the user's functions that are on the stack now."""
-            assert self._tool is not None
-            events = MONITORING.events
-            frames = frames_of(self.target.thread)
-            package = own_package(frames, package)
-            for frame in frames:
-                code = frame.f_code
-                if code not in self._codes and is_own(frame, package):
-                    self._codes.append(code)
-                    MONITORING.set_local_events(self._tool, code, events.JUMP | events.PY_START)
-
-        def _jumped(self, code: CodeType, at: int, to: int) -> None:
-            if to <= at and self._tool is not None and self._is_meant(sys._getframe(1)):
-                self._round = (code, to)
-                events = MONITORING.events
-                wanted = events.JUMP | events.PY_START | events.INSTRUCTION
-                MONITORING.set_local_events(self._tool, code, wanted)
-
-        def _went_round(self, code: CodeType, at: int) -> None:
-            begins, self._round = (code, at) == self._round, None
-            if begins:
-                self._raise(sys._getframe(1))
-            elif self._tool is not None:
-                events = MONITORING.events
-                MONITORING.set_local_events(self._tool, code, events.JUMP | events.PY_START)
-
-        def _begun(self, code: CodeType, at: int) -> None:
-            frame = sys._getframe(1)
-            if not _spared(outwards(frame)):
-                self._raise(frame)
-
-        def _is_meant(self, frame: FrameType) -> bool:
-            """Return whether the current thread is the target, and may be ended in this frame."""
-            thread, aim = self.target.thread, self._aim
-            if aim is None or self._raised or thread is None:
-                return False
-            if threading.get_ident() != thread.ident or self.target.turn != aim[0]:
-                return False
-            return may_end(outwards(frame))
-
-        def _raise(self, frame: FrameType) -> None:
-            """Raise the exception if the current thread is the target; any thread may get here."""
-            if self._is_meant(frame) and self._aim is not None:
-                self._raised = True
-                raise exit_class(self._aim[2])
+            if self._pending is None:
+                self._pending = PendingExit(self.target, turn, package, reason)
+            if not self._pending.is_raised:
+                self._exits.watch_stack(self._pending)
+            return self._pending.is_raised
 
         def cancel(self) -> None:
             """Stop watching and release the tool id."""
-            tool, self._tool, self._aim = self._tool, None, None
-            codes, self._codes = self._codes, []
-            if tool is None:
-                return
-            for code in codes:
-                MONITORING.set_local_events(tool, code, 0)
-            MONITORING.register_callback(tool, MONITORING.events.JUMP, None)
-            MONITORING.register_callback(tool, MONITORING.events.PY_START, None)
-            MONITORING.register_callback(tool, MONITORING.events.INSTRUCTION, None)
-            MONITORING.free_tool_id(tool)
+            if self._pending is not None:
+                self._exits.cancel(self._pending)
+                self._pending = None
+
+else:
+
+    class PendingExits:
+        """Pending exits, each with a trace function on its thread."""
+
+        def watch_thread(self, pending: PendingExit, proc: "ThreadProcess") -> bool:
+            """Trace the thread; return False if that is not possible."""
+            tracer = _Tracer(pending)
+            tracer.watch(frames_of(proc.thread))  # so that the very next instruction is an event
+            with proc.lock:  # a thread takes it after ``body_over`` is set, and before it ends
+                if proc.thread_state is None or proc.body_over:
+                    return False
+                call_on_thread(proc.thread_state, tracer.install)
+            return True
+
+        def cancel(self, pending: PendingExit) -> None:
+            """Let the trace function remove itself."""
+            pending.is_cancelled = True
+
+    class _Tracer:
+        """The trace functions of one thread. Python removes them when one raises."""
+
+        def __init__(self, pending: PendingExit) -> None:
+            self.pending = pending
+
+        def watch(self, frames: list[FrameType]) -> None:
+            for frame in self.pending.own_frames(frames):
+                frame.f_trace = partial(self._reached, loop_places(frame.f_code))
+                frame.f_trace_opcodes = True
+
+        def install(self, frame: FrameType) -> None:
+            sys.settrace(self._begun)
+            self.watch(list(outwards(frame)))
+            if _is_beginning(frame):  # this hook cannot raise, so the next event does
+                frame.f_trace = self._first_step
+
+        def _first_step(self, frame: FrameType, event: str, _: object) -> None:
+            frame.f_trace = None
+            self.pending.function_begins(frame)
+
+        def _begun(self, frame: FrameType, event: str, _: object) -> None:
+            if self.pending.is_cancelled:
+                sys.settrace(None)
+            elif _is_beginning(frame):
+                self.pending.function_begins(frame)
+
+        def _reached(self, places: frozenset[int], frame: FrameType, event: str, _: object) -> None:
+            if event == "opcode" and frame.f_lasti in places:
+                self.pending.raise_in(frame)
 
 
 def orphan_interrupter(target: Target) -> Interrupter:

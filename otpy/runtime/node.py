@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from otpy.runtime._current import THREAD, forked_from, running_loop
 from otpy.runtime._deadline import Deadline
 from otpy.runtime._deadlocks import Deadlocks
+from otpy.runtime._old_terms import OldTerms
 from otpy.runtime._patched import why_no_threads
 from otpy.runtime._stalls import Stalls
 from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
@@ -79,8 +80,10 @@ class Node:
     **Orphans**, which ``node.orphans`` lists, are threads that run on after their process has
     ended. One that still computes after ``orphan_grace`` is interrupted once, unless its class has
     ``interrupt="never"`` or the thread is borrowed: the main thread, an event loop's, or one in
-    ``attached`` or ``process.blocking``. A node that stops waits for all its orphans together, for
-    ``orphan_grace`` at most.
+    ``attached`` or ``process.blocking``. The orphan of a lost term is interrupted even if it mostly
+    sleeps, and is the problem ``orphan_running`` until it has ended. Without ``watchdog`` no orphan
+    is interrupted. A node that stops waits for all its orphans together, for ``orphan_grace`` at
+    most.
 
     A killed process keeps its names in the cluster, and its links and monitors wait, while these
     still work for it: linked processes that end with it, the children of its tree, and threads that
@@ -93,7 +96,8 @@ class Node:
     reported but cannot be ended:
 
     - a call into C that does not return;
-    - on Python 3.11, a loop that is inside such a call whenever otpy checks, as one that sleeps;
+    - on Python 3.11, a loop that is inside such a call whenever otpy checks, as one that sleeps,
+      unless its term is lost;
     - code that otpy calls outside a process's own work: a log or telemetry handler, the ``close``
       of a resource, the ``__eq__`` or ``__repr__`` of a value.
     """
@@ -156,6 +160,7 @@ class Node:
         self.resources = ResourceTable(self)
         self.disposal = Disposal(name, scheduler is not None)
         self.orphans = Orphans(self)
+        self.old_terms = OldTerms(self)
         self.pool: Jobs = Pool(f"otpy-blocking-{name}")
         self.simulated = scheduler is not None
         self.kernel = scheduler or Scheduler(f"otpy-kernel-{name}", self.clock)
@@ -274,6 +279,7 @@ class Node:
         if self.watchdog is not None:
             self.watchdog.stop(timeout)
         self.orphans.join(min(timeout, self.orphan_grace))
+        self.orphans.close()
         if self._loop is not None:
             self._loop.stop(timeout)
         if not self.simulated:

@@ -11,17 +11,21 @@ This is an unusual measure (``interrupt.py`` says why), so these limits apply:
 - Only a thread that otpy has started, and that works for this process alone, is interrupted. The
   main thread, a web worker's, an event loop's and one that runs ``process.blocking`` never are.
 - The thread's CPU clock must still advance, because a blocked thread does no harm and would not
-  notice the exception.
+  notice the exception. That does not hold for the orphan of a lost term (``_old_terms.py``), which
+  is interrupted whenever it wakes up.
 - A class with ``interrupt="never"`` is exempt.
 - An orphan that catches the exception is not interrupted again.
 """
 
 import threading
 import time
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime.interrupt import (
     INTERRUPT_INTERVAL,
+    PendingExit,
+    PendingExits,
     frames_of,
     orphan_interrupter,
     package_of_process,
@@ -47,13 +51,16 @@ MAX_ATTEMPTS = 50  # attempts to find a thread where it can be interrupted, in o
 class _Case:
     """The state of an orphan: its time of death, its last CPU time, and when to check it next."""
 
-    __slots__ = ("at", "cpu", "died", "names", "pause")
+    __slots__ = ("at", "cpu", "died", "has_lost_term", "is_exempt", "is_reported", "names", "pause")
 
     def __init__(self, died: float, at: float) -> None:
         self.died = died
         self.at = at
         self.pause = PAUSES.first
-        self.cpu: float | None = None  # seconds; None until it has been reported
+        self.cpu: float | None = None  # seconds
+        self.is_reported = False
+        self.is_exempt = False  # True if it must not be interrupted, or not again
+        self.has_lost_term = False
         self.names: list[Any] = []  # its former names in the cluster, which are free now
 
 
@@ -63,14 +70,19 @@ class Orphans(dict[Pid, "ThreadProcess"]):
     def __init__(self, node: "Node") -> None:
         super().__init__()
         self._node = node
-        self._cases: dict[Pid, _Case] = {}  # only of orphans that still need checks
+        self._cases: dict[Pid, _Case] = {}
+        self._pending: dict[Pid, tuple[ThreadProcess, PendingExit]] = {}
+        self._exits = PendingExits()
         self._died: dict[Pid, float] = {}  # for each orphan, by ``time.monotonic``
         self._checking = threading.Lock()
+        self._watching = threading.Lock()  # guards the pending exits
 
     def add(self, proc: "ThreadProcess") -> None:
         """Add a process that has died while its thread may still run its code."""
         now = self._node.clock.now()
-        self._cases[proc.pid] = _Case(now, now + self._node.orphan_grace)
+        case = _Case(now, now + self._node.orphan_grace)
+        case.is_exempt = _forbids(proc)
+        self._cases[proc.pid] = case
         self._died[proc.pid] = time.monotonic()
         self[proc.pid] = proc
 
@@ -88,12 +100,13 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
         ``who`` is the pid of the process that runs the code, or the number of a pool call.
         """
-        proc = self.get(who)
-        if proc is not None:
-            now = self._node.clock.now()
-            case = _Case(now - self._node.orphan_grace, now)
+        case = self._cases.get(who)
+        if case is not None:
             case.names = names
-            self._cases[who] = case
+            case.is_reported = False
+            case.pause = PAUSES.first
+            case.at = self._node.clock.now()
+            case.died = case.at - self._node.orphan_grace
         elif type(who) is int:
             LOG.warning(
                 "A thread of the pool still runs code for %r, which has ended; its names %r are "
@@ -111,12 +124,27 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         with self._checking:
             for pid, case in list(self._cases.items()):
                 proc = self.get(pid)
-                if proc is None or not case.names or case.cpu is not None:
+                if proc is None or not case.names or case.is_reported:
                     continue
                 while not (found := self._successors(proc, case)) and time.monotonic() < until:
                     time.sleep(POLL_INTERVAL)
                 self._report(proc, self._node.clock.now() - case.died, case.names, found)
-                self._cases.pop(pid, None)
+                case.is_reported = True
+
+    def interrupt_when_awake(self, pid: Pid) -> None:
+        """Have the orphan of a lost term interrupted when it next runs the user's code."""
+        case = self._cases.get(pid)
+        if case is not None and not case.has_lost_term:
+            case.has_lost_term = True
+            case.at = self._node.clock.now()
+
+    def close(self) -> None:
+        """Stop watching threads, because the node has stopped."""
+        with self._watching:
+            for _, pending in self._pending.values():
+                self._exits.cancel(pending)
+            self._pending.clear()
+            self._cases.clear()
 
     def drop(self, pid: Pid) -> None:
         """Remove an orphan, because its thread has ended."""
@@ -126,7 +154,9 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
     def wait(self, now: float) -> float:
         """Return the seconds until the next check is due; infinite if there is none."""
-        first = min((case.at for case in list(self._cases.values())), default=float("inf"))
+        if self._spent_exits():
+            return 0.0
+        first = min((case.at for case in list(self._cases.values())), default=inf)
         return max(0.0, first - now)
 
     def join(self, seconds: float) -> None:
@@ -140,6 +170,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         if not self._checking.acquire(blocking=False):
             return  # an earlier check is still running
         try:
+            self._collect_exits()
             for pid, case in list(self._cases.items()):
                 proc = self.get(pid)
                 if case.at <= now and proc is not None:
@@ -150,28 +181,49 @@ class Orphans(dict[Pid, "ThreadProcess"]):
     def _check(self, proc: "ThreadProcess", case: _Case, now: float) -> None:
         case.at = now + case.pause
         cpu = cpu_seconds(proc)
-        if case.cpu is None:
+        if case.has_lost_term and not case.is_exempt:
+            case.is_exempt = self._add_exit(proc)
+        if not case.is_reported:
             successors = self._successors(proc, case)
             if case.names and not successors and now - case.died < SUCCESSOR_TIMEOUT:
                 return
             self._report(proc, now - case.died, case.names, successors)
-            if cpu is None or _forbids(proc):
-                self._cases.pop(proc.pid, None)
-            case.cpu = cpu
-        elif cpu is None:
-            self._cases.pop(proc.pid, None)
-        elif cpu > case.cpu:
-            case.cpu = cpu
-            self._interrupt(proc)
+            case.is_reported = True
+        elif cpu is not None and case.cpu is not None and cpu > case.cpu and not case.is_exempt:
+            self._interrupt(proc, case)
         else:
             case.pause = PAUSES.after(case.pause)
+        case.cpu = cpu
 
-    def _interrupt(self, proc: "ThreadProcess") -> None:
+    def _add_exit(self, proc: "ThreadProcess") -> bool:
+        """Give a thread its pending exit; return whether that was possible."""
+        pending = PendingExit(proc, proc.turn, package_of_process(proc), proc.reason)
+        with self._watching:
+            if proc.pid not in self._cases or not self._exits.watch_thread(pending, proc):
+                return False
+            self._pending[proc.pid] = proc, pending
+            return True
+
+    def _spent_exits(self) -> "list[tuple[ThreadProcess, PendingExit]]":
+        """Return the pending exits that have been raised, or whose threads have ended."""
+        entries = list(self._pending.values())
+        return [(proc, pending) for proc, pending in entries if pending.is_raised or proc.body_over]
+
+    def _collect_exits(self) -> None:
+        for proc, pending in self._spent_exits():
+            with self._watching:
+                self._exits.cancel(pending)
+                self._pending.pop(proc.pid, None)
+            if pending.is_raised:
+                self._interrupted(proc)
+
+    def _interrupt(self, proc: "ThreadProcess", case: _Case) -> None:
         package = package_of_process(proc)
         ended_by = orphan_interrupter(proc)
         try:
             for _ in range(MAX_ATTEMPTS):
                 if ended_by.interrupt(proc.turn, package, proc.reason):
+                    case.is_exempt = True
                     self._interrupted(proc)
                     return
                 time.sleep(INTERRUPT_INTERVAL)
@@ -179,9 +231,8 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             ended_by.cancel()
 
     def _interrupted(self, proc: "ThreadProcess") -> None:
-        self._cases.pop(proc.pid, None)
         LOG.warning(
-            "The thread of process %s was interrupted, once: it was still computing after the "
+            "The thread of process %s was interrupted, once: it was still working after the "
             "process had ended",
             proc.name or repr(proc.pid),
         )

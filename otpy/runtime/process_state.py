@@ -186,10 +186,10 @@ class WorkOver(msgspec.Struct, frozen=True, gc=False):
 class LingeringWork:
     """The processes and pool calls whose code still runs for one dead process, the holder."""
 
-    __slots__ = ("_holder", "_lock", "_who")
+    __slots__ = ("_lock", "_who", "holder")
 
     def __init__(self, holder: "Process") -> None:
-        self._holder = holder
+        self.holder = holder
         self._lock = threading.RLock()  # a leaf: no other lock is taken under it
         self._who: set[Any] = set()
 
@@ -229,7 +229,7 @@ class LingeringWork:
         The caller must not hold any process's lock.
         """
         if self.discard(who):
-            self._holder.submit(WorkOver(self._holder.pid))
+            self.holder.submit(WorkOver(self.holder.pid))
 
 
 def ending_with(dead: "Process", reason: Any) -> Iterator["Process"]:
@@ -958,7 +958,10 @@ class Process:
         self.alive = False
         self.reason = reason
         effects: list[Signal] = []
-        if self._names_wait(effects):
+        lingers = self._names_wait(effects)
+        if self.offload_tag or not self.body_over:
+            self.node.old_terms.watch_dead(self)
+        if lingers:
             if not self.spared:
                 self.linger()
             stopper = self._stopper()

@@ -126,8 +126,8 @@ class TaskProcess(LockedProcess):
     """A process that is a task; blocking calls in it are ``await aio.…``."""
 
     __slots__ = (
-        *("_alarm", "_due", "_future", "_jobs", "_steps", "_turn_began", "_waits", "implicit"),
-        *("is_temporary", "loop", "task"),
+        *("_alarm", "_due", "_future", "_steps", "_turn_began", "_waits", "implicit"),
+        *("is_temporary", "jobs", "loop", "task"),
     )
     kind = "async"
     is_task = True
@@ -149,7 +149,7 @@ class TaskProcess(LockedProcess):
         self._alarm: asyncio.TimerHandle | None = None
         self._due = FOREVER  # when it is due, by the node's clock
         self.task: asyncio.Task[Any] | None = None
-        self._jobs: list[concurrent.futures.Future[Any]] = []  # awaited when it was cancelled
+        self.jobs: list[concurrent.futures.Future[Any]] = []  # awaited when it was cancelled
         self._turn_began = self.born  # when it last waited in otpy, or yielded
         self._steps = 0  # calls of ``turn_is_over`` since then
         self.is_temporary = False  # made for one call or block
@@ -178,7 +178,7 @@ class TaskProcess(LockedProcess):
     def _cancel(self) -> None:
         """Cancel the task; remember the thread jobs that it awaits, which cannot be cancelled."""
         if self.task is not None:
-            self._jobs = awaited_jobs(self.task)
+            self.jobs += awaited_jobs(self.task)
             self.task.cancel()
 
     def on_loop(self, do: Callable[..., Any], *args: Any) -> None:
@@ -193,7 +193,7 @@ class TaskProcess(LockedProcess):
         self.node.kernel.post(None, lambda: self.end(KILLED))
 
     def runs_elsewhere(self) -> bool:
-        runs = self.task is not None or bool(self._jobs)
+        runs = self.task is not None or bool(self.jobs)
         return self.waiting == RUNNING and runs and TASK_PROCESS.get() is not self
 
     def interrupt_wait(self) -> None:
@@ -331,14 +331,14 @@ class TaskProcess(LockedProcess):
             self.task = None
             TASK_PROCESS.set(None)
             if not (self.part_of or self.term or self.node.cluster_names(self.pid)):
-                self._jobs.clear()
+                self.jobs.clear()
             self._over_after_jobs(reason)
 
     def _over_after_jobs(self, reason: Any) -> None:
         """End the process when the thread jobs that it awaited are over."""
-        if self._jobs:
-            job = self._jobs.pop()
-            job.add_done_callback(lambda _: self._over_after_jobs(reason))  # at once if it is done
+        self.jobs = [job for job in self.jobs if not job.done()]
+        if self.jobs:
+            self.jobs[0].add_done_callback(lambda _: self._over_after_jobs(reason))
         else:
             self._over(reason)
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import pykka
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
+from otpy.runtime._thread_states import own_thread_state
 from otpy.runtime.framework import JOINED, closing, on_thread
 from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
@@ -326,7 +327,15 @@ class OsProcess(Protocol):
 class ThreadProcess(Parking):
     """A process with an OS thread of its own; an implicit one borrows an existing thread."""
 
-    __slots__ = ("_wakeup_lock", "actor", "cpu_clock", "on_loop", "os_process", "thread")
+    __slots__ = (
+        "_wakeup_lock",
+        "actor",
+        "cpu_clock",
+        "on_loop",
+        "os_process",
+        "thread",
+        "thread_state",
+    )
     kind = "thread"
     turn = 0  # constant, because the thread runs only this process (see ``interrupt.Target``)
 
@@ -337,6 +346,7 @@ class ThreadProcess(Parking):
         self.actor: ThreadActor | None = None
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None
+        self.thread_state: int | None = None  # see ``_thread_states.py``
         self.os_process: OsProcess | None = None
         self.on_loop: asyncio.AbstractEventLoop | None = None  # ran when the thread became this
 
@@ -449,6 +459,7 @@ class ThreadActor(pykka.ThreadingActor):
         proc.thread = threading.current_thread()
         # The thread asks for itself, because asking for a thread that ends may crash the program.
         proc.cpu_clock = own_cpu_clock()
+        proc.thread_state = own_thread_state()
         proc.run()
         self.proc = None  # the cycle would keep the thread's stack until a garbage collection
         if "actor_stopped" in vars(self):

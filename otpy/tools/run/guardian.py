@@ -24,7 +24,17 @@ import time
 from typing import Any
 
 from otpy.runtime._terminal import discard_failing_output
-from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, STACKS, STOPS, Pipe, ignore
+from otpy.tools.run.pipe import (
+    ENDED,
+    LATE,
+    MISUSED,
+    NOT_STARTED,
+    ORPHANED,
+    STACKS,
+    STOPS,
+    Pipe,
+    ignore,
+)
 from otpy.tools.run.stacks import places
 from otpy.tools.run.systemd import Notifier
 
@@ -326,8 +336,8 @@ class Guardian:
         for member in running:
             if member.deadline > time.monotonic():
                 continue
-            if member.reported_code == LATE:  # it exits, and its last line has named what is lost
-                member.end(LATE)
+            if member.reported_code in (LATE, ORPHANED):  # its last line has named the cause
+                member.end(member.reported_code)
             else:
                 where = places(self._stacks(member))
                 member.end(LATE)

@@ -51,7 +51,8 @@ FORMATS = ("text", "json", "raw")
 HELP = "'otpy run --help' lists the options"
 EPILOG = """\
 exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error,
-3 it did not start, 4 the stop cut work short or lost data, 128+N ended at once by signal N.
+3 it did not start, 4 the stop cut work short or lost data, 5 because of --exit-on-orphan,
+128+N ended at once by signal N.
 
 A second signal, or SIGQUIT, ends the program at once; the same signal again within 0.25 s is
 ignored. SIGUSR1 writes what each process is doing to stderr. A child that hangs in init is
@@ -92,6 +93,7 @@ class Options(argparse.Namespace):
     log_format: str
     nodes: int
     pyproject: bool
+    exit_on_orphan: bool
 
 
 # The values. Each function raises ``ValueError`` with what it expected.
@@ -365,6 +367,13 @@ OPTIONS = (
         "take the name and environment of an Application class from pyproject.toml (true)",
         truth_of,
         True,
+    ),
+    Option(
+        "--exit-on-orphan",
+        "true|false",
+        "stop and exit with 5 if code of a lost term still runs after --orphan-grace (false)",
+        truth_of,
+        False,
     ),
     *node_options(),
 )

@@ -14,7 +14,7 @@ from typing import Any
 
 from otpy.tools.run.systemd import Notifier
 
-ENDED, MISUSED, NOT_STARTED, LATE = 1, 2, 3, 4  # exit codes; 0 is a graceful end
+ENDED, MISUSED, NOT_STARTED, LATE, ORPHANED = 1, 2, 3, 4, 5  # exit codes; 0 is a graceful end
 STOPS = (signal.SIGTERM, signal.SIGINT)
 REPORTED = (*STOPS, signal.SIGQUIT, signal.SIGUSR1)  # signals that the program handles
 # On this signal the program writes the stacks of its threads to a pipe of the guardian. C code does

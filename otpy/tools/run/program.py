@@ -23,6 +23,7 @@ from otpy.cluster.start import local_node, open_node
 from otpy.distribution.directory import NoDirectory
 from otpy.distribution.inbox import NO_FULL_COLLECTION
 from otpy.runtime._default import offer_default_node
+from otpy.runtime._old_terms import ORPHAN_RUNNING
 from otpy.runtime._terminal import stop_on_hangup
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.node import Node
@@ -51,7 +52,7 @@ from otpy.tools.run.exit_report import (
 from otpy.tools.run.health import Health, serve
 from otpy.tools.run.log_formats import escaped, formatter_of
 from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
-from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, Pipe
+from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, ORPHANED, Pipe
 from otpy.tools.run.target import NoTarget, find, find_beam, start
 
 OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the others to stop
@@ -96,6 +97,7 @@ class Program:
         self.stopping = False
         self.exits_at_once = False  # after the last line, because the node has not stopped in time
         self.late: dict[Pid, str] = {}  # what still ran when the time for the stop was over
+        self.orphan: str | None = None  # the problem for which --exit-on-orphan stops the program
 
     def run(self) -> int:
         """Run the tree until it ends or a signal comes; return the exit code."""
@@ -213,6 +215,9 @@ class Program:
             offer_default_node(node)
             self.health.begin(node)
             node.after_stop(lambda reason: self.events.put(("ended", reason)))
+            if options.exit_on_orphan:
+                for event in ("problem_began", "problem_changed"):
+                    node.events.attach(f"otpy run {event}", event, self._note_problem)
             with node.attached() as me:
                 self.starter = me
                 process.flag(trap_exit=True)
@@ -241,6 +246,10 @@ class Program:
         except BaseException as error:  # noqa: BLE001 - any exception ends the start
             self.events.put(("failed", error))
 
+    def _note_problem(self, _event: str, problem: dict[str, Any]) -> None:
+        if problem["kind"] == ORPHAN_RUNNING and problem["level"] == "error":
+            self.events.put(("orphan", problem["text"]))
+
     # The main thread.
 
     def _wait(self) -> int:
@@ -262,6 +271,10 @@ class Program:
                     if code == 0:
                         self._note("stopped after %.1f s", time.monotonic() - began)
                     return code
+                case "orphan":
+                    self.orphan = what
+                    self._note("--exit-on-orphan: stopping")
+                    return self._stop(self.options.drain)
                 case "failed":
                     self._stop()
                     return self._failed(what)
@@ -296,6 +309,8 @@ class Program:
             self._drain(node)
         gc.set_threshold(*gc.get_threshold()[:2], NO_FULL_COLLECTION)  # it would delay last saves
         node.deadline.begin(seconds)
+        if self.orphan is not None:  # the last line names them as the cause
+            node.deadline.killed_with_tree.update(list(node.orphans))
         until = time.monotonic() + seconds
         done = threading.Event()
         threading.Thread(target=self._end_late, args=(until + EXIT_TIME, done), daemon=True).start()
@@ -356,6 +371,9 @@ class Program:
         if late or (over and not texts):
             what = ", ".join(late[:SHOWN_PROCESSES]) or self._unnamed()
             texts.insert(0, f"killed after {self.options.shutdown:g} s: {what}")
+        if self.orphan is not None:
+            cause = f"stopped by --exit-on-orphan: {one_line(self.orphan)}"
+            return self._say(ORPHANED, "; ".join([cause, *texts]))
         return self._say(LATE, "; ".join(texts)) if texts else 0
 
     def _unnamed(self) -> str:

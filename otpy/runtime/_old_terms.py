@@ -1,0 +1,148 @@
+"""Code that still runs when its term is over, and a successor may work beside it.
+
+| the code | ``orphan_grace`` after |
+|---|---|
+| the thread or coroutine of a dead process, or a thread that it waited for | the death |
+| a callback that a ``Leader`` began in the term | the end of its lease |
+
+From then on it is the problem ``orphan_running``, and the thread of a dead process is interrupted
+when it next runs the user's code. Nothing happens while the successor still waits for the term.
+
+A holder that has stopped by its own choice has lost nothing. What it leaves behind is only a
+warning, and is interrupted only if it computes, like any other orphan.
+"""
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from types import FrameType
+from typing import TYPE_CHECKING
+
+from otpy.runtime._term import Term, outwards
+from otpy.runtime.frames import frames_now, frames_of_job, user_places
+from otpy.runtime.interrupt import frames_of
+from otpy.runtime.logger import logger
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import Process, is_task
+from otpy.runtime.reports import initial_call
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.plain import pid_text
+from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from otpy.runtime.node import Node
+
+LOG = logger("otpy.process")
+ORPHAN_RUNNING = "orphan_running"  # the kind of the problem
+CHECK_INTERVAL = 0.5  # seconds; code that ends within one after ``orphan_grace`` is no problem
+REMEDY = "Give blocking calls a timeout, or move the work to a task with isolated=True"
+
+
+@dataclass(eq=False, slots=True)
+class _Code:
+    """The code of one process, which may outlive these terms."""
+
+    proc: Process
+    terms: list[Term]
+    runs: Callable[[], bool]
+    subject: str
+    due: float
+    outlived: Term | None = None  # set once it is overdue
+    text: str | None = None
+
+    @property
+    def level(self) -> int:
+        """The level of its problem."""
+        is_harmless = self.outlived is not None and self.outlived.is_finished()
+        return logging.WARNING if is_harmless else logging.ERROR
+
+
+class OldTerms:
+    """The checks of one node. They run on the kernel's thread, and any thread may add to them."""
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self._watched: list[_Code] = []
+        self._problems: dict[str, Problem] = {}  # one for each class or function
+
+    def watch_dead(self, proc: Process) -> None:
+        """Watch a process that has just died, if its code still runs and belongs to a term."""
+        if self._node.simulated or not _runs_own_code(proc):
+            return
+        # A ``Leader`` that follows still refers to its last term.
+        terms = [one for one in outwards(proc.term) if not (one.holder is proc and one.is_released)]
+        holder = proc if proc.part_of is None else proc.part_of.holder
+        if not terms and (names := holder.held_names):  # it has registered them itself
+            terms = [Term(holder, names[0])]
+        if terms:
+            self.watch(proc, terms, partial(_runs_own_code, proc))
+
+    def watch(self, proc: Process, terms: list[Term], runs: Callable[[], bool]) -> None:
+        """Watch the code of a process from now on, until ``runs()`` is False."""
+        node = self._node
+        subject = str(initial_call(proc)).removesuffix(".init")
+        code = _Code(proc, terms, runs, subject, node.clock.now() + node.orphan_grace)
+        node.kernel.post(None, partial(self._add, code))
+
+    def _add(self, code: _Code) -> None:
+        if code.runs():
+            if not self._watched:
+                self._check_later()
+            self._watched.append(code)
+
+    def _check_later(self) -> None:
+        node = self._node
+        node.timers.arm(node.clock.now() + CHECK_INTERVAL, node.new_ref(), None, action=self._check)
+
+    def _check(self) -> None:
+        self._watched = [code for code in self._watched if code.runs()]
+        if self._watched:
+            self._check_later()
+        now = self._node.clock.now()
+        overdue: dict[str, list[_Code]] = {}
+        for code in self._watched:
+            if code.outlived is not None:
+                overdue.setdefault(code.subject, []).append(code)
+            elif now >= code.due:
+                code.outlived = next((one for one in code.terms if one.may_have_successor()), None)
+            if code.outlived is not None and not code.outlived.is_finished():
+                self._node.orphans.interrupt_when_awake(code.proc.pid)
+        self._report(overdue)
+
+    def _report(self, overdue: dict[str, list[_Code]]) -> None:
+        for subject in [one for one in self._problems if one not in overdue]:
+            self._problems.pop(subject).clear(f"{subject} no longer runs after its term")
+        for subject, copies in overdue.items():
+            worst = max(copies, key=lambda code: code.level)
+            worst.text = worst.text or _described(worst)
+            more = f" There are {len(copies)} such copies." if copies[1:] else ""
+            problem = Problem(self._node, LOG, ORPHAN_RUNNING, subject, outlives=True)
+            self._problems[subject] = problem
+            problem.report(f"{worst.text}.{more} {REMEDY}", worst.level)
+
+
+def _runs_own_code(dead: Process) -> bool:
+    """Return whether code runs for a dead process. A thread or task that it borrowed is not its."""
+    if dead.offload_tag:
+        return True
+    has_body = dead.has_body if isinstance(dead, ThreadProcess) else dead.fn is not None
+    return has_body and not dead.body_over
+
+
+def _described(code: _Code) -> str:
+    assert code.outlived is not None
+    text = (
+        f"{code.subject} ({pid_text(code.proc.pid)}) still runs after the end of its term in "
+        f"{shown(code.outlived.name)}, so it may work beside its successor"
+    )
+    stack = user_places(_frames(code.proc))
+    return f"{text}. It is at {', called from '.join(stack)}" if stack else text
+
+
+def _frames(proc: Process) -> list[FrameType]:
+    """Return the frames of the thread that works for a process, or else its own."""
+    found = frames_of(proc.node.deadlocks.thread_working_for(proc))
+    for job in proc.jobs.copy() if is_task(proc) else ():
+        found = found or frames_of_job(job)
+    return found or frames_now(proc)
