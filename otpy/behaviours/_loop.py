@@ -19,11 +19,13 @@ from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._holders import allowance_of, is_cluster_wide
+from otpy.behaviours._lost_lease import LostLease
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._sys_protocol import Debug
 from otpy.runtime._current import is_cancelled
 from otpy.runtime._stalls import Allowance
+from otpy.runtime._term import has_lost_lease
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, put_back
@@ -48,6 +50,7 @@ from otpy.runtime.reports import (
     note_crash,
     reason_of,
     shown_reason,
+    stands_for_another,
     with_report,
 )
 from otpy.runtime.scheduler import TimedOut
@@ -218,6 +221,7 @@ class BehaviourLoop:
         "holds_since",
         "idle_timeout",
         "is_async",
+        "lost_lease",
         "module",
         "name",
         "parent",
@@ -248,6 +252,7 @@ class BehaviourLoop:
         self.holds_since: float | None = None  # when it got its cluster-wide name, or its term
         self.suspended = False
         self.standby: _standby.Standby | None = None
+        self.lost_lease: LostLease | None = None
         self.debug: Debug | None = None
         self.is_async = module._otpy_is_async
         self.special = False
@@ -305,6 +310,30 @@ class BehaviourLoop:
         """
         return None
 
+    def prepare_exit(self, sender: Pid) -> None:
+        """Let the parent's exit signal overtake the queued messages if a lease is lost.
+
+        This runs on the sender's thread. otpy's own servers need their messages to stop.
+        """
+        is_own = stands_for_another(type_of(self.module)) and not self.module._otpy_runs_user_code
+        if sender == self.parent and not is_own and has_lost_lease(self.proc):
+            self.hold_work(None)
+
+    def hold_work(self, notice: Exit | None) -> None:
+        """Hold messages back from now on, because a lease is lost. Any thread may call this."""
+        if self.lost_lease is None:
+            self.lost_lease = LostLease(self.proc, notice)
+            self.special = True
+
+    def release_work(self) -> None:
+        """Undo ``hold_work``."""
+        lost, self.lost_lease = self.lost_lease, None
+        if lost is not None:
+            lost.stop_recording()
+            self.mark()
+            if not self.suspended:
+                put_back(self.proc)
+
     # Holders that hang or run twice. Other threads call these methods.
 
     @property
@@ -344,6 +373,8 @@ class BehaviourLoop:
     def mark(self) -> None:
         """Update ``special`` after suspension, standby or debugging began or ended."""
         self.special = self.suspended or self.standby is not None or self.debug is not None
+        if self.lost_lease is not None:  # read last, because another thread may set both
+            self.special = True
         if self.proc.limit is not None:
             self.proc.limit.is_holding = self.suspended or self.standby is not None
 
@@ -414,9 +445,12 @@ class BehaviourLoop:
         if kind is System or (kind is Exit and self.of_parent(item)):
             return NOW
         if not self.suspended and self.standby is None:
-            return NOW
+            if self.lost_lease is None or self.lost_lease.admits(item):
+                return NOW
+            if kind is TimedOut:
+                self.idle_timeout = None
         later = None
-        if self.suspended:
+        if self.suspended or self.standby is None:
             hold(self.proc, item)
         else:
             later = _standby.handle(self, item)
@@ -480,7 +514,7 @@ class BehaviourLoop:
         """
         last: Any = None
         self.proc.timing = None
-        if self.suspended:
+        if self.suspended or self.lost_lease is not None:
             put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does
         try:
             if self.standby is None:

@@ -9,13 +9,15 @@
 A supervised child whose name is unregistered, or given to another process, gets no signal and is
 treated as in the last two rows. A process that has the name again by then goes on. One that has not
 stopped ``TERMINATE_TIME`` later is ended, together with the members of its term.
+
+After a lost lease it does no other work in that time: see ``_lost_lease.py``.
 """
 
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours._machines.supervision import is_demotion
-from otpy.runtime._term import HAND_OVER_TIME, Term
+from otpy.runtime._term import HAND_OVER_TIME, Term, has_lost_lease
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From, Overflowed, System
 from otpy.terms.messages import Exit
@@ -39,6 +41,7 @@ class NameTerm(Term):
     def __init__(self, loop: "BehaviourLoop", standby: "Standby") -> None:
         super().__init__(loop.proc, standby.key)
         self.given = loop.name
+        self.is_leased = isinstance(loop.name, Global) and loop.name.quorum is not None
         self.service = standby.service
         self.stands_by = standby.allowed
         self.hands_over = loop.module._otpy_sees_messages()
@@ -51,11 +54,6 @@ class NameTerm(Term):
         if self.is_leased and (held := self.service.lease_of(self.name, self.holder.pid)):
             self.latest_lease = held
         return self.latest_lease
-
-    @property
-    def is_leased(self) -> bool:
-        """True if the name has a quorum."""
-        return isinstance(self.given, Global) and self.given.quorum is not None
 
     def _has_global_name(self) -> bool:
         """Return False for a ``Via`` name, whose registry only a process may ask."""
@@ -77,6 +75,8 @@ class NameTerm(Term):
             request = self._lose(("name_lost", self.name))
             if not self.hands_over:
                 self.holder.put(request)
+        elif (loss := self.loss) is not None and self._has_global_name():
+            self.holder.put(loss)  # so that it goes on at once
 
     def trapped(self, signal: Exit) -> Any:
         reason = signal.reason
@@ -85,7 +85,10 @@ class NameTerm(Term):
         if isinstance(self.given, Global) and not same(reason[1], self.name):
             return signal
         request = self._lose(reason)
-        of_parent = signal.pid == getattr(self.holder.server, "parent", None)  # it stops the loop
+        loop: Any = self.holder.server
+        if self.is_leased:
+            loop.hold_work(signal)
+        of_parent = signal.pid == loop.parent  # it stops the loop
         return signal if self.hands_over or of_parent else request
 
     def _lose(self, reason: Any) -> System:
@@ -104,6 +107,7 @@ class NameTerm(Term):
             return False
         if self.service.whereis_name(self.name) == self.holder.pid:
             self.loss = None
+            self.lease()
             return False
         level = LOG.warning if self.hands_over else LOG.info
         level("%r has lost the name %r, and is stopped", self.holder.pid, self.name)
@@ -126,3 +130,6 @@ def stop_if_lost(loop: "BehaviourLoop", request: System) -> None:
     held = [] if proc.term is None else proc.term.held_by(proc)
     if any(isinstance(term, NameTerm) and term.must_stop(request) for term in held):
         loop.stop(request.request, None)
+    with proc.owned:  # a further loss is signalled under this lock
+        if not has_lost_lease(proc):
+            loop.release_work()

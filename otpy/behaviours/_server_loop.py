@@ -24,6 +24,7 @@ from otpy.behaviours.results import (
 from otpy.runtime._stalls import STALL_TIME, Allowance
 from otpy.runtime._term import may_work
 from otpy.runtime.delivery import answer
+from otpy.runtime.mailbox import hold
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import (
     SLEEP,
@@ -181,6 +182,8 @@ class Loop(BehaviourLoop):
             self.stop(item.reason, item)
         if kind is Ticker:
             return self.tick(self.ticker) if self.ticker and item is self.ticker else None
+        if kind is Continued:
+            return self.go_on(item[1])
         message = item if self.fitted is None else self.fitted(item)
         return self._run(self.module.handle_info, message, item)
 
@@ -319,8 +322,15 @@ class Loop(BehaviourLoop):
             proc.leave(SLEEP)
             arg = pending.pop()
             self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
+            if self.lost_lease is not None:
+                self._hold_chain(pending)
         self.continuations = None
         return None
+
+    def _hold_chain(self, pending: list[Any]) -> None:
+        """Hold back the rest of a chain that began before a lease was lost."""
+        if pending and self.lost_lease is not None and not self.lost_lease.is_noticed:
+            hold(self.proc, Continued(("continue", pending.pop())))
 
     async def _go_on_async(self, pending: list[Any]) -> None:
         proc = self.proc
@@ -332,6 +342,8 @@ class Loop(BehaviourLoop):
             rest = self._run(self.module.handle_continue, arg, Continued(("continue", arg)))
             if rest is not None:
                 await rest
+            if self.lost_lease is not None:
+                self._hold_chain(pending)
         self.continuations = None
 
 

@@ -68,6 +68,7 @@ class ElectedTerm(_term.Term):
             self.outer = self.outer.outer  # the skipped one was its previous term
         self.elector = elector
         self.lease = lease
+        self.is_leased = lease.until < FOREVER
         self.has_resigned = False
 
     def is_valid(self) -> bool:

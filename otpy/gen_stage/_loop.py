@@ -47,6 +47,7 @@ from otpy.runtime.process_state import Call, Cast, From, System
 from otpy.runtime.unreadable import UnreadMessage, accept_unread
 from otpy.terms.handover import proof_of
 from otpy.terms.messages import Down
+from otpy.terms.pid import Pid
 from otpy.terms.plain import pid_text
 from otpy.terms.values import type_of
 
@@ -111,6 +112,9 @@ class StageLoop(DrainingLoop):
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         return own(self, item)
+
+    def prepare_exit(self, sender: Pid) -> None:
+        """Finish the queued events even after a lost lease, because no successor gets them."""
 
     def _of_subscription(self, down: Down) -> bool:
         return down.ref in self.upstreams or down.ref in self.monitors

@@ -272,6 +272,7 @@ class StatemLoop(BehaviourLoop):
     def _start_timer(self, timer: StartTimer, now: float) -> None:
         node, pid = self.proc.node, self.proc.pid
         message = TimeIsUp(timer.type, timer.number)
+        self.proc.note_own_item(message)
         if timer.at <= now:  # without a timer, so that later messages come after it
             self.proc.put(message)
             return

@@ -289,6 +289,7 @@ class Candidates:
             _, name, pid, token = message = held(candidacy)
             self.holders.held(name, pid, token)
             self.broadcast(message)
+            check_holder(self.node.procs.get(pid))
         self.answer(candidacy, True)
 
     def refuse_waiting(self, name: Any) -> None:

@@ -35,6 +35,7 @@ class Term:
     __slots__ = (
         "elsewhere",
         "holder",
+        "is_leased",
         "is_over",
         "is_released",
         "members",
@@ -48,6 +49,7 @@ class Term:
         self.holder = holder
         self.name = name
         self.outer: Term | None = holder.term  # the term in which the holder works
+        self.is_leased = False  # True with a quorum or a store, where no two holders may work
         self.is_over = False
         self.was_lost = False  # ``is_lost()`` at the moment of its end
         self.is_released = False  # True once a successor no longer waits for it
@@ -66,7 +68,7 @@ class Term:
         return False
 
     def check(self) -> None:
-        """React to the news that the holder may have lost its global name."""
+        """React to the news that the holder may have lost or regained its global name."""
 
     def trapped(self, signal: Exit) -> Any:
         """Return the item that enters the holder's mailbox for an exit signal that it traps."""
@@ -207,6 +209,11 @@ def may_work(proc: Process) -> bool:
 def has_lost_term(proc: Process) -> bool:
     """Return whether one of the terms in which a process works is lost."""
     return any(term.is_lost() for term in outwards(proc.term))
+
+
+def has_lost_lease(proc: Process) -> bool:
+    """Return whether one of the terms in which a process works has lost its lease."""
+    return any(term.is_leased and term.is_lost() for term in outwards(proc.term))
 
 
 def is_task_stopped() -> bool:

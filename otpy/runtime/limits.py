@@ -116,6 +116,7 @@ class Limit:
         self.overflow: Overflow = "refuse"
         self.on_lost: Callable[[Any], None] | None = None  # gets each refused or dropped message
         self.seal: Callable[[Any], Any] | None = None  # copies an item in its sender; may raise
+        self.own_items: list[Any] | None = None  # collects what the process sends to itself
         self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else threading.RLock()
         self.is_holding = False  # True if the process calls ``settle_held`` after each item
         self.used = 0  # places of the messages that are counted or on their way
@@ -147,6 +148,8 @@ class Limit:
         counts = not bypasses(item)
         if self.seal is not None and counts and must_wait(me):  # otpy's own servers get no error
             item = self.seal(item)
+        if me is self.proc:
+            me.note_own_item(item)
         if counts and not self._reserve():
             if self.overflow != "wait":
                 self._refuse(item)

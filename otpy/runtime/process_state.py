@@ -291,6 +291,7 @@ class BehaviourLoop(Protocol):
     def handle(self, item: Any) -> Any: ...
     def ends_in_order(self, sender: Pid) -> bool: ...
     def prepare_leave(self, signal: Leave) -> Effects: ...
+    def prepare_exit(self, sender: Pid) -> None: ...
 
 
 class LastWork(BaseException):
@@ -626,6 +627,14 @@ class Process:
         if self.waiting >= ANY:
             self.wake()
 
+    def note_own_item(self, item: Any) -> None:
+        """Note that the process sends an item to itself, for a behaviour that has lost a lease.
+
+        The list is kept by the limit, because no fast path bypasses that.
+        """
+        if self.limit is not None and (items := self.limit.own_items) is not None:
+            items.append(item)
+
     def put_first(self, items: Reversible[Any]) -> None:
         """Put items in front of all others, regardless of a limit. Called by the process."""
         with self.owned:
@@ -724,11 +733,16 @@ class Process:
             if self.term is not None and not signal.link:
                 for term in self.term.held_by(self):
                     item = term.trapped(item)
-            self.append(item)
+            self._append_exit(sender, item)
             return None
         if is_word(reason, NORMAL) and (signal.link or sender != self.pid):
             return None
         return self.die(reason)
+
+    def _append_exit(self, sender: Pid, item: Any) -> None:
+        if self.term is not None and self.server is not None:
+            self.server.prepare_exit(sender)
+        self.append(item)
 
     def _on_overflowed(self, signal: Overflowed) -> Effects:
         self.spared = False  # as after a kill: its supervisor may wait without a limit
@@ -740,7 +754,7 @@ class Process:
         if effects is not None:
             self.append(self.drain_item(signal.reason))
         elif self._traps(signal.sender):
-            self.append(Exit(signal.sender, signal.reason))
+            self._append_exit(signal.sender, Exit(signal.sender, signal.reason))
         elif self._may_leave_now():
             return self.die(signal.reason)
         else:

@@ -65,7 +65,11 @@ class Timers:
         setter: Pid | None = None,
     ) -> None:
         """Arm a timer. ``action`` runs on the kernel scheduler's thread, so it must not wait."""
-        if self._add(Timer(when, ref, dest, message, period, action, setter)):
+        timer = Timer(when, ref, dest, message, period, action, setter)
+        if setter is not None and (proc := self.node.procs.get(setter)) is not None:
+            if action is None and dest in (setter, proc.name):
+                proc.note_own_item(message)
+        if self._add(timer):
             self.node.kernel.wakeup()
         if isinstance(dest, Pid) and dest not in self.node.procs:
             self.forget(dest)  # it died before the timer was recorded for its pid
