@@ -14,6 +14,7 @@ After a lost lease it does no other work in that time: see ``_lost_lease.py``.
 """
 
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours._machines.supervision import is_demotion
@@ -68,6 +69,12 @@ class NameTerm(Term):
 
     def is_lost(self) -> bool:
         return self.loss is not None
+
+    def lease_end(self) -> float:
+        lease = self.lease()
+        if lease is None or (lease.until == -inf and self.is_valid()):  # it lives on without it
+            return inf
+        return float(lease.until)
 
     def check(self) -> None:
         is_watched = self.stands_by and isinstance(self.given, Global)

@@ -30,6 +30,7 @@ from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, 
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
 from otpy.global_ import _end_holders
 from otpy.global_._base_lease import NO_TOKEN, Lease, NoToken
+from otpy.global_._machines.lease import MARGIN_SHARE
 from otpy.inspection.names import item
 from otpy.runtime import _term
 from otpy.runtime._current import current
@@ -55,6 +56,7 @@ OBSERVER_INTERVAL = 0.5  # seconds between polls while nobody leads, or a poll i
 # Seconds after the end for which connections to the store stay open. To close them is work for the
 # server and this host, at the moment in which the next leader asks for the key.
 LINGER_TIME = 0.1
+LONGEST_MARGIN = 0.5  # seconds; an OS process gets no more after a lost term
 
 
 class ElectedTerm(_term.Term):
@@ -76,6 +78,9 @@ class ElectedTerm(_term.Term):
 
     def is_lost(self) -> bool:
         return not (self.has_resigned or self.lease._lasts())
+
+    def lease_end(self) -> float:
+        return self.lease.until if self.is_leased else FOREVER
 
     def check(self) -> None:
         process.send(self.elector, CheckHolder())
@@ -282,7 +287,7 @@ class Elector:
         self.start_watcher()
         try:
             while True:
-                self.notify_candidate(self.candidate.tick(self.now()))
+                self.notify_candidate(self.candidate.tick(self.now() + self.margin()))
                 self.ask()
                 if self.candidate.over and self.asked is None and not self.may_hold:
                     break
@@ -315,8 +320,15 @@ class Elector:
         if not self.answered:
             wake = min(wake, self.start_until)
         if term is not None:
-            wake = min(wake, term.until)
+            wake = min(wake, term.until - self.margin())
         return None if wake == FOREVER else max(0.0, wake - self.now())
+
+    def margin(self) -> float:
+        """Return the seconds by which a term ends early, so that an isolated task can clean up."""
+        term = self.held_term()
+        if term is None or not term.has_isolated_task:
+            return 0.0
+        return min(LONGEST_MARGIN, MARGIN_SHARE * self.candidate.ttl)
 
     # Requests.
 

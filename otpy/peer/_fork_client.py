@@ -21,7 +21,7 @@ sys.path[:], *arguments = json.loads(sys.argv.pop())
 from otpy.peer import _fork_server
 _fork_server.main(*arguments)
 """
-Cause = Literal["max_memory", "out_of_memory"] | None
+Cause = Literal["max_memory", "out_of_memory", "expired"] | None
 
 
 class Ending(NamedTuple):
@@ -129,6 +129,11 @@ class Forked:
         """Have the child get each signal after so many seconds, if it still runs then."""
         with suppress(OSError):  # it has ended, or is being killed
             self.status.send([(seconds, int(number)) for seconds, number in alarms])
+
+    def kill_at(self, when: float) -> None:
+        """Have the child killed at this ``time.monotonic``, unless a later call moves that time."""
+        with suppress(OSError):  # it has ended, or is being killed
+            self.status.send([(when, None)])
 
     def wait(self, timeout: float | None = None) -> Ending:
         """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""

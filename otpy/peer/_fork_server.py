@@ -19,6 +19,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Any, NoReturn
 
 from otpy.peer import _system
@@ -63,7 +64,7 @@ def do_nothing(_number: int, _frame: object) -> None:
 
 
 class Child:
-    """A child that runs. ``cause`` is set once it has been signalled for its memory."""
+    """A child that runs. ``cause`` is set once it has been signalled for a limit."""
 
     def __init__(self, pid: int, status: Wire, max_memory: int | None) -> None:
         self.pid = pid
@@ -71,6 +72,7 @@ class Child:
         self.max_memory = max_memory
         self.cause: Cause = None
         self.alarms: list[tuple[float, int]] = []  # when it gets which signal
+        self.expires = inf  # when it is killed, unless the program moves that time
         self.killed = False
 
 
@@ -220,14 +222,24 @@ class Server:
             alarms = child.status.receive().head
             while child.status.has_data:
                 alarms += child.status.receive().head
-            child.alarms += [(time.monotonic() + seconds, number) for seconds, number in alarms]
         except EOFError:
             self._kill(child)
+            return
+        for seconds, number in alarms:
+            if number is None:
+                child.expires = seconds
+            else:
+                child.alarms.append((time.monotonic() + seconds, number))
 
     def _ring(self, wait: float) -> float:
         """Send the signals that are due; return the seconds to the next, or at most ``wait``."""
         now = time.monotonic()
         for child in self.children.values():
+            if child.expires > now:
+                wait = min(wait, child.expires - now)
+            elif not child.killed:
+                child.cause = "expired"
+                self._kill(child)
             for when, number in sorted(child.alarms):
                 if when > now:
                     wait = min(wait, when - now)

@@ -14,6 +14,7 @@ from otpy.peer._pickling import Made, dump, imported, loaded
 from otpy.peer._program import PATIENCE, Program, StartLimit, end_all
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._current import current
+from otpy.runtime._term import HAND_OVER_TIME
 from otpy.runtime.reports import function_name
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import NotSendable, ProcessExit, StartError
@@ -85,6 +86,7 @@ class Call:
         named: Any = None,
         limit: TimeLimit | None = None,
         context: Context | None = None,
+        ends_with_lease: bool = False,
     ) -> None:
         try:
             self._packed: Packed | None = pack((_by_name(fn), args, variables(context)))
@@ -96,6 +98,7 @@ class Call:
         self._wanted = wanted
         self._workers = workers
         self._limit = limit
+        self._ends_with_lease = ends_with_lease
 
     def __call__(self) -> Any:
         """Run the function and return its result, or raise an exception like its own."""
@@ -119,6 +122,8 @@ class Call:
         finally:
             if not reused:
                 program.close(PATIENCE)
+            if program.has_expired:  # that is no crash, so the task waits to end with its term
+                process.sleep(2 * HAND_OVER_TIME)
         return result
 
     def _start(self, me: ThreadProcess) -> Program:
@@ -133,7 +138,13 @@ class Call:
             limit = StartLimit(seconds, text)
         try:
             size = self._workers.size if self._workers else None
-            program = Program(me, self._max_memory, limit=limit, workers=size)
+            program = Program(
+                me,
+                self._max_memory,
+                limit=limit,
+                workers=size,
+                ends_with_lease=self._ends_with_lease,
+            )
         except StartError as error:
             raise ProcessExit(error.reason) from None
         if limit is not None:

@@ -35,7 +35,7 @@ from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT, INTERRUPT_SIGNAL, 
 from otpy.peer._wire import NOTHING, Frame, Packed, Wire, unnamed_file
 from otpy.runtime._current import current
 from otpy.runtime._deadline import ALL
-from otpy.runtime._term import has_lost_term
+from otpy.runtime._term import has_lost_term, may_work, outwards
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
@@ -55,6 +55,8 @@ LARGE_SUBJECTS = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra")  # prel
 EXIT_TIMEOUT = 5.0  # seconds for a child to leave, unless it has a ``shutdown``, and for a kill
 HURRY = 0.5  # seconds to leave after a lost lease, an exceeded limit or a linked process's kill
 PATIENCE = 1.0  # seconds for a dead owner's callback to return, and that a result waits for the end
+LEASE_CHECKS = 10  # checks for a renewal in the time that is left of a lease
+SHORTEST_LEASE_CHECK = 0.02  # seconds between two checks whether a lease has been renewed
 MAX_POLL_TIME = 86_400.0  # seconds of one wait; ``poll`` refuses more than 24 days
 MAX_FAULT_BYTES = 1 << 20  # bytes that are read of what ``faulthandler`` has written
 MAX_TRACEBACK = 20_000  # characters of that in an exit reason
@@ -135,6 +137,8 @@ class Program(Side):
     """A child OS process. Raises ``StartError``.
 
     With ``forwards`` its code calls otpy on this node; without, it may have a node of its own.
+    With ``ends_with_lease`` the fork server kills it when the lease of its owner's term expires,
+    even if this program is frozen then.
     """
 
     def __init__(
@@ -144,6 +148,7 @@ class Program(Side):
         forwards: bool = True,
         limit: StartLimit | None = None,
         workers: int | None = None,
+        ends_with_lease: bool = False,
     ) -> None:
         super().__init__()
         if owner.node.simulated:
@@ -169,6 +174,9 @@ class Program(Side):
         self._lock = threading.RLock()  # a leaf; a death may take it under a process's lock
         self._sending = threading.Lock()
         self._wanted = True
+        self._leaseholder = owner if ends_with_lease else None
+        self._lease_end: float | None = None  # as the fork server knows it, by the clock of leases
+        self.has_expired = False  # True if it was killed because that lease has ended
         self._stack: list[str] | None = []  # None while the child has not answered
         self._limit = limit  # None once it has started
         self._late: tuple[str, str] | None = None  # the crash, if it has exceeded a time limit
@@ -371,7 +379,7 @@ class Program(Side):
         match signal:
             case Leave(seconds=seconds):
                 self._granted = time.monotonic() + (inf if seconds is None else seconds)
-                if not self._wanted:
+                if not self._wanted or ((task := self._leaseholder) and has_lost_term(task)):
                     self.leave()
             case Overflowed():
                 self.leave(HURRY, 0.0)
@@ -467,6 +475,7 @@ class Program(Side):
             for ended in waiters:
                 ended()
             self.lent.clear()
+            self._leaseholder = None
             del self.node.own(Programs).running[self]
 
     def _await_end(self) -> Ending | None:
@@ -477,9 +486,9 @@ class Program(Side):
         begin = time.monotonic()
         try:
             while True:
-                wait = self._enforce_limit(time.monotonic() - begin)
+                wait = min(self._enforce_limit(time.monotonic() - begin), self._follow_lease())
                 if not control.has_data:
-                    ready = poll.poll(None if wait is None else 1000 * min(wait, MAX_POLL_TIME))
+                    ready = poll.poll(1000 * min(wait, MAX_POLL_TIME))
                     if not ready:
                         continue
                     if control.sock.fileno() not in dict(ready):
@@ -497,17 +506,35 @@ class Program(Side):
                 os.killpg(self.os_pid, signal.SIGKILL)
             return None
 
-    def _enforce_limit(self, age: float) -> float | None:
-        """End a start that takes too long; return the seconds until the next check, if any."""
+    def _enforce_limit(self, age: float) -> float:
+        """End a start that takes too long; return the seconds until the next check."""
         with self._lock:
             limit = self._limit
             if limit is None:
-                return None
+                return inf
             if age < limit.seconds:
                 return limit.seconds - age
             self._limit = None
             self.abort("StartTimeout", limit.text)
-        return None
+        return inf
+
+    def _follow_lease(self) -> float:
+        """Pass a renewal on to the fork server; return the seconds until the next check."""
+        if self._leaseholder is None:
+            return inf
+        end = inf
+        for term in outwards(self._leaseholder.term):
+            term.has_isolated_task = True
+            end = min(end, term.lease_end())
+        if end == -inf and self._lease_end is not None:
+            end = self._lease_end  # it is given up, and the rest of its time is for the clean-up
+        now = time.monotonic()  # read first, so that a pause here makes the kill earlier
+        left = end - self.node.clock.boottime()
+        if end != self._lease_end:
+            self._lease_end = end
+            with self._lock:
+                self._forked.kill_at(now + left)
+        return max(SHORTEST_LEASE_CHECK, left / LEASE_CHECKS)
 
     def _ended(self, ending: Ending | None) -> None:
         """Report an end that nobody has asked for, and end the owner."""
@@ -525,6 +552,10 @@ class Program(Side):
         self._wanted = False
         owner = self.owner
         if owner is None or not owner.alive:
+            return
+        if ending is not None and ending.cause == "expired" and not may_work(owner):
+            self.has_expired = True
+            LOG.warning("The OS process of %s was killed at the end of its lease", called(owner))
             return
         doing = self.doing()
         lines = [f"Process {called(owner)} has lost its OS process {self.os_pid}"]
@@ -565,6 +596,8 @@ def explained(ending: Ending | None, max_memory: int | None) -> tuple[str, str]:
         return "MaxMemory", f"the OS process used more than max_memory={max_memory} bytes"
     if ending.cause == "out_of_memory":
         return "OutOfMemory", "the kernel killed the OS process because memory ran out"
+    if ending.cause == "expired":
+        return "LeaseExpired", "the OS process was killed because its lease was not renewed in time"
     if ending.code >= 0:
         return "ExitCode", f"the OS process exited with code {ending.code}"
     names = {number.value: number.name for number in signal.Signals}

@@ -11,6 +11,7 @@ ended, so supervisors stop their children in the usual order. Those that are sti
 
 from collections.abc import Callable, Iterator
 from logging import WARNING
+from math import inf
 from typing import Any
 
 from otpy.runtime._current import THREAD
@@ -34,6 +35,7 @@ class Term:
 
     __slots__ = (
         "elsewhere",
+        "has_isolated_task",
         "holder",
         "is_leased",
         "is_over",
@@ -50,6 +52,7 @@ class Term:
         self.name = name
         self.outer: Term | None = holder.term  # the term in which the holder works
         self.is_leased = False  # True with a quorum or a store, where no two holders may work
+        self.has_isolated_task = False  # it then ends a moment before its lease would expire
         self.is_over = False
         self.was_lost = False  # ``is_lost()`` at the moment of its end
         self.is_released = False  # True once a successor no longer waits for it
@@ -66,6 +69,10 @@ class Term:
     def is_lost(self) -> bool:
         """Return whether it has ended in such a way that a successor does not wait."""
         return False
+
+    def lease_end(self) -> float:
+        """Return when its lease expires, by the clock of leases; ``-inf`` once it is given up."""
+        return inf
 
     def check(self) -> None:
         """React to the news that the holder may have lost or regained its global name."""

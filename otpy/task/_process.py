@@ -150,7 +150,14 @@ class Body:
         if isinstance(fn, isolation.IsolatedFunction) and not current().node.simulated:
             wanted = ref is not None or owner is not None
             self.call = isolation.functions().Call(
-                fn.fn, args, fn.max_memory, wanted, fn.workers, limit=fn.limit, context=context
+                fn.fn,
+                args,
+                fn.max_memory,
+                wanted,
+                fn.workers,
+                limit=fn.limit,
+                context=context,
+                ends_with_lease=not wanted,
             )
         self.is_async = self.call is None and inspect.iscoroutinefunction(self.__wrapped__)
         self.args = args
