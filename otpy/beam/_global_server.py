@@ -171,6 +171,9 @@ class Face:
         """Return False: an exit signal ends a face at once."""
         return False
 
+    def prepare_exit(self, sender: object) -> None:
+        return None
+
     def prepare_leave(self, signal: object) -> None:
         """Return None: a face has nothing to finish."""
 

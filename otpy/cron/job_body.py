@@ -32,7 +32,7 @@ from otpy.runtime._current import current, current_or_none
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.spawning import launch
 from otpy.task._process import Task
-from otpy.terms.awaitables import is_awaitable, is_coroutine
+from otpy.terms.awaitables import is_awaitable, is_unstarted
 from otpy.terms.errors import BadArgument, ProcessExit
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
@@ -192,14 +192,10 @@ def _check_has_run(result: Any) -> None:
     """Raise ``BadArgument`` for a result that holds code which nobody will run."""
     if inspect.isasyncgen(result) or (inspect.isgenerator(result) and not is_awaitable(result)):
         raise BadArgument("the job returned a generator, whose code has not run; iterate over it")
-    if (is_list(result) or is_tuple(result)) and result and _is_unstarted(result[0]):
-        for one in filter(_is_unstarted, result):
+    if (is_list(result) or is_tuple(result)) and result and is_unstarted(result[0]):
+        for one in filter(is_unstarted, result):
             one.close()
         raise BadArgument("the job returned several coroutines, which have not run; await them")
-
-
-def _is_unstarted(value: object) -> bool:
-    return is_coroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED
 
 
 # Code that needs the other kind of process.

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from dataclasses import dataclass
+from functools import wraps
 from typing import Any, ClassVar, Generic, NoReturn, TypeVar, Unpack
 
 from otpy import process
@@ -30,10 +31,11 @@ from otpy.runtime.reports import (
 )
 from otpy.runtime.spawning import kind_of, launch
 from otpy.runtime.tasks import run_sync
+from otpy.terms.awaitables import is_unstarted
 from otpy.terms.errors import BadArgument, NotSendable, ProcessExit, ReceiveTimeout
-from otpy.terms.messages import Down
+from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL, SHUTDOWN, Crash, is_shutdown
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, Crash, is_shutdown, is_word
 from otpy.terms.signals import DownSignal, ExitSignal
 from otpy.terms.texts import shown
 
@@ -61,6 +63,9 @@ class Task(FunctionClass, Generic[T_co]):
     As a base class it is Elixir's ``use Task``: a child that runs ``run`` once. Class options as
     for GenServer: ``restart`` ("temporary" unless given), ``shutdown``, ``id``, ``green``,
     ``isolated``, ``max_memory``. ``(Task, fn)`` is a child that runs ``fn()``.
+
+    If a task that sends no reply returns a coroutine, as ``lambda: listen(url)`` does, it runs that
+    coroutine, too.
     """
 
     owner: Pid
@@ -182,8 +187,30 @@ class Body:
             result = self.__wrapped__(*self.args) if self.call is None else self.call()
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
+        if self._is_unfinished(result):
+            self._finish_in_task(result)
         self._reply(result)
         return None
+
+    def _is_unfinished(self, result: Any) -> bool:
+        """Return whether a result is a coroutine that nobody else would ever run."""
+        return self.ref is None and is_unstarted(result)
+
+    def _finish_in_task(self, coroutine: Any) -> NoReturn:
+        """Run the coroutine of a plain function as an async task, and end as that does."""
+
+        @wraps(self.__wrapped__, updated=())
+        async def run() -> Any:
+            return await coroutine
+
+        process.flag(trap_exit=True)  # so that a stop waits for the coroutine's clean-up
+        inner = start("start_link", run, (), False)
+        reason: Any = NORMAL
+        while (ended := process.receive(Exit)).pid != inner:
+            if is_word(reason, NORMAL) and not is_word(ended.reason, NORMAL):
+                reason = ended.reason
+                process._shut_down(inner)
+        raise ProcessExit(ended.reason if is_word(reason, NORMAL) else reason)
 
     async def _run_async(self) -> None:
         take_variables(self.context)
@@ -191,6 +218,8 @@ class Body:
             await run_sync(self._wait_for_order, self.owner)
         try:
             result = await self.__wrapped__(*self.args)
+            while self._is_unfinished(result):
+                result = await result
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self._fail(error)
         self._reply(result)

@@ -18,6 +18,13 @@ def is_coroutine(value: object) -> "TypeGuard[types.CoroutineType[Any, Any, Any]
     return isinstance(value, types.CoroutineType)
 
 
+def is_unstarted(value: object) -> bool:
+    """Return whether a value is a coroutine whose code has not begun."""
+    if not is_coroutine(value) or value.cr_running or value.cr_suspended:
+        return False
+    return value.cr_frame is not None
+
+
 def is_awaitable(value: object) -> TypeGuard[Awaitable[Any]]:
     """Return whether ``await`` accepts a value."""
     if type(value) is types.CoroutineType:
