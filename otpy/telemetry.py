@@ -392,7 +392,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     ),
     "child_failing": (
         "the child and its supervisor",
-        "A child with `backoff=` has failed three times in a row",
+        "A child with `backoff=` has failed three times in a row, or a singleton cannot take over",
     ),
     "orphan_running": (
         "the class or function",

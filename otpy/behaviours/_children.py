@@ -379,7 +379,7 @@ def _is_ending(pid: Pid) -> bool:
 
 
 def _start(me: Process, child: Child, extra: tuple[Any, ...]) -> tuple[bool, Any]:
-    me.standby_allowed = child.restart
+    me.starting_child = child
     try:
         result = child.spec._otpy_start(extra)
     except Ignored:
@@ -393,7 +393,7 @@ def _start(me: Process, child: Child, extra: tuple[Any, ...]) -> tuple[bool, Any
             raise
         return False, StartCrash(reason_of(error))
     finally:
-        me.standby_allowed = None
+        me.starting_child = None
     if isinstance(result, Pid):
         return True, (result, None)
     if result is None:

@@ -20,7 +20,7 @@ from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._holders import allowance_of, is_cluster_wide
 from otpy.behaviours._lost_lease import LostLease
-from otpy.behaviours._machines.supervision import is_demotion
+from otpy.behaviours._machines.supervision import Child, is_demotion
 from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._sys_protocol import Debug
 from otpy.runtime._current import is_cancelled
@@ -217,6 +217,7 @@ class BehaviourLoop:
 
     __slots__ = (
         "arg",
+        "as_child",
         "debug",
         "holds_since",
         "idle_timeout",
@@ -227,7 +228,6 @@ class BehaviourLoop:
         "parent",
         "paused_timeout",
         "proc",
-        "restart",
         "special",
         "standby",
         "starter",
@@ -248,7 +248,7 @@ class BehaviourLoop:
         self.proc: Process = None  # type: ignore[assignment]  # set before the process starts
         self.idle_timeout: float | None = None
         self.paused_timeout: float | None = None  # ``idle_timeout`` as it was before ``suspend``
-        self.restart: str | None = None  # the restart type of the child that this process runs
+        self.as_child: Child | None = None  # its supervisor's record of it
         self.holds_since: float | None = None  # when it got its cluster-wide name, or its term
         self.suspended = False
         self.standby: _standby.Standby | None = None
@@ -431,10 +431,19 @@ class BehaviourLoop:
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the process that waits for the start, if it has no answer yet."""
+        if self.as_child is not None and self.as_child.is_starting:
+            self.note_started(self.as_child)
         starter, self.starter = self.starter, None
         if starter is not None:
             answer(self.proc, starter, ok, value)
         self.proc.handling = None
+
+    def note_started(self, child: Child) -> None:
+        """Let the supervisor know that a singleton's next end is no failed start."""
+        if self.holds_since is None:
+            child.stands_by()
+        else:
+            child.leads()
 
     # One item.
 

@@ -1,13 +1,14 @@
-"""The pause of a child with ``backoff=``: its timer, and the problem of a child that keeps failing.
+"""The pause before a child's restart: its timer, and the problem of a child that keeps failing.
 
 ``_machines/supervision.py`` decides on the pauses.
 """
 
+from logging import ERROR
 from typing import Any
 
 from otpy import process
 from otpy.behaviours._children import LOG, about_child
-from otpy.behaviours._machines.supervision import Child, Pause
+from otpy.behaviours._machines.supervision import TAKEOVER_BACKOFF, Child, Pause
 from otpy.runtime._current import current
 from otpy.runtime.problems import Problem
 
@@ -17,7 +18,8 @@ RECOVERY_TIME = 5.0  # seconds without a failure after which that problem ends, 
 
 def draw_for(child: Child) -> float:
     """Return the random number for the jitter of a child's next pause."""
-    return 0.0 if child.backoff is None else current().node.entropy.random()
+    pauses = child.backoff is not None or child.is_in_takeover
+    return current().node.entropy.random() if pauses else 0.0
 
 
 def begin_pause(pause: Pause, key: Any) -> None:
@@ -28,28 +30,34 @@ def begin_pause(pause: Pause, key: Any) -> None:
     seconds = max(0.0, pause.until - node.clock.now())
     name, failures = _name(child), child.failures
     LOG.info("Child %s starts again in %.1f s", name, seconds)
-    if failures < PROBLEM_FAILURES or child.backoff is None:
+    if failures < PROBLEM_FAILURES and not child.is_in_takeover:
         return
     problem = _problem(child)
     cause = child.start_failure or (child.ends[-1][1] if child.ends else "unknown")
-    problem.report(
-        f"Child {name} has failed {failures} times in a row, and is tried again after growing "
-        f"pauses: {cause}"
-    )
+    outcome = f"and is tried again after growing pauses: {cause}"
+    if child.is_in_takeover:
+        problem.report(f"Child {name} has failed to start at a takeover, {outcome}", ERROR)
+    else:
+        problem.report(f"Child {name} has failed {failures} times in a row, {outcome}")
+    recovery = min((child.backoff or TAKEOVER_BACKOFF).reset_after, RECOVERY_TIME)
 
     def check() -> None:
-        if child.failures == failures:
+        if child.failures != failures:
+            return
+        if child.is_in_takeover and me.alive and (child.restarting or child.pid in node.procs):
+            node.timers.arm(node.clock.now() + recovery, node.new_ref(), None, action=check)
+        else:
             problem.clear(f"Child {name} has stopped failing")
 
-    recovered = pause.until + min(child.backoff.reset_after, RECOVERY_TIME)
-    node.timers.arm(recovered, node.new_ref(), None, action=check)
+    node.timers.arm(pause.until + recovery, node.new_ref(), None, action=check)
 
 
 def forget_failures(child: Child) -> None:
     """End the problem of a child that a user has stopped."""
-    if child.failures >= PROBLEM_FAILURES:
+    if child.failures >= PROBLEM_FAILURES or child.is_taking_over:
         _problem(child).clear(f"Child {_name(child)} was stopped")
     child.failures = 0
+    child.is_taking_over = False
 
 
 def _name(child: Child) -> str:

@@ -29,7 +29,7 @@ from otpy.terms.errors import NotAName
 from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import NORMAL, is_shutdown, is_word
+from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
@@ -49,6 +49,7 @@ class Standby:
         "_not_before",
         "_pause",
         "_paused_for",
+        "has_predecessor",
         "key",
         "pid",
         "polls",
@@ -66,6 +67,7 @@ class Standby:
         self.ref = proc.node.new_ref(proc.pid.number)
         self.polls = False  # True if it may wait although the service has no monitors
         self.watch: Ref | None = None  # while it polls: its monitor of the holder
+        self.has_predecessor = False  # True once it knows that another process has had the name
         self._last: Pid | None = None
         self._pause = 0.0
         self._not_before = float("-inf")
@@ -138,7 +140,8 @@ def service_of(proc: Process, name: Any) -> tuple[Any, Any]:
 def begin(loop: "BehaviourLoop") -> Any:
     """Register the name and run ``init``, or wait as a standby."""
     service, key = service_of(loop.proc, loop.name)
-    standby = Standby(loop.proc, service, key, loop.restart)
+    restart = None if loop.as_child is None else loop.as_child.restart
+    standby = Standby(loop.proc, service, key, restart)
     if hasattr(service, "_otpy_spans_nodes") and loop.parent is not None:
         parent = loop.proc.node.procs.get(loop.parent)
         standby.polls = parent is not None and MUST_START in (parent.dictionary or ())
@@ -164,6 +167,7 @@ def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
         loop.quit(NORMAL, nobody or ("already_started", holder))
     holds = "" if holder is None else f", which {holder!r} holds"
     LOG.info("%r waits for the name %r%s", loop.proc.pid, standby.key, holds)
+    standby.has_predecessor = holder is not None
     loop.standby = standby
     loop.mark()
     loop.answer_starter(True, loop.proc.pid)
@@ -228,6 +232,7 @@ def _free(loop: "BehaviourLoop", standby: Standby, free: NameFree) -> Any:
 def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
     if standby.restart == "transient" and is_word(why, NORMAL):
         loop.stop(NORMAL, None)
+    standby.has_predecessor |= not is_word(why, NOPROC)  # the first lease is waited for, too
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
         return _try_async(loop, loop.proc, standby)
@@ -255,4 +260,6 @@ def _lead(loop: "BehaviourLoop", standby: Standby) -> Any:
     """Run ``init`` of a process that has got its name; a cluster-wide one begins a term."""
     if is_cluster_wide(loop.name):
         loop.proc.term = NameTerm(loop, standby)
+        if loop.as_child is not None:
+            loop.as_child.begins_to_lead(standby.has_predecessor)
     return loop.run_init()

@@ -158,7 +158,7 @@ def begin_start(
     except BaseException:
         me.call_tag = 0  # no answer will come
         raise
-    made.restart = me.standby_allowed
+    made.as_child = me.starting_child
     # Only a task needs the function: one without it is code that was a process for a while.
     fn = made.module.init if made.is_async else None
     try:

@@ -98,6 +98,7 @@ class ChildSpec(DataClass, frozen=True):
     ``backoff`` asks for a growing pause before each restart: True, the seconds of the first pause,
     ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts do not
     count towards ``max_restarts``. None leaves it to the supervisor, and False means no pause.
+    With None, a singleton still pauses if it fails to start at a takeover.
     """
 
     id: Any

@@ -153,6 +153,8 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
                     ticks = current().node.own(UnfinishedTicks)
                     if (interval := ticks.intervals.pop(pid, None)) is not None:
                         ticks.add(current(), interval)  # the supervisor knows only this process
+                    if state.is_in_takeover and self.loop.as_child is not None:
+                        self.loop.as_child.begins_to_lead(True)  # it has a global name, too
                     self.loop.end_with(reason)
             case (Resign() as request, Pid() as elector):
                 if state.pid is not None:

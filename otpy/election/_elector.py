@@ -27,7 +27,7 @@ from otpy import process, timer
 from otpy.behaviours._children import stop_trees
 from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
-from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken
+from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken, Undecided
 from otpy.global_ import _end_holders
 from otpy.global_._base_lease import NO_TOKEN, Lease, NoToken
 from otpy.global_._machines.lease import MARGIN_SHARE
@@ -124,6 +124,7 @@ class Leads(FromElector):
     """The candidate has been elected."""
 
     lease: Lease
+    is_takeover: bool = False  # True if it knows of an earlier term, its own or another's
 
 
 @dataclass(frozen=True, slots=True)
@@ -264,6 +265,7 @@ class Elector:
         self.answered = False  # whether the candidate knows the result of the first request
         self.start_until = self.now() + START_TIMEOUT
         self.follows = False  # whether the log says that another process leads
+        self.has_seen_term = False
         self.silent = False  # whether the latest request has failed
         self.may_hold = False  # whether a request without an answer may have left the key to it
         self.token: int | None = None  # the token of the latest term that it knows of
@@ -435,6 +437,7 @@ class Elector:
                     self.follows = True
                     LOG.info("%s follows in %r", self.node.name, self.name)
                 taken: Taken[Any] = cast("Any", result)
+                self.has_seen_term |= not isinstance(taken, Undecided)
                 self.check_token(taken.token)
                 candidate.refused(taken.again, taken.session, now)
             case "holder", Holder() | None:
@@ -496,7 +499,8 @@ class Elector:
             match effect:
                 case Elected(term):
                     given = lease or Lease(self.name, term, self.now)
-                    process.send(self.leader, Leads(self.pid, given))
+                    process.send(self.leader, Leads(self.pid, given, self.has_seen_term))
+                    self.has_seen_term = True
                     self.unheard, self.since = FOREVER, self.now()
                     left = None if term.until == math.inf else term.until - self.now()
                     self.emit("elected", term.token, seconds_left=left)

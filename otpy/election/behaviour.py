@@ -168,6 +168,8 @@ class LeaderLoop(Loop):
                 self.lease = lease
                 name = self.options.election.name
                 self.proc.term = ElectedTerm(self.proc, name, item.elector, lease)
+                if self.as_child is not None:
+                    self.as_child.begins_to_lead(item.is_takeover)
                 self.begin_ticks()
                 return self._run(lambda _, state: self.module.elected(state, lease), item, item)
             case LostTerm(why=why):
@@ -187,6 +189,11 @@ class LeaderLoop(Loop):
             case _:
                 self._answered()
         return None
+
+    def _done(self, result: Any, item: Any) -> Any:
+        if type(item) is Leads and self.as_child is not None and type_of(result) is not Stop:
+            self.as_child.leads()  # ``elected`` is the start of a term
+        return super()._done(result, item)
 
     def _answered(self) -> None:
         """Answer the starter, which has waited for the first request."""

@@ -18,6 +18,7 @@ from otpy.election.store import (
     Store,
     StoreElection,
     Taken,
+    Undecided,
     Watch,
     pid_of,
 )
@@ -90,7 +91,8 @@ class GlobalStore(Store[Any]):
         sent = self.now()
         holder = self.service.whereis_name(self.name)
         if holder not in (None, self.pid) or not self._registered():
-            return Taken(RETRY_PAUSE)
+            is_held = (holder or self.service.whereis_name(self.name)) is not None
+            return Taken(RETRY_PAUSE) if is_held else Undecided(RETRY_PAUSE)
         if self.quorum is None:
             return Acquired(sent, None, self.pid)
         lease = global_.lease(self.name)
@@ -198,7 +200,7 @@ class PgStore(Store[bool]):
     def acquire(self, session: bool | None, timeout: float) -> Acquired[bool] | Taken[bool]:
         sent = self.now()
         if (left := self._settling()) > 0:
-            return Taken(left)
+            return Undecided(left)
         members = pg.get_members(self.group, scope=self.scope)
         if self.pid not in members:
             if self.resigned and members:

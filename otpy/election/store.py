@@ -68,6 +68,11 @@ class Taken(Generic[S]):
 
 
 @dataclass(frozen=True, slots=True)
+class Undecided(Taken[S]):
+    """The candidate must wait as after ``Taken``, although no holder is known."""
+
+
+@dataclass(frozen=True, slots=True)
 class Lost:
     """The candidate is not the holder any more."""
 

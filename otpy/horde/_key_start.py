@@ -123,7 +123,7 @@ def start(horde: str, child: KeyedChild) -> Any:
         used.append(True)
         return _loop(found, tenure, module, *arguments)
 
-    current().standby_allowed = None  # the horde takes over a key; a standby would hold its casts
+    current().starting_child = None  # the horde takes over a key; a standby would hold its casts
     process.put(LOOP_MAKER, make)
     try:
         started = cls.start_link(key)

@@ -408,7 +408,7 @@ class Process:
         "sched",
         "server",
         "spared",
-        "standby_allowed",
+        "starting_child",
         "suspended_calls",
         "taken",
         "term",
@@ -477,7 +477,7 @@ class Process:
         self.dictionary: dict[Any, Any] | None = None
         self.ancestors: tuple[Any, ...] = ()
         self.callers: tuple[Pid, ...] = ()
-        self.standby_allowed: str | None = None  # the restart type of the child being started
+        self.starting_child: Any = None  # a supervisor's record of the child that it starts now
         self.peers: dict[str, int] | None = None  # see ``Sessions``
         self.actor_ref: Any = None  # Pykka's, created on first use
 

@@ -25,6 +25,9 @@ its old pid there, and counts towards ``max_children``.
 In both machines a child with a ``backoff`` gets ``Pause`` in place of ``StartChild``, and none of
 its restarts counts. The strategy stops its siblings at once. They ``Wait``, and start with it when
 ``resume`` is called. No restart of a sibling shortens a pause.
+
+A singleton that fails to start at a takeover pauses, too, until a start has succeeded. Otherwise it
+would use up the restarts of each node in turn. Its siblings have run without it, so they go on.
 """
 
 from collections import deque
@@ -43,6 +46,7 @@ from otpy.terms.values import is_tuple
 Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
 Restart = Literal["permanent", "transient", "temporary"]
 AutoShutdown = Literal["never", "any_significant", "all_significant"]
+TAKEOVER_BACKOFF = Backoff()
 
 
 class Child(msgspec.Struct, eq=False):
@@ -70,15 +74,39 @@ class Child(msgspec.Struct, eq=False):
     failures: int = 0  # in a row, if it has a backoff
     paused_until: float | None = None
     tick_backoff: Backoff | None = None  # replaces ``backoff`` after an end within a tick
+    # A singleton sets these itself, because its supervisor does not see a takeover.
+    is_starting: bool = False
+    is_taking_over: bool = False  # stays True through failed starts
 
     def __post_init__(self) -> None:
         self.key = guarded(self.id)
 
+    def begins_to_lead(self, is_takeover: bool) -> None:
+        """Note that a singleton begins its start, unless it has a ``backoff=`` of its own."""
+        if self.backoff is None and self.spec.backoff is None:
+            self.is_starting = True
+            if is_takeover and not self.is_taking_over:
+                self.is_taking_over = True
+                self.failures = 0
+
+    def stands_by(self) -> None:
+        """Note that a singleton waits for its turn."""
+        self.is_starting = False
+
+    def leads(self) -> None:
+        """Note that a singleton's start has succeeded."""
+        self.is_starting = False
+        self.is_taking_over = False
+
+    @property
+    def is_in_takeover(self) -> bool:
+        """True if its latest start is part of a takeover, and has not succeeded."""
+        return self.is_starting and self.is_taking_over
+
     def pause(self, now: float, ran: float, draw: float) -> "Pause":
         """Begin the pause after a failure that ended a run of ``ran`` seconds."""
-        backoff = self.tick_backoff or self.backoff
-        assert backoff is not None
-        self.failures = backoff.count(self.failures, ran)
+        backoff = self.tick_backoff or self.backoff or TAKEOVER_BACKOFF
+        self.failures = backoff.count(self.failures, 0.0 if self.is_in_takeover else ran)
         self.restarting = True
         self.paused_until = now + backoff.pause(self.failures, draw)
         return Pause(self, self.paused_until)
@@ -156,7 +184,8 @@ class Restarts(msgspec.Struct):
     def failed(self, child: Child, others: list[Child]) -> None:
         """Record a failed restart; ``others`` were to start after it. Call ``retry`` next."""
         for one in (child, *others):
-            one.restarting, one.pid = one is child, None
+            one.restarting = one is child or child.is_in_takeover
+            one.pid = None
 
     def waits(self, child: Child) -> None:
         """Record that a child starts when the pause of a sibling is over."""
@@ -192,6 +221,8 @@ class Restarts(msgspec.Struct):
     def retry(self, child: Child, now: float, draw: float = 0.0, ran: float = 0.0) -> list[Step]:
         """Restart a child after its end or after a failed restart, and count the restart."""
         child.restarting = True
+        if child.is_in_takeover:
+            return [child.pause(now, ran, draw), *self._pending_starts(child)]
         pauses: list[Step] = [] if child.backoff is None else [child.pause(now, ran, draw)]
         if not pauses and not self.admit(now):
             return [Shutdown("reached_max_restart_intensity")]
@@ -208,11 +239,16 @@ class Restarts(msgspec.Struct):
     def resume(self, child: Child) -> list[Step]:
         """Start the children that waited for a pause, which is over or whose child was stopped."""
         child.paused_until = None
+        return self._pending_starts(child)
+
+    def _pending_starts(self, child: Child) -> list[Step]:
+        """Start the restarting children that the strategy ties to this one, where possible."""
         affected = [child] if self.strategy == "one_for_one" else self.children.values()
         return self._starts([one for one in affected if one.restarting])
 
     def _starts(self, children: list[Child]) -> list[Step]:
         """Start those of the children that no pause holds back."""
+        children = [one for one in children if one.paused_until is None or not one.is_in_takeover]
         ready = list(takewhile(lambda one: one.paused_until is None, children))
         if self.strategy == "one_for_all" and len(ready) < len(children):
             ready = []
@@ -312,7 +348,7 @@ class Dynamic(msgspec.Struct):
         self, child: Child, now: float, draw: float = 0.0, ran: float = 0.0
     ) -> list[DynamicStep]:
         """Restart a child after its end or after a failed restart, and count the restart."""
-        if child.backoff is not None:
+        if child.backoff is not None or child.is_in_takeover:
             return [child.pause(now, ran, draw)]
         if not admit(self.recent, self.max_restarts, self.max_seconds, now):
             self.forget(child)
