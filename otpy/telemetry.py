@@ -405,6 +405,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "late_threads": ("`node`", "Threads that compute keep otpy's own threads waiting"),
     "pool_full": ("the pool", "It refuses requests"),
     "pool_worker_fails": ("the pool", "A worker cannot start"),
+    "name_no_quorum": ("the name", "For three times `lease_time`, no majority has granted it"),
     "overlapping_partition": ("`mesh`", "Two nodes are not connected, and Raft needs both"),
     "election_store": ("the election", "Its store does not answer, or refuses the candidate"),
     "unreadable_values": (
@@ -418,6 +419,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "horde_alarms": ("the horde", "Alarms cannot be read, or a key cannot be woken"),
     "horde_children_fail": ("the horde", "Children pause, wait for their names, or were given up"),
     "horde_children_unplaced": ("the horde", "No node has room for some children"),
+    "horde_no_quorum": ("the horde", "It has reached too few nodes of its quorum for 10 s"),
     "horde_outdated_node": ("the horde or registry", "A connected node runs it on otpy 0.2"),
     "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
     "horde_store": ("the horde", "The state of a key cannot be loaded or saved"),

@@ -23,7 +23,6 @@ from otpy import gen_server, process
 from otpy.global_._lease_store import LeaseStore, StoredLeases
 from otpy.global_._machines.lease import (
     HOLDING,
-    OVER,
     Candidate,
     Changed,
     Effects,
@@ -36,6 +35,7 @@ from otpy.global_._machines.lease_granter import Send
 from otpy.global_._machines.lease_holders import Holders
 from otpy.global_._machines.lease_messages import Quorum
 from otpy.global_._machines.names import Freed
+from otpy.global_._vacancies import Vacancies
 from otpy.runtime._current import current
 from otpy.runtime._term import check_holder
 from otpy.runtime.logger import logger
@@ -67,7 +67,6 @@ class Candidacy(msgspec.Struct):
     token: int | None = None
     announced: bool = False
     since: float | None = None  # when it won, by CLOCK_BOOTTIME
-    cut_off: float = NEVER  # since when too few granters can be reached; OVER once that is logged
     change: tuple[From, tuple[str, ...]] | None = None
 
     @property
@@ -108,6 +107,7 @@ class Candidates:
         self.holders = service.holders
         self.candidacies = service.candidacies
         self.whereis = service.whereis
+        self.vacancies = Vacancies(self.node, self.lease)
         self.own: deque[Any] = deque()  # messages between the candidates and the granter here
         self.watched: dict[Pid, Ref] = {}
         self.closed = False  # whether this node is stopping
@@ -133,7 +133,8 @@ class Candidates:
                 case Refusals():
                     if candidacy.deadline == NEVER:
                         self.answer(candidacy, False)
-                    self.note_majority(candidacy)
+                    if self.whereis(candidate.name) is None:
+                        self.vacancies.refused(candidate)
                 case Misconfigured(node, refused):
                     LOG.error(
                         "%s: %s does not grant %r: %s; it sees %d nodes, itself among them, and "
@@ -153,25 +154,6 @@ class Candidates:
                     self.changed(candidacy, quorum.members)
                 case _:
                     assert_never(effect)
-
-    def note_majority(self, candidacy: Candidacy) -> None:
-        """Log once that nobody can win, because too few granters are connected for too long."""
-        candidate, now = candidacy.candidate, self.now()
-        near, majority = len(candidate.reachable()), candidate.quorum.majority
-        if near >= majority:
-            candidacy.cut_off = NEVER
-        elif candidacy.cut_off == NEVER:
-            candidacy.cut_off = now  # nodes that start one after the other are no fault
-        elif OVER < candidacy.cut_off <= now - self.lease:
-            candidacy.cut_off = OVER
-            LOG.warning(
-                "%s: no process here can get %r: it needs the consent of %d nodes, and %d of those "
-                "that can give it are connected",
-                self.here,
-                candidate.name,
-                majority,
-                near,
-            )
 
     def send(self, node: str, message: Any) -> None:
         """Send a message to a lease server; without a session to its node, the message is lost."""
@@ -288,6 +270,7 @@ class Candidates:
             candidacy.announced = True
             _, name, pid, token = message = held(candidacy)
             self.holders.held(name, pid, token)
+            self.vacancies.filled(name)
             self.broadcast(message)
             check_holder(self.node.procs.get(pid))
         self.answer(candidacy, True)

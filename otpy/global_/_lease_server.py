@@ -224,6 +224,7 @@ class LeaseServerState(Candidates):
         match body:
             case (str("held"), name, Pid() as pid, int(token)) if self.is_of(name, pid, sender):
                 self.holders.held(name, pid, token)
+                self.vacancies.filled(name)
                 self.refuse_waiting(name)
             case (str("gone"), name, Pid() as pid, reason) if self.is_of(name, pid, sender):
                 self.freed(self.holders.gone(name, pid, reason))

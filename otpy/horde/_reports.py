@@ -13,6 +13,7 @@ from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._events import child_text
 from otpy.horde._key_queue import StoreQueue
 from otpy.horde._key_values import described
+from otpy.horde._machines.liveness import Liveness
 from otpy.horde._machines.supervisor import Children
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -25,6 +26,7 @@ LOG = logger("otpy.supervisor")
 PROBLEM_DELAY = 2.0  # seconds for which children may fail or wait before that is a problem
 RECOVERY_TIME = 3.0  # seconds without a failing child after which that problem ends
 SLOW_STORE = 5.0  # seconds that loading or saving a key may take before that is a problem
+QUORUM_DELAY = 10.0  # seconds without a quorum before that is a problem
 NO_PLACE = "no member within reach has room for it"
 
 
@@ -48,6 +50,7 @@ class Reports:
         self.failing = Problem(node, LOG, "horde_children_fail", name)
         self.unplaced = Problem(node, LOG, "horde_children_unplaced", name)
         self.slow_store = Problem(node, LOG, "horde_store_slow", name)
+        self.no_quorum = Problem(node, LOG, "horde_no_quorum", name)
         self.not_chosen: dict[Key, str] = {}  # why the user's distribution has named no node
         self.failing_since = self.failed_at = float("-inf")
         self.lines: dict[tuple[int, str], tuple[int, str]] = {}  # the count and an example
@@ -91,6 +94,21 @@ class Reports:
             self._check_unplaced(members)
         self._check_failing(members, now)
         self._check_store(now)
+
+    def check_quorum(self, liveness: Liveness) -> None:
+        """Report a horde that reaches too few nodes of its quorum."""
+        if liveness.quorum is None or liveness.has_quorum():
+            self.no_quorum.clear(f"{self.title} has its quorum again")
+            return
+        present = {one.node for one in liveness.members()}
+        missing = [one for one in liveness.quorum if one not in present]
+        self.no_quorum.report(
+            f"{self.title} can run no children here: it needs more than half of the "
+            f"{len(liveness.quorum)} nodes of its quorum (missing: {', '.join(missing)}). A quorum "
+            "is for a fixed set of nodes, which keep their names",
+            logging.ERROR,
+            after=QUORUM_DELAY,
+        )
 
     def _check_store(self, now: float) -> None:
         slow = [one for one in self.store.running.copy().items() if now - one[1] >= SLOW_STORE]

@@ -368,6 +368,7 @@ class HordeServer(InternalServer[State]):
         self._settle(state)
         # This follows the batch, so that the others see first which children this node accepts.
         state.reports.check(members, now, partial(_why_unreadable, children))
+        state.reports.check_quorum(horde.liveness)
 
     def _reported(self, state: State, message: Report) -> None:
         horde, tenure, value = state.horde, message.tenure, message.value

@@ -254,7 +254,7 @@ class Candidate:
         """End a failed attempt, and release its promises, because another process may need them."""
         silent = len(self.places) - len(self.granted) - len(self.refused)
         missing = self.quorum.majority - len(self.granted) - silent  # promises needed from refusers
-        waits = sorted(refused.wait for refused in self.refused.values())
+        waits = sorted(map(self._wait_after, self.refused.values()))
         wait = waits[missing - 1] if 0 < missing <= len(waits) else 0.0
         if not self.granted:
             self.backoff = WAITS.first
@@ -266,6 +266,10 @@ class Candidate:
         self.state = WAITING
         why = Refusals({place: refused.why for place, refused in self.refused.items()})
         return [why, *self._release()]
+
+    def _wait_after(self, refused: Refused) -> float:
+        """Return the seconds for which it is of no use to ask this granter again."""
+        return self.lease * RENEW_SHARE if refused.why in MISCONFIGURATIONS else refused.wait
 
     def _once_more(self, sender: str, now: float) -> Effects:
         """Ask a granter again in the same attempt, because the name that it refused is free now.
