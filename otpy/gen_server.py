@@ -97,9 +97,9 @@ class GenServer(CallbackModule, Generic[S]):
     - ``name``: a str or class (local), ``Global(...)``, ``Via(...)``, or a function that returns
       one of these for the start argument. Start functions use it unless they get another name.
     - ``every``: the interval of ``handle_tick``, in seconds or as a ``timedelta``. It changes two
-      defaults. ``backoff`` is True, so a failing job does not make its supervisor give up; after a
-      failed tick the first pause is a tenth of the interval, and at most a minute. ``shutdown`` is
-      "infinity": a supervisor lets a running job finish, and then calls ``terminate``.
+      defaults. ``backoff`` is True, so a failing job does not make its supervisor give up. From
+      the second failed tick in a row, pauses begin at a tenth of the interval, or at most a minute.
+      ``shutdown`` is "infinity": a supervisor lets a running job finish, and calls ``terminate``.
     - ``stall_limit``: the seconds that one callback may take, ``init`` included. After them the
       process exits with ``("stall_limit", seconds)``, without ``terminate``. By default the limit
       is that of the nearest supervisor class above it that has one; ``math.inf`` lifts that.
@@ -367,6 +367,11 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
 
     If a full mailbox refuses or drops the call, the reason is ``("mailbox_full", limit)``. The
     timeout begins after any wait for a busy node.
+
+    A shutdown lets the calling callback wait for its reply. The exception is an idle worker: one
+    that owes no reply, and whose call has no timeout and was put off with ``NoReply``. It is ended
+    after half a second, unless the server is busy or has a task, request or timer under way. otpy
+    cannot see a thread or another server to which the call was passed, so give that call a timeout.
 
     With ``wait=True``, a call that the server left unanswered with ``NoReply`` before it ended
     raises ``MaybeHandled``. A failed call to a BEAM node also raises it. A node that stops

@@ -207,7 +207,11 @@ def note_end(child: Child, reason: Any) -> None:
     me = current()
     node = me.node
     if child.spec.backoff is True and child.pid is not None:
-        child.tick_backoff = node.own(UnfinishedTicks).backoff_after(child.pid)
+        tick = node.own(UnfinishedTicks).ticks.pop(child.pid, None)
+        child.tick_backoff = (
+            tick.backoff if tick and tick.is_first and child.ended_in_tick else None
+        )
+        child.ended_in_tick = tick is not None
     graceful = is_shutdown(reason)
     if graceful:
         child.crashes = 0

@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._stalls import STALL_TIME, Allowance
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import stands_for_another
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
-from otpy.terms.values import INFINITE, type_of
+from otpy.terms.values import INFINITE
 
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
@@ -38,9 +37,8 @@ def allowance_of(loop: "BehaviourLoop", usual: float | None) -> Allowance:
     have no limit: a supervisor, for example, waits for its children.
     """
     module = loop.module
-    is_own = stands_for_another(type_of(module)) and not module._otpy_runs_user_code
     waits_for_name = is_cluster_wide(loop.name) and loop.holds_since is None
-    if is_own or waits_for_name:
+    if loop.is_internal or waits_for_name:
         return Allowance()
     above = list(_above(loop.proc))
     modules: list[Any] = [getattr(one.server, "module", None) for one in above]

@@ -60,7 +60,16 @@ from otpy.terms.messages import Exit, TypedEvent
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text
-from otpy.terms.reasons import KILLED, NOPROC, SHUTDOWN, STALL_LIMIT, Crash, is_shutdown, is_word
+from otpy.terms.reasons import (
+    KILLED,
+    NOPROC,
+    NORMAL,
+    SHUTDOWN,
+    STALL_LIMIT,
+    Crash,
+    is_shutdown,
+    is_word,
+)
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -299,6 +308,16 @@ class BehaviourLoop:
         """The items that wait for the end of a suspension or a standby."""
         return self.proc.held
 
+    @property
+    def is_internal(self) -> bool:
+        """True if its callbacks are otpy's own, as those of a supervisor or a pool."""
+        return stands_for_another(type_of(self.module)) and not self.module._otpy_runs_user_code
+
+    @property
+    def answers_by_itself(self) -> bool:
+        """True if it may answer a call that it has put off although no further message comes."""
+        return self.is_internal or self.idle_timeout is not None
+
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether ``terminate`` runs on an exit signal of ``sender`` without trap_exit."""
         return self.module._otpy_ends_in_order is True and sender == self.parent
@@ -315,8 +334,7 @@ class BehaviourLoop:
 
         This runs on the sender's thread. otpy's own servers need their messages to stop.
         """
-        is_own = stands_for_another(type_of(self.module)) and not self.module._otpy_runs_user_code
-        if sender == self.parent and not is_own and has_lost_lease(self.proc):
+        if sender == self.parent and not self.is_internal and has_lost_lease(self.proc):
             self.hold_work(None)
 
     def hold_work(self, notice: Exit | None) -> None:
@@ -522,6 +540,8 @@ class BehaviourLoop:
         If one of them fails, that is the reason instead.
         """
         last: Any = None
+        if self.proc.term is not None and is_word(reason, NORMAL):
+            self.proc.term.spare_last_tasks(self.proc)
         self.proc.timing = None
         if self.suspended or self.lost_lease is not None:
             put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does
@@ -568,6 +588,8 @@ class BehaviourLoop:
             report_termination(self, reason, error, item)
             if error is not None:
                 pass_on_cause(self.proc, reason, error)
+        if self.proc.term is not None and is_word(reason, NORMAL):
+            self.proc.term.spare_last_tasks(self.proc)  # those of ``terminate``
         if then is not None:
             then()
         raise ProcessExit(reason) from None

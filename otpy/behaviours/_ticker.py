@@ -1,6 +1,6 @@
 """The timer behind the class option ``every``."""
 
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from otpy.behaviours._loop import OwnItem
 from otpy.runtime._mistakes import warn_once
@@ -21,30 +21,38 @@ MIN_KEPT_TICKS = 1_000  # entries below which ``UnfinishedTicks`` is not pruned
 TICKING_CHILD: Final[dict[str, Any]] = {"backoff": True, "shutdown": "infinity"}
 
 
-class UnfinishedTicks:
-    """The servers of a node that are in a tick, or have ended in one, with their intervals.
+class Tick(NamedTuple):
+    """A tick that has begun."""
 
-    Each start begins with a tick, so a supervisor restarts those that ended in one after a pause
-    that depends on the interval. After any other crash their callers should not wait that long.
+    interval: float
+    is_first: bool  # True if no tick of its process has succeeded
+
+    @property
+    def backoff(self) -> Backoff | None:
+        """The pauses of a server whose ticks keep failing; None for the usual ones."""
+        pause = min(PAUSE_SHARE * self.interval, LONGEST_FIRST_PAUSE)
+        return Backoff(pause) if pause > FIRST_PAUSE else None
+
+
+class UnfinishedTicks:
+    """The servers of a node that are in a tick, or have ended in one.
+
+    Each start begins with a tick. So after two failed ticks in a row, a supervisor pauses for a
+    time that depends on the interval. After any other crash the callers should not wait that long.
     """
 
     def __init__(self) -> None:
-        self.intervals: dict[Pid, float] = {}
+        self.ticks: dict[Pid, Tick] = {}
         self._prune_at = MIN_KEPT_TICKS
 
-    def add(self, proc: Process, interval: float) -> None:
+    def add(self, proc: Process, tick: Tick) -> None:
         """Note that a tick begins. Forget dead servers for which no supervisor has asked."""
-        if len(self.intervals) >= self._prune_at:
-            for pid in self.intervals.copy():
+        if len(self.ticks) >= self._prune_at:
+            for pid in self.ticks.copy():
                 if pid not in proc.node.procs:
-                    self.intervals.pop(pid, None)
-            self._prune_at = max(MIN_KEPT_TICKS, 2 * len(self.intervals))
-        self.intervals[proc.pid] = interval
-
-    def backoff_after(self, ended: Pid) -> Backoff | None:
-        """Return the pauses for a server that has ended in a tick; None for the usual ones."""
-        pause = min(PAUSE_SHARE * self.intervals.pop(ended, 0.0), LONGEST_FIRST_PAUSE)
-        return Backoff(pause) if pause > FIRST_PAUSE else None
+                    self.ticks.pop(pid, None)
+            self._prune_at = max(MIN_KEPT_TICKS, 2 * len(self.ticks))
+        self.ticks[proc.pid] = tick
 
 
 def stall_time(interval: float) -> float:
@@ -74,13 +82,14 @@ def warn_of_missing_interval(proc: Process, cls: type) -> None:
 class Ticker(OwnItem):
     """The ticks of one server, or of one term of a leader. It is its own timer's message."""
 
-    __slots__ = ("due", "is_running", "proc")
+    __slots__ = ("due", "is_first", "is_running", "proc")
     callback = "handle_tick"
 
     def __init__(self, proc: Process) -> None:
         self.proc = proc
         self.due = proc.node.clock.now()
         self.is_running = False  # True during a tick
+        self.is_first = True  # until a tick has succeeded
         proc.put(self)
 
     def __repr__(self) -> str:
@@ -89,13 +98,14 @@ class Ticker(OwnItem):
     def begin(self, interval: float) -> None:
         """Note that a tick begins."""
         self.is_running = True
-        self.proc.node.own(UnfinishedTicks).add(self.proc, interval)
+        self.proc.node.own(UnfinishedTicks).add(self.proc, Tick(interval, self.is_first))
 
     def arm(self, interval: float) -> None:
         """Set the timer to the first tick that lies in the future."""
         node = self.proc.node
+        self.is_first = self.is_first and not self.is_running
         self.is_running = False
-        node.own(UnfinishedTicks).intervals.pop(self.proc.pid, None)
+        node.own(UnfinishedTicks).ticks.pop(self.proc.pid, None)
         missed = max(0.0, node.clock.now() - self.due) // interval
         self.due += (missed + 1) * interval
         node.timers.arm(self.due, node.new_ref(), self.proc.pid, self)

@@ -28,6 +28,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from otpy.distribution._machines.session import PROTOCOL
+from otpy.runtime._idle_calls import IDLE_CALLS
 from otpy.runtime.remote_limits import HAS_LIMITS, LIMITS
 from otpy.runtime.unreadable import READS_GAPS
 from otpy.runtime.view import NodeView
@@ -49,6 +50,7 @@ UNDERSTOOD = (
     LIMITS,
     SHARDS,
     WHOLE_VALUES,
+    IDLE_CALLS,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

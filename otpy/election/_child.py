@@ -151,8 +151,8 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
             case Exit(Pid() as pid, reason):
                 if pid == state.pid:
                     ticks = current().node.own(UnfinishedTicks)
-                    if (interval := ticks.intervals.pop(pid, None)) is not None:
-                        ticks.add(current(), interval)  # the supervisor knows only this process
+                    if (tick := ticks.ticks.pop(pid, None)) is not None:
+                        ticks.add(current(), tick)  # the supervisor knows only this process
                     if state.is_in_takeover and self.loop.as_child is not None:
                         self.loop.as_child.begins_to_lead(True)  # it has a global name, too
                     self.loop.end_with(reason)

@@ -90,6 +90,10 @@ class StatemLoop(BehaviourLoop):
         super().run(module)
         self.instances[type_of(module)] = module
 
+    @property
+    def answers_by_itself(self) -> bool:
+        return bool(self.timers)
+
     # For ``sys`` and reports.
 
     def get_state(self) -> Any:

@@ -20,6 +20,7 @@ from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_st
 from otpy.gen_server import GenServer
 from otpy.horde._horde import Horde
 from otpy.horde._key_values import (
+    DELETED,
     HAND_OFF,
     IGNORED,
     Displaced,
@@ -38,7 +39,7 @@ from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Exit, Notice
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
-from otpy.terms.values import type_of
+from otpy.terms.values import same, type_of
 
 LOG = logger("otpy.horde")
 TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
@@ -276,6 +277,8 @@ class KeyLoop(Loop):
             limit.end()
 
     def run_terminate(self, reason: Any) -> Any:
+        if self.proc.term is not None and (reason is IDLE or same(reason, DELETED)):
+            self.proc.term.is_done = True
         terminate = partial(Loop.run_terminate, self, reason)
         return self._then(self._waiting(partial(self._finish, reason)), terminate)
 

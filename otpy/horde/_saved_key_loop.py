@@ -207,6 +207,10 @@ class SavedKeyLoop(KeyLoop):
         result = callback(*args)
         return later(result) if self.is_async and is_awaitable(result) else held(result)
 
+    @property
+    def answers_by_itself(self) -> bool:
+        return bool(self.replies or self.saving.unsaved) or super().answers_by_itself
+
     def holds_reply(self, from_: From, value: Any) -> bool:
         """Keep a reply of ``gen_server.reply`` until the state is saved, or return False."""
         holds = self.has_table and self.interval is None and self.handed_off is None

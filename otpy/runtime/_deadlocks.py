@@ -8,6 +8,8 @@ nothing for the search, and so are not slowed down.
 A child in such a circle ends at once, as it would in OTP. If it is one that a shutdown never
 interrupts, such as a server that traps exits, its call fails with "shutdown" instead. That happens
 only if no timeout will end the circle.
+
+Each search also looks for idle workers: see ``_idle_calls.py``.
 """
 
 from collections.abc import Generator, Iterator
@@ -17,6 +19,7 @@ from logging import WARNING
 from threading import Thread, current_thread
 from typing import TYPE_CHECKING
 
+from otpy.runtime._idle_calls import IdleCalls
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queued
 from otpy.runtime.process_state import ANY, REPLY, Call, From, Process, System
@@ -45,6 +48,7 @@ class Deadlocks:
         self._helped: dict[Thread | None, tuple[Process, int]] = {}  # with the tag of its wait
         self._stoppers: dict[Pid, Pid] = {}  # by child
         self._awaited_ends: dict[Pid, Pid | None] = {}  # by caller
+        self._idle_calls = IdleCalls(node)
         self._latest = 0.0
         self._timer: tuple[float, Ref] | None = None
 
@@ -105,17 +109,18 @@ class Deadlocks:
         for pid in list(self._awaited_ends):
             if (caller := procs.get(pid)) is not None and caller.waiting == REPLY:
                 self._end_circles(caller, From(pid, caller.call_tag, pid))
+        self._idle_calls.check(list(filter(None, map(procs.get, self._stoppers))))
 
     def _end_circles(self, root: Process, own_call: From | None) -> None:
         """End the waits of the children that ``root`` both holds up and waits for."""
         for child, call in self._held_up(root, own_call, forever=False).items():
-            if _may_be_interrupted(child) and self._awaits_end(root, child):
+            if child.may_be_interrupted and self._awaits_end(root, child):
                 _report(child, root, call, "ends without finishing its callback")
                 child.submit(ExitSignal(root.pid, child.pid, child.leaving, False))
         if own_call is not None and root.deadline is not None:
             return
         for child, call in self._held_up(root, own_call, forever=True).items():
-            if call and not _may_be_interrupted(child) and self._awaits_end(root, child):
+            if call and not child.may_be_interrupted and self._awaits_end(root, child):
                 _report(child, root, call, 'gets the error "shutdown" instead of an answer')
                 self.node.delivery.emit([ReplySignal(call.pid, call.ref, False, SHUTDOWN)])
 
@@ -177,10 +182,6 @@ class Deadlocks:
             stopper = procs.get(self._stoppers[proc.pid])
             if stopper is not None and stopper.waiting >= ANY:
                 yield stopper, None
-
-
-def _may_be_interrupted(child: Process) -> bool:
-    return child.leaving is not None and not (child.leaves_when_idle or child.trap_exit)
 
 
 def _report(child: Process, root: Process, call: From | None, outcome: str) -> None:

@@ -9,6 +9,7 @@ A check counts at most two intervals, so a node that was frozen ends nothing whe
 simulated node has no timer. The simulator calls ``fire`` as its time passes.
 """
 
+import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -19,6 +20,7 @@ from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import class_of, name_of
 from otpy.runtime.threads import ThreadProcess
+from otpy.terms.pid import Pid
 from otpy.terms.plain import name_text, pid_text
 from otpy.terms.values import INFINITE
 
@@ -46,11 +48,13 @@ class Allowance(NamedTuple):
 
 
 class Timing:
-    """One callback that a check has found running."""
+    """One callback that a check has found running, or that has started a task in a term."""
 
-    __slots__ = ("allowance", "isolated_stack", "seconds")
+    __slots__ = ("allowance", "is_seen", "isolated_stack", "seconds", "tasks")
 
     def __init__(self) -> None:
+        self.is_seen = False  # True from the first check on
+        self.tasks: list[Pid] = []
         self.seconds = 0.0
         self.allowance: Allowance | None = None
         self.isolated_stack: list[str] | None = None
@@ -64,11 +68,29 @@ class Timing:
         )
 
 
+def _timing_of(proc: Process) -> Timing:
+    """Return the record of the present callback. The process and a check may both create it."""
+    with proc.node.stalls.lock:
+        timing = proc.timing
+        if timing is None:
+            timing = proc.timing = Timing()
+    return timing
+
+
+def note_task(server: Process, task: Pid) -> None:
+    """Note that the present callback of a server has started a task."""
+    tasks = _timing_of(server).tasks
+    while tasks and tasks[-1] not in server.node.procs:  # the callback may run forever
+        tasks.pop()
+    tasks.append(task)
+
+
 class Stalls:
     """The checks of one node: a source of timed work for its kernel scheduler."""
 
     def __init__(self, node: "Node") -> None:
         self._node = node
+        self.lock = threading.RLock()  # a leaf: no other lock is taken under it
         self._shortest = STALL_TIME  # the shortest of all allowances
         self._interval = CHECK_INTERVAL
         self._checked_at = node.clock.now()
@@ -109,8 +131,9 @@ class Stalls:
         """Add the time since the last check to each callback that ran then, too."""
         asked = 0
         for proc in busy:
-            if (timing := proc.timing) is None:
-                proc.timing = Timing()
+            timing = _timing_of(proc)
+            if not timing.is_seen:
+                timing.is_seen = True
                 continue
             timing.seconds += passed
             if isinstance(proc, ThreadProcess) and (child := proc.os_process) is not None:

@@ -7,6 +7,9 @@ ends, and leaves when that link is removed. A member may hold a term of its own.
 When a term is over, its members end from the top down: each gets its signal when its starter has
 ended, so supervisors stop their children in the usual order. Those that are still alive after
 ``orphan_grace`` are killed. The successor waits until their code has stopped, or for that long.
+
+If the holder ends with "normal", the tasks that its last callback has started get no signal, and so
+have that time to finish. An older task may be a deadline, which must not fire any more.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,12 +18,13 @@ from math import inf
 from typing import Any
 
 from otpy.runtime._current import THREAD
+from otpy.runtime._stalls import note_task
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Leave, Process
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_shutdown, is_word
+from otpy.terms.reasons import KILL, NORMAL, SHUTDOWN, is_word
 from otpy.terms.signals import DownSignal, ExitSignal, UnlinkSignal
 from otpy.terms.texts import shown
 
@@ -37,9 +41,11 @@ class Term:
         "elsewhere",
         "has_isolated_task",
         "holder",
+        "is_done",
         "is_leased",
         "is_over",
         "is_released",
+        "last_tasks",
         "members",
         "name",
         "outer",
@@ -57,6 +63,8 @@ class Term:
         self.was_lost = False  # ``is_lost()`` at the moment of its end
         self.is_released = False  # True once a successor no longer waits for it
         self.members: dict[Process, Process] = {}  # the starter of each member
+        self.last_tasks: tuple[Pid, ...] = ()
+        self.is_done = False  # True if the holder ends because it has no more work, as an idle key
         self.unfinished: dict[Process, None] = {}  # dead members whose code may still run
         self.elsewhere: dict[Pid, Process] = {}  # the owners of linked tasks on other nodes
 
@@ -88,8 +96,18 @@ class Term:
         if not (self.is_over and starter is self.holder):
             proc.term = self
             self.members[proc] = starter
+            if starter.server is not None and proc.server is None:
+                note_task(starter, proc.pid)
         elif self.outer is not None:
             self.outer.admit(starter, proc)
+
+    def spare_last_tasks(self, server: Process) -> None:
+        """Let the tasks of the present callback finish, because it stops its server normally."""
+        # The holder for a child with ``election=`` is otpy's own, and ends as that child does.
+        ends_term = server is self.holder or getattr(self.holder.server, "is_internal", False)
+        if ends_term and (timing := server.timing) is not None:
+            tasks = (*self.last_tasks, *timing.tasks)
+            self.last_tasks = tuple(pid for pid in tasks if pid in server.node.procs)
 
     def adopt(self, owner: Process, pid: Pid) -> None:
         """Add a supervised task to which its owner has linked."""
@@ -144,8 +162,7 @@ class Term:
 
     def is_finished(self) -> bool:
         """Return whether the holder has ended it by its own choice, as with ``Stop("normal")``."""
-        reason = self.holder.reason
-        return not self.was_lost and is_shutdown(reason) and not is_word(reason, SHUTDOWN)
+        return not self.was_lost and (self.is_done or is_word(self.holder.reason, NORMAL))
 
     def may_have_successor(self) -> bool:
         """Return whether another process may do the holder's work by now."""
@@ -290,6 +307,8 @@ class _Ending:
         """Notify the members of the holder's death, which all others learn only after their end."""
         term, holder = self.term, self.term.holder
         term.part()
+        if term.is_finished():
+            self.signalled.update(filter(None, map(self.node.procs.get, term.last_tasks)))
         if not holder.alive:
             for ref, (pid, _) in (holder.monitored_by or {}).copy().items():
                 if self.node.procs.get(pid) in term.members:

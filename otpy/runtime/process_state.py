@@ -237,7 +237,7 @@ def ending_with(dead: "Process", reason: Any) -> Iterator["Process"]:
     procs = dead.node.procs
     for pid in list(dead.links or ()):
         proc = procs.get(pid)
-        if proc is None or proc.sched is not None or not _started(dead, proc):
+        if proc is None or proc.sched is not None or not has_started(dead, proc):
             continue
         server = proc.server
         in_order = server is not None and server.ends_in_order(dead.pid)
@@ -245,7 +245,8 @@ def ending_with(dead: "Process", reason: Any) -> Iterator["Process"]:
             yield proc
 
 
-def _started(by: "Process", proc: "Process") -> bool:
+def has_started(by: "Process", proc: "Process") -> bool:
+    """Return whether a process has started another one, itself or through a task supervisor."""
     return proc.ancestors[:1] in ((by.pid,), (by.name,)) or proc.callers[:1] == (by.pid,)
 
 
@@ -788,6 +789,11 @@ class Process:
             return True
         self._note_waiting_calls()
         return not (self.leaves_when_idle or self.is_for_answer(mode))
+
+    @property
+    def may_be_interrupted(self) -> bool:
+        """True if it is being shut down, and would end in a ``receive``."""
+        return self.leaving is not None and not (self.leaves_when_idle or self.trap_exit)
 
     def is_for_answer(self, mode: int) -> bool:
         """Return whether a wait of this kind is for a reply, a task or work on another thread."""

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextvars
+import gc
 import sys
 import threading
 import weakref
@@ -180,6 +181,13 @@ class TaskProcess(LockedProcess):
         if self.task is not None:
             self.jobs += awaited_jobs(self.task)
             self.task.cancel()
+
+    def has_subtasks(self) -> bool:
+        """Return whether an asyncio task that its code has created still runs."""
+        others = asyncio.all_tasks(self.loop) - {self.task}
+        parts = gc.get_referents(*others)  # Python 3.11 lacks ``Task.get_context``
+        contexts = (one for one in parts if type(one) is contextvars.Context)
+        return any(context.get(TASK_PROCESS) is self for context in contexts)
 
     def on_loop(self, do: Callable[..., Any], *args: Any) -> None:
         """Call ``do(*args)`` on the event loop, from any thread."""

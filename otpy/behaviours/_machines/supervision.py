@@ -73,7 +73,8 @@ class Child(msgspec.Struct, eq=False):
     backoff: Backoff | None = None
     failures: int = 0  # in a row, if it has a backoff
     paused_until: float | None = None
-    tick_backoff: Backoff | None = None  # replaces ``backoff`` after an end within a tick
+    tick_backoff: Backoff | None = None  # replaces ``backoff`` after two failed ticks in a row
+    ended_in_tick: bool = False
     # A singleton sets these itself, because its supervisor does not see a takeover.
     is_starting: bool = False
     is_taking_over: bool = False  # stays True through failed starts
@@ -108,7 +109,9 @@ class Child(msgspec.Struct, eq=False):
         backoff = self.tick_backoff or self.backoff or TAKEOVER_BACKOFF
         self.failures = backoff.count(self.failures, 0.0 if self.is_in_takeover else ran)
         self.restarting = True
-        self.paused_until = now + backoff.pause(self.failures, draw)
+        # The first failed tick has had the usual pause.
+        pauses = self.failures if self.tick_backoff is None else max(1, self.failures - 1)
+        self.paused_until = now + backoff.pause(pauses, draw)
         return Pause(self, self.paused_until)
 
     def is_due(self, now: float) -> bool:
