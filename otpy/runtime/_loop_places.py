@@ -1,12 +1,12 @@
 """The instructions between two iterations of a loop, at which an exception may be raised.
 
-Up to Python 3.13 the compiler leaves two instructions out of a function's exception table, because
-they cannot fail: the ``NOP`` of a ``try``, and the backward jump that follows a condition. An
-exception there would bypass the ``with`` and ``finally`` around the loop.
+Up to Python 3.14 the compiler leaves some instructions out of a function's exception table, because
+they cannot fail: the ``NOP`` of a ``try``, and the jumps that follow a condition. An exception
+there would bypass the ``with`` and ``finally`` around the loop.
 """
 
 import opcode
-from itertools import pairwise
+import sys
 from types import CodeType
 from typing import Any
 
@@ -15,6 +15,7 @@ BACKWARD_JUMPS = frozenset(
     for name, number in opcode.opmap.items()
     if "JUMP_BACKWARD" in name and "NO_INTERRUPT" not in name
 )
+FILLERS = ("EXTENDED_ARG", "NOP", "NOT_TAKEN")
 
 
 def loop_places(code: CodeType) -> frozenset[int]:
@@ -27,19 +28,37 @@ def loop_places(code: CodeType) -> frozenset[int]:
     bytecode: Any = dis.Bytecode(code)
     covered = {at for entry in bytecode.exception_entries for at in range(entry.start, entry.end)}
     places: set[int] = set()
-    steps = [one for one in bytecode if one.opname != "EXTENDED_ARG"]
-    for before, jump in pairwise(steps):
-        if jump.opcode not in BACKWARD_JUMPS:
-            continue
-        follows_condition = before.opname.startswith("POP_JUMP")
-        has_handler = jump.offset in covered or (follows_condition and before.offset in covered)
-        if jump.opname == "JUMP_BACKWARD" and has_handler == (jump.offset in covered):
-            places.add(_with_prefix(code, jump.offset))
-        elif has_handler:
-            places.add(min(at for at in covered if at >= jump.argval))
-        else:
-            places.add(jump.argval)
+    was_covered = False  # whether the table has the last instruction that was no jump
+    follows_condition = False
+    for step in bytecode:
+        is_covered = step.offset in covered
+        if step.opcode in BACKWARD_JUMPS and not _leaves_handler(step, bytecode.exception_entries):
+            has_handler = is_covered or (follows_condition and was_covered)
+            if step.opname == "JUMP_BACKWARD" and is_covered == has_handler:
+                places.add(_with_prefix(code, step.offset))
+            elif has_handler:
+                places.add(min(at for at in covered if at >= step.argval))
+            else:
+                places.add(step.argval)
+        elif step.opname.startswith("POP_JUMP"):
+            follows_condition = True
+        elif step.opname not in FILLERS:
+            was_covered = is_covered
+            follows_condition = False
     return frozenset(places)
+
+
+def _leaves_handler(jump: Any, entries: list[Any]) -> bool:
+    """Return whether a jump leads from an ``except`` to the code after it, and so is no loop.
+
+    Python 3.12 puts handlers at the end of a function, and has no other opcode for this jump.
+    """
+    first_handler = min((entry.target for entry in entries), default=0)
+    if sys.version_info[:2] != (3, 12) or not jump.argval < first_handler <= jump.offset:
+        return False
+    before = [one for one in entries if one.start < first_handler and one.target <= jump.offset]
+    handler = max((one.target for one in before), default=None)
+    return any(one.start < jump.argval for one in before if one.target == handler)
 
 
 def _with_prefix(code: CodeType, offset: int) -> int:
