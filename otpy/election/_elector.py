@@ -226,6 +226,13 @@ class Elections:
                 return
             ending.discard(down.ref)
 
+    def is_given_back(self, election: StoreElection) -> bool:
+        """Return whether an elector is still releasing the key of a candidate that has ended."""
+        return any(
+            one.leader not in one.node.procs and one.election == election
+            for one in list(self.electors.values())
+        )
+
     def names_of(self, pid: Pid) -> list[Any]:
         """Return the elections that a process has won, so that its death waits for its code."""
         elector = self.electors.get(pid)
@@ -266,6 +273,7 @@ class Elector:
         self.start_until = self.now() + START_TIMEOUT
         self.follows = False  # whether the log says that another process leads
         self.has_seen_term = False
+        self.follows_restart = False  # whether a dead candidate of this node may still have the key
         self.silent = False  # whether the latest request has failed
         self.may_hold = False  # whether a request without an answer may have left the key to it
         self.token: int | None = None  # the token of the latest term that it knows of
@@ -373,6 +381,8 @@ class Elector:
             self.requester = process.spawn(
                 serve, self.election, self.leader, self.pid, monitor=True
             )
+        if not self.has_seen_term:
+            self.follows_restart = self.node.own(Elections).is_given_back(self.election)
         self.numbers += 1
         self.asked = (self.numbers, what, now + timeout * (1 + GRACE))
         process.send(self.requester[0], (self.numbers, what, session, timeout))
@@ -437,7 +447,7 @@ class Elector:
                     self.follows = True
                     LOG.info("%s follows in %r", self.node.name, self.name)
                 taken: Taken[Any] = cast("Any", result)
-                self.has_seen_term |= not isinstance(taken, Undecided)
+                self.has_seen_term |= not (isinstance(taken, Undecided) or self.follows_restart)
                 self.check_token(taken.token)
                 candidate.refused(taken.again, taken.session, now)
             case "holder", Holder() | None:

@@ -35,8 +35,7 @@ from otpy.election import Pg
 from otpy.inspection.merging import held_twice
 from otpy.inspection.overview import overview
 from otpy.simulation.cluster import ClusterSimulation
-from otpy.simulation.scheduler import Simulation
-from otpy.testing import eventually
+from otpy.testing import Simulation, eventually
 from otpy.tools.look.ls import warnings_of
 
 NODES = A, B, C = ("a@sim", "b@sim", "c@sim")
@@ -424,7 +423,7 @@ def test_the_first_holder_and_a_horde_that_takes_over_say_so(caplog):
 
 
 @pytest.mark.parametrize(("base", "option"), [(GenServer, "name"), (Leader, "election")])
-def test_a_daily_tick_that_raises_runs_once_on_each_node_and_then_pauses(base, option):
+def test_a_daily_tick_that_raises_runs_twice_on_each_node_and_then_pauses(base, option):
     runs = []
 
     class Report(base, every=DAY, **{option: Global("report")}):
@@ -434,12 +433,12 @@ def test_a_daily_tick_that_raises_runs_once_on_each_node_and_then_pauses(base, o
 
     sim = cluster(Report)
     sim.let_pass(45)
-    assert len(runs) == 3
-    sim.let_pass(45)
     assert len(runs) == 6
+    sim.let_pass(45)
+    assert len(runs) == 9
 
 
-@pytest.mark.parametrize(("options", "most"), [({}, 3), ({"backoff": (10, 10)}, 18)])
+@pytest.mark.parametrize(("options", "most"), [({}, 6), ({"backoff": (10, 10)}, 18)])
 def test_an_elected_tick_pauses_by_its_interval_unless_a_backoff_is_given(options, most):
     runs = []
 
@@ -451,6 +450,28 @@ def test_an_elected_tick_pauses_by_its_interval_unless_a_backoff_is_given(option
     sim = cluster(supervisor.child_spec(Report, election=Global("report"), **options))
     sim.let_pass(45)
     assert most / 2 < len(runs) <= most + 2  # nodes that start together lead for a moment
+
+
+@pytest.mark.parametrize("seconds", [0, 700])
+def test_only_a_second_failed_tick_in_a_row_takes_a_cache_down_for_long(seconds):
+    outcomes = ["good", "bad", "good", "bad", "bad", "good"]
+    begins = []
+
+    class Rates(GenServer, every=3600):
+        def handle_tick(self, state):
+            begins.append(process.monotonic_time())
+            if outcomes.pop(0) == "bad":
+                process.sleep(seconds)
+                raise ConnectionError
+
+    def program():
+        supervisor.start_link([Rates])
+        process.sleep(10_000)
+
+    Simulation(1).run(program, limit=20_000)
+    pauses = [begins[at + 1] - begins[at] - seconds for at in (1, 3, 4)]
+    assert max(pauses[:2]) < 0.2
+    assert 60 <= pauses[2] <= 90
 
 
 def test_a_ticking_server_that_crashes_outside_a_tick_is_back_at_once():

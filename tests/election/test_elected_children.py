@@ -25,6 +25,7 @@ from otpy import (
     process,
     self_pid,
     supervisor,
+    sys,
     task,
 )
 from otpy.supervisor import child_spec
@@ -154,6 +155,59 @@ def test_a_task_that_ends_starts_again_after_pauses(sim, store, fails):
     sim.let_pass(120)
     assert 5 < len(runs) < 30
     assert tree in sim.nodes[A].procs
+
+
+@pytest.mark.parametrize("wrapper", ["lambda", "async def"])
+def test_a_task_runs_the_coroutine_that_it_returns_until_its_term_ends(sim, store, wrapper):
+    steps = []
+
+    async def listen(url):
+        steps.append((url, election.lease().token))
+        try:
+            await asyncio.sleep(1e6)
+        finally:
+            await asyncio.sleep(1)
+            steps.append(self_pid().node)
+
+    async def forgets_to_await():
+        return listen("url")
+
+    fn = (lambda: listen("url")) if wrapper == "lambda" else forgets_to_await
+    for node in (A, B):
+        begin(sim, node, child_spec((Task, fn), election=store))
+    sim.let_pass(30)
+    sim.call(A, supervisor.stop, "tree")
+    sim.let_pass(5)
+    assert steps == [("url", 1), A, ("url", 2)]
+
+
+def test_a_returned_coroutine_fails_its_task_unless_the_owner_takes_it_as_the_result(node):
+    async def fail():
+        raise KeyError
+
+    process.flag(trap_exit=True)
+    task.start_link(lambda: fail())
+    assert process.receive(timeout=30).reason.type == "KeyError"
+    with pytest.raises(KeyError):
+        asyncio.run(task.await_(task.async_(lambda: fail()), 30))
+
+
+def test_no_child_starts_under_a_lease_that_has_ended_meanwhile(sim, store):
+    tokens = []
+
+    class Noting(GenServer):
+        def init(self, arg):
+            return Ok(tokens.append(election.lease().token))
+
+    store.server.take("job", "another", 2)
+    begin(sim, A, child_spec(Noting, election=store))
+    sim.call(A, sys.suspend, candidate(sim, A))
+    sim.wait(lambda: store.server.last_token == 2)
+    store.server.delete("job")
+    sim.let_pass(2)
+    sim.call(A, sys.resume, candidate(sim, A))
+    sim.let_pass(5)
+    assert tokens == [3]
 
 
 def test_crashes_count_in_the_supervisor_and_lost_terms_do_not(sim, store):

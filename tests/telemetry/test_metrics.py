@@ -357,6 +357,14 @@ tests:
       - expr: count by (severity) (ALERTS)
         eval_time: 2m
         exp_samples: [{labels: '{severity="critical"}', value: 1}]
+  - interval: 30s
+    input_series:
+      - {series: 'otpy_problem_seconds{kind="orphan_running",level="error"}', values: '1 stale'}
+      - {series: 'otpy_problem_seconds{kind="orphan_running",level="warning"}', values: '1 stale'}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 0s
+        exp_samples: [{labels: '{alertname="OtpyOrphanRuns",severity="critical"}', value: 1}]
 """
 
 
