@@ -289,7 +289,11 @@ class Leader(GenServer[S], Generic[S]):
     All processes run ``init`` and follow, also after a term. The tasks and other processes that a
     leader starts with a link during a term end with that term. Those of ``init`` live on.
     When a term is lost, tasks end after ``surrendered``, stages finish their events, and
-    supervisors wait only 0.1 s for each child. Whatever is left after 6 s is killed.
+    supervisors wait only 0.1 s for each child. Whatever is left after 6 s is killed. A callback
+    of the leader itself is never interrupted, but is a problem after ``orphan_grace``.
+
+    If ``elected`` fails at a takeover, the supervisor pauses before the restart, and does not count
+    it.
 
     After a graceful stop the next leader is elected when ``surrendered`` and ``terminate`` have
     returned. ``LeaderChanged`` arrives up to half a second after a change. The telemetry events

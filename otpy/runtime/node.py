@@ -85,6 +85,10 @@ class Node:
     is interrupted. A node that stops waits for all its orphans together, for ``orphan_grace`` at
     most.
 
+    A term counts as lost unless its holder ends with "normal", or is a key that is idle or deleted.
+    After such an end the problem is only a warning, which ``--exit-on-orphan`` ignores. otpy knows
+    nothing of threads that your code starts itself, or of the term of a task on another node.
+
     A killed process keeps its names in the cluster, and its links and monitors wait, while these
     still work for it: linked processes that end with it, the children of its tree, and threads that
     it waits for in ``process.blocking``, ``aio.blocking`` or ``asyncio.to_thread`` (also within

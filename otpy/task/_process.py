@@ -66,6 +66,10 @@ class Task(FunctionClass, Generic[T_co]):
 
     If a task that sends no reply returns a coroutine, as ``lambda: listen(url)`` does, it runs that
     coroutine, too.
+
+    An isolated task that sends no reply is killed when the lease of its term expires. If renewals
+    fail, that term ends up to half a second earlier, so that the task can clean up. A successor can
+    begin before that only if the store loses the key, or the task is frozen with its host.
     """
 
     owner: Pid
