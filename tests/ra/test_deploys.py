@@ -6,7 +6,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.ra.programs import programs  # noqa: F401 - a fixture
-from tests.released.released import LATEST, SECOND
+from tests.released.released import SECOND, THIRD, each_compatible_release
 
 pytestmark = pytest.mark.second_tier
 
@@ -280,17 +280,18 @@ ra.Timings = type("Timings", (ra.Timings,), {"__annotations__": {"snapshot_entri
 """
 
 
-def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
+@each_compatible_release
+def test_a_cluster_of_a_release_is_upgraded_under_traffic(programs, release):
     """The members take a snapshot every ten entries, and one is rolled back on the way."""
 
     def traffic():
         before = programs.ask("d", "len(shop.ANSWERED)")
         eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
 
-    programs.start("abcd", ORDERS, LATEST, OFTEN)
+    programs.start("abcd", ORDERS, release, OFTEN)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
-    for name, otpy in (("a", "current"), ("b", "current"), ("a", LATEST), ("c", "current")):
+    for name, otpy in (("a", "current"), ("b", "current"), ("a", release), ("c", "current")):
         traffic()
         programs.deploy(name, ORDERS, otpy=otpy, prelude=OFTEN)
         programs.lead(name)
@@ -305,7 +306,8 @@ def test_a_cluster_of_the_last_release_is_upgraded_under_traffic(programs):
         assert "differs" not in programs.log(name)
 
 
-def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_the_last_release(programs):
+@each_compatible_release
+def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(programs, release):
     code = ORDERS.replace("cents: int\n", "cents: int\n    plan: object = None\n\nPLAN = {}\n")
     code = code.replace("append(command)", "append(Order(command.quantity, 995, PLAN))")
     # A leader of 0.3 that builds its state again would differ from its followers of 0.3.
@@ -322,7 +324,7 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_the_last_rel
         before = rounds()
         eventually(lambda: rounds() > before + 1, 120.0)  # the second round ends the first
 
-    programs.start("abcd", code, LATEST)
+    programs.start("abcd", code, release)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
     eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > 5)
@@ -335,11 +337,11 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_the_last_rel
         assert "differ" not in programs.log(name)
 
 
-def test_a_member_of_the_last_release_stores_a_command_above_its_limit_but_admits_none(programs):
+def test_a_member_of_0_3_stores_a_command_above_its_limit_but_admits_none(programs):
     sizes = COUNTER.replace("state + command", "state + len(command)")
     patient = OFTEN.replace("snapshot_entries", "election").replace("10", "3")
     programs.start("a", sizes, prelude=patient)
-    programs.start("b", sizes, LATEST, patient)
+    programs.start("b", sizes, THIRD, patient)
     programs.found("ab")
     large = "bytes(17 << 20), max_bytes=None"
     assert programs.command("a", large) is None

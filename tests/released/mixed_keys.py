@@ -93,6 +93,10 @@ def has_members(count):
     eventually(lambda: len(dynamic_supervisor.members("lists")) == count, TIMEOUT)
 
 
+def has_running(count):
+    eventually(lambda: dynamic_supervisor.count_children("lists").active == count, TIMEOUT)
+
+
 def child(kind, key):
     return {"Moving": Moving, "Saved": Saved}[kind], ODD_KEYS.get(key, key)
 
@@ -107,6 +111,10 @@ def append(kind, key, item):
 
 def stop(kind, key):
     horde.stop("lists", child(kind, key))
+
+
+def delete(kind, key):
+    horde.delete("lists", child(kind, key))
 
 
 def saved(key):

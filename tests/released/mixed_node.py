@@ -166,7 +166,7 @@ def call(name: str, to: str, request: Any) -> Any:
 
 
 def call_method(name: str, to: str) -> str:
-    """Send it the request of a decorated method, which no release has; why the call fails."""
+    """Send it the request of a decorated method, which it lacks; why the call fails."""
 
     class Echo(GenServer):
         @gen_server.request

@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
-FIRST, SECOND, THIRD = RELEASES = ("26b2935", "f66ed9f3", "3b507f0f")  # 0.1, 0.2 and 0.3
+RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe")
+FIRST, SECOND, THIRD, FOURTH = RELEASES  # 0.1, 0.2, 0.3 and 0.4
 LATEST = RELEASES[-1]
+COMPATIBLE = (THIRD, FOURTH)  # their running nodes share every subsystem with this version
 REPOSITORY = Path(__file__).parents[2]
 
 
@@ -53,6 +55,14 @@ def unpack_for_tests(folder: Path, *paths: str, commit: str = LATEST) -> Path:
 def long_unless_latest(*values: str):
     """Parameters of a test, with the mark ``long`` if one is a release before the latest."""
     return pytest.param(*values, marks=[pytest.mark.long] if {*values} & {*RELEASES[:-1]} else [])
+
+
+each_compatible_release = pytest.mark.parametrize("release", [*map(long_unless_latest, COMPATIBLE)])
+
+
+def releases_since(release: str) -> tuple[str, ...]:
+    """This release and all later ones."""
+    return RELEASES[RELEASES.index(release) :]
 
 
 def module_names(files: Iterable[Path]) -> set[str]:

@@ -8,7 +8,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FIRST, LATEST, RELEASES, SECOND
+from tests.released.released import FIRST, LATEST, RELEASES, SECOND, THIRD
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
@@ -60,9 +60,11 @@ def test_calls_casts_and_messages_arrive(pair: Pair, near: str, far: str) -> Non
 
 
 def test_the_request_of_a_decorated_method_fails_only_its_call(pair: Pair) -> None:
+    can_read = pair["released"].version not in (FIRST, SECOND, THIRD)
+    reason = "unknown_request" if can_read else "unreadable"
     address = "echo without methods", pair["released"].name
     pair["released"].ask("start_echo", address[0])
-    assert pair["current"].ask("call_method", *address) == "unreadable"
+    assert pair["current"].ask("call_method", *address) == reason
     assert pair["current"].ask("call", *address, 1) == 1
 
 
@@ -157,13 +159,13 @@ def test_in_a_rolling_upgrade_one_node_leads_all_the_time(
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    members = start(a=FIRST, b=SECOND, c=LATEST, witness=SECOND)
+    members = start(a=FIRST, b=SECOND, c=THIRD, d=LATEST, witness=SECOND)
     witness, names = members[-1], [member.name for member in members]
     ask_all(members, "sees", names)
     ask_all(members[:-1], "lead", "leader")
     led(members, "leader")
     witness.ask("note_gaps", "leader")
-    for number, short in enumerate("abc"):
+    for number, short in enumerate("abcd"):
         members[number].stop()
         (members[number],) = start(**{short: "current"})
         members[number].ask("lead", "leader")

@@ -1,4 +1,4 @@
-"""A current node shares a ledger of cron with the latest release, and refuses to with 0.2."""
+"""A current node shares a ledger of cron with 0.3 and later, and refuses to with 0.2."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ from otpy.cron import Cron
 from otpy.testing import eventually
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
 from tests.released.members import home_of
-from tests.released.released import LATEST, SECOND
+from tests.released.released import SECOND, each_compatible_release
 
 pytestmark = pytest.mark.second_tier
 
@@ -101,7 +101,9 @@ def refusals(node):
 
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize("ledger", ["sqlite", "postgres", "redis"], indirect=True)
+@each_compatible_release
 def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
+    release,
     ledger,  # noqa: F811
     effects,
     canary,
@@ -110,7 +112,7 @@ def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
     stop_supervised,
     caplog,
 ):
-    with released_node(home_of(LATEST, tmp_path_factory), ledger, effects.path) as expression:
+    with released_node(home_of(release, tmp_path_factory), ledger, effects.path) as expression:
         assert expression() == RARELY
         eventually(lambda: effects.slots("boot"), WAIT)
         start_supervised(canary, id="canary")

@@ -11,7 +11,7 @@ from otpy.testing import eventually
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
 from tests.forking import Forked
 from tests.released.members import home_of
-from tests.released.released import LATEST, SECOND
+from tests.released.released import COMPATIBLE, SECOND, long_unless_latest
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """
@@ -48,11 +48,11 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
     sys.stdin.read()
 """
 ENDS = ("stop", "stop", "kill", "kill")  # of the leaders, so that each version has both
-SHARED = [(store, LATEST) for store in STORES]
+SHARED = [(store, release) for release in COMPATIBLE for store in STORES]
 SHARED += [(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernetes")]
 
 
-@pytest.mark.parametrize(("store", "release"), SHARED)
+@pytest.mark.parametrize(("store", "release"), [long_unless_latest(*one) for one in SHARED])
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     store,
     release,

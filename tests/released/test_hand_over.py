@@ -3,7 +3,7 @@
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import FIRST, LATEST, RELEASES, SECOND
+from tests.released.released import FIRST, RELEASES, SECOND, each_compatible_release
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -42,8 +42,9 @@ def test_a_released_supervisor_starts_a_child_that_has_a_backoff(pair):
     assert new.ask("mixed_calls:start_child", old.name) == old.name
 
 
-def test_a_consumer_drains_with_a_released_producer(start_members):
-    old, new = members = start_members()({"imports": "mixed_stages"}, old=LATEST, new="current")
+@each_compatible_release
+def test_a_consumer_drains_with_a_released_producer(start_members, release):
+    old, new = members = start_members()({"imports": "mixed_stages"}, old=release, new="current")
     ask_all(members, "sees", [member.name for member in members])
     old.ask("mixed_stages:start_producer")
     assert new.ask("mixed_stages:consume_and_stop", old.name) == [[0, 1], [2]]

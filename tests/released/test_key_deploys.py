@@ -1,7 +1,7 @@
 """Keys through a rolling upgrade and back, while all nodes race to start new ones.
 
-Only its own node knows of a key that has started while no node of 0.3 was there. A roll-back must
-make all such keys known to the old nodes before the last new one has ended.
+Only its own node knows of a key that has started while no node of 0.3 was there. A roll-back to
+0.3 must make all such keys known to the old nodes before the last new one has ended.
 """
 
 from itertools import count
@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import LATEST
+from tests.released.released import COMPATIBLE, THIRD
 
 long = pytest.mark.long
 QUORUM = {"quorum": [f"{short}@127.0.0.1" for short in "abc"]}
@@ -18,7 +18,8 @@ QUORUM = {"quorum": [f"{short}@127.0.0.1" for short in "abc"]}
 class Cluster:
     """Nodes whose names are letters. A capital letter stands for the current version."""
 
-    def __init__(self, start):
+    def __init__(self, start, release):
+        self.release = release
         self.start, self.options = start, {}
         self.nodes, self.answers, self.lives = {}, [], count()
         self.clients = set()
@@ -27,7 +28,7 @@ class Cluster:
         return ask_all([self.nodes[one] for one in letters], function, *args)
 
     def connect(self, letters):
-        versions = {one.lower(): "current" if one.isupper() else LATEST for one in letters}
+        versions = {one.lower(): "current" if one.isupper() else self.release for one in letters}
         self.nodes |= zip(letters, self.start({"imports": "racing_keys"}, **versions), strict=True)
         self.ask(letters, "racing_keys:log_only_harm")
         self.ask(self.nodes, "sees", [one.name for one in self.nodes.values()])
@@ -68,9 +69,9 @@ class Cluster:
         assert "".join(one.complaints() for one in self.nodes.values()) == ""
 
 
-@pytest.fixture
-def keys_cluster(start_members):
-    cluster = Cluster(start_members())
+@pytest.fixture(params=COMPATIBLE)
+def keys_cluster(request, start_members):
+    cluster = Cluster(start_members(), request.param)
     yield cluster
     for member in cluster.nodes.values():
         member.kill()
@@ -129,6 +130,7 @@ def test_the_last_new_nodes_stop_right_after_the_first_old_one_has_joined(
 
 
 @long
+@pytest.mark.parametrize("keys_cluster", [THIRD], indirect=True)
 def test_the_last_new_node_does_not_end_with_keys_that_are_still_on_their_way(keys_cluster):
     """The node C never grants its shards, so nobody takes the keys of A until C counts as lost."""
     cluster = keys_cluster

@@ -1,4 +1,4 @@
-"""Keys pass between the latest release and this version in each way that a key can change its node.
+"""Keys pass between a release and this version in each way that a key can change its node.
 
 ``test_deploys.py`` moves them while requests arrive.
 """
@@ -7,7 +7,7 @@ import pytest
 
 from tests.released.members import ask_all
 from tests.released.mixed_keys import BUSY_KEYS
-from tests.released.released import LATEST
+from tests.released.released import LATEST, each_compatible_release
 
 
 def answers(member, function, *args, kinds=("Moving", "Saved")):
@@ -16,8 +16,10 @@ def answers(member, function, *args, kinds=("Moving", "Saved")):
     return {member.ask(name, kind, key, *args) for kind in kinds for key in BUSY_KEYS}
 
 
-@pytest.mark.parametrize(("one", "other"), [(LATEST, "current"), ("current", LATEST)])
-def test_the_other_version_starts_stops_inherits_and_takes_over_keys(start_members, one, other):
+@pytest.mark.parametrize("first", ["released", "current"])
+@each_compatible_release
+def test_the_other_version_starts_stops_inherits_and_takes_over_keys(start_members, release, first):
+    one, other = (release, "current") if first == "released" else ("current", release)
     a, b = both = start_members()({"imports": "mixed_keys"}, a=one, b=other)
     ask_all(both, "sees", [a.name, b.name])
     a.ask("mixed_keys:open_horde", str(a.folder))
@@ -55,14 +57,15 @@ def hand_over(giver, taker, options):
 
 
 @pytest.fixture
-def old_and_new(start_members):
-    both = start_members()({"imports": "mixed_keys"}, a=LATEST, b="current")
+def old_and_new(start_members, release):
+    both = start_members()({"imports": "mixed_keys"}, a=release, b="current")
     ask_all(both, "sees", [one.name for one in both])
     yield both
     for member in both:
         member.kill()
 
 
+@each_compatible_release
 def test_unsaved_changes_travel_in_both_directions_while_the_database_is_down(old_and_new):
     (old, new), options, items = old_and_new, {"save_interval": 0.05}, ["first"]
     old.ask("mixed_keys:open_horde", str(old.folder), options)
@@ -78,6 +81,7 @@ def test_unsaved_changes_travel_in_both_directions_while_the_database_is_down(ol
         taker.ask("mixed_keys:has_saved", items)
 
 
+@each_compatible_release
 def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new):
     old, new = old_and_new
     options = {"store": f"sqlite:///{new.folder}/store.db"}
@@ -90,3 +94,23 @@ def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new
     new.ask("mixed_keys:open_horde", str(new.folder), options)
     assert answers(old, "append", "second") == {2}
     assert old.complaints() == new.complaints() == ""
+
+
+@pytest.mark.parametrize(("one", "other"), [(LATEST, "current"), ("current", LATEST)])
+def test_the_other_version_counts_deletes_and_takes_over_stored_keys(start_members, one, other):
+    a, b = both = start_members()({"imports": "mixed_keys"}, a=one, b=other)
+    options = {"store": f"sqlite:///{a.folder}/store.db"}
+    ask_all(both, "sees", [a.name, b.name])
+    a.ask("mixed_keys:open_horde", str(a.folder), options)
+    assert answers(b, "append", "deleted", kinds=["Moving"]) == {1}
+    answers(b, "delete", kinds=["Moving"])
+    assert answers(b, "append", "first", kinds=["Moving"]) == {1}
+    b.ask("mixed_keys:has_stored")
+
+    b.ask("mixed_keys:open_horde", str(b.folder), options)
+    ask_all(both, "mixed_keys:has_members", 2)
+    b.ask("mixed_keys:has_running", len(BUSY_KEYS))
+    a.kill()
+    b.ask("sees", [])
+    assert answers(b, "append", "second", kinds=["Moving"]) == {2}
+    b.kill()

@@ -5,7 +5,7 @@ import pytest
 from otpy.distribution._outdated import refusal
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import LATEST, SECOND
+from tests.released.released import SECOND, THIRD
 
 IMPORTS = {"imports": "mixed_hordes, mixed_stages"}
 TIMEOUT = 30.0  # seconds
@@ -92,7 +92,7 @@ def test_an_empty_horde_starts_no_child_that_an_outdated_one_may_run(pair):
 
 @pytest.mark.long
 def test_the_children_of_otpy_0_2_arrive_through_otpy_0_3(start_members):
-    old, middle, new = members = start_members()(IMPORTS, a=SECOND, b=LATEST, c="current")
+    old, middle, new = members = start_members()(IMPORTS, a=SECOND, b=THIRD, c="current")
     ask_all(members, "sees", [member.name for member in members])
     old.ask("mixed_hordes:start")
     old.ask("mixed_hordes:add", "bob")

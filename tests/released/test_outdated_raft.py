@@ -5,7 +5,7 @@ import pytest
 from otpy.distribution._outdated import refusal
 from otpy.testing import eventually
 from tests.ra.programs import NODES, Programs, programs  # noqa: F401 - a fixture
-from tests.released.released import LATEST, SECOND
+from tests.released.released import SECOND, THIRD
 
 pytestmark = pytest.mark.second_tier
 
@@ -152,13 +152,13 @@ def test_nodes_that_skip_a_release_are_refused_and_can_go_to_it_with_their_folde
     eventually(lambda: REFUSAL in programs.command("b", "shop.Order(0)")["text"])
     assert "until all members" in programs.command("a", "__import__('collections').deque()")["text"]
 
-    programs.deploy("a", SHOP, otpy=LATEST)
+    programs.deploy("a", SHOP, otpy=THIRD)
     programs.lead("a")
     programs.ask("c", f"shop.pipe_before_connecting(At('shop', {A!r}))")
     for name in "abc":
         programs.awaits(name, [1, 2, 3, 0], NUMBERS)
     assert programs.problems("c", OUTDATED)
-    programs.deploy("b", SHOP, otpy=LATEST)
+    programs.deploy("b", SHOP, otpy=THIRD)
     eventually(lambda: [programs.metrics(name)["format"] for name in "abc"] == [2, 2, 2])
     assert not programs.problems("c", OUTDATED)
     assert not any("Traceback" in programs.log(name) for name in "abc")

@@ -1,8 +1,8 @@
-"""Raft members of the latest release and of the current version: one cluster, and one folder."""
+"""Raft members of a release and of the current version: one cluster, and one folder."""
 
 import shutil
 
-from tests.released.released import LATEST, SECOND
+from tests.released.released import SECOND, each_compatible_release
 
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
 
@@ -13,9 +13,10 @@ def boot(start, short, version, nodes=None):
     return member
 
 
-def test_members_are_changed_safely_whichever_version_leads_or_asks(start_members):
+@each_compatible_release
+def test_members_are_changed_safely_whichever_version_leads_or_asks(start_members, release):
     start = start_members()
-    a, b, c = boot(start, "a", LATEST), boot(start, "b", "current"), boot(start, "c", LATEST)
+    a, b, c = boot(start, "a", release), boot(start, "b", "current"), boot(start, "c", release)
     for member in (a, b, c):
         member.ask("sees", [name for name in NAMES if name != member.name])
     a.ask("mixed_members:found", NAMES)
@@ -31,18 +32,19 @@ def test_members_are_changed_safely_whichever_version_leads_or_asks(start_member
         assert "no_majority" in caller.ask("mixed_members:remove_without", caller.name, c.name)
 
 
-def test_a_rolling_deploy_to_a_specification_and_its_roll_back(start_members):
+@each_compatible_release
+def test_a_rolling_deploy_to_a_specification_and_its_roll_back(start_members, release):
     """Nodes are stopped and killed in turn, so each version opens both kinds of folders."""
     start = start_members()
-    members = {short: boot(start, short, LATEST) for short in "abc"}
+    members = {short: boot(start, short, release) for short in "abc"}
     members["a"].ask("sees", NAMES[1:])
     members["a"].ask("mixed_members:found", NAMES)
     steps = [
         ("a", "kill", "current"),
         ("b", "stop", "current"),
         ("b", "wipe", "current"),
-        ("a", "kill", LATEST),
-        ("b", "stop", LATEST),
+        ("a", "kill", release),
+        ("b", "stop", release),
         ("a", "stop", "current"),
     ]
     for total, (short, end, version) in enumerate(steps, 1):

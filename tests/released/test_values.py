@@ -1,12 +1,13 @@
 """Released nodes get values in the form that they know, and keys keep their bytes."""
 
 import re
+from itertools import permutations
 
 import pytest
 
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import FIRST, RELEASES, SECOND, THIRD
+from tests.released.released import FIRST, FOURTH, RELEASES, SECOND, THIRD, releases_since
 
 
 @pytest.fixture(scope="module", params=RELEASES)
@@ -66,8 +67,8 @@ def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(
 
 @pytest.fixture
 def with_03(pair):
-    if pair[0].version in (FIRST, SECOND):
-        pytest.skip("this release does not read fields by name")
+    if pair[0].version != THIRD:
+        pytest.skip("only 0.3 reads fields by name, but no other attributes")
     ask_all(pair, "mixed_invoices:same", None)
     return pair
 
@@ -100,6 +101,17 @@ def test_a_raft_log_gets_only_what_every_member_reads(with_03):
 
     eventually(is_refused_by_the_new_leader, timeout=60)
     assert new.ask("mixed_invoices:outcome", "apply invoice", None) == "False"
+
+
+def test_a_release_since_0_4_gets_attributes_and_the_new_kinds_of_values(pair):
+    if pair[0].version not in releases_since(FOURTH):
+        pytest.skip("this release reads only fields")
+    ask_all(pair, "mixed_invoices:same", None)
+    for near, far in permutations(pair):
+        assert near.ask("mixed_invoices:outcome", "send invoice", far.name) == "True"
+        assert near.ask("mixed_invoices:outcome", "fetch error", far.name) == "KeyError()"
+        data = near.ask("mixed_invoices:encoded_invoices", "encode_stored")
+        assert far.ask("mixed_invoices:decoded_invoices", data, "decode_exact") == [True, True]
 
 
 def check_that_a_refused_broadcast_reaches_nobody(sender, new, old):
