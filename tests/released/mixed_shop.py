@@ -1,8 +1,8 @@
 """A program that uses every subsystem with its own dataclasses, on a node of ``mixed_node``.
 
-It uses only names that the latest release has, and 0.2 can import it. ``open_shop`` starts its
-tree, and ``start_requests`` a client. The other functions check one subsystem each. The samples in
-``tests/formats`` name its classes.
+It uses only names that 0.3 has, and 0.2 can import it; ``mixed_auctions`` adds what needs 0.4.
+``open_shop`` starts its tree, and ``start_requests`` a client. The other functions check one
+subsystem each. The samples in ``tests/formats`` name its classes.
 """
 
 import itertools
@@ -55,6 +55,7 @@ HEARD: dict[str, list[Any]] = {}
 ANSWERED: dict[str, list[Any]] = {"transfers": [], "items": [], "keys": [], "reminders": []}
 CLOSING = threading.Event()
 CLIENT: list[Any] = []
+FURTHER_REQUESTS: list[Any] = []  # functions that the client calls in each round
 
 
 @dataclass(frozen=True)
@@ -306,6 +307,8 @@ def client(bank: list[At], life: str) -> None:
                 ra.process_command(bank, Transfer(me, "nobody", Item("failed")))
                 raise AssertionError("a command that raises was answered")
         ANSWERED["keys"] += mixed_keys.use_keys(item.origin)
+        for make_requests in FURTHER_REQUESTS:
+            make_requests(bank, life, number)
         try:
             gen_server.call(cart(f"{life}/{number % CARTS}"), item)
             ANSWERED["items"].append(item.origin)

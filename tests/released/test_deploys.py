@@ -1,8 +1,8 @@
-"""A program that uses every subsystem goes from the latest release to this version, and back.
+"""A program that uses every subsystem goes from a release to this version, and back.
 
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
-node may meet a value that it cannot read.
+node may meet a value that it cannot read. Except beside 0.3, the shop includes ``mixed_auctions``.
 """
 
 import re
@@ -13,20 +13,30 @@ from itertools import pairwise
 import pytest
 
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import LATEST
+from tests.released.released import THIRD, each_compatible_release
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
 )
 
 
+def check_terms(terms: list[list]) -> None:
+    """Check that each term has begun after the end of the last one, with a greater token."""
+    assert terms
+    for (token, _, end), (next_token, start, _) in pairwise(sorted(terms)):
+        assert token < next_token
+        assert end <= start
+
+
 class Deploy:
     """The nodes of the shop, and what their clients were answered."""
 
-    def __init__(self, start: Start, shorts: str, with_raft: str) -> None:
+    def __init__(self, start: Start, release: Version, shorts: str, with_raft: str) -> None:
         self.start = start
         self.names = [f"{short}@127.0.0.1" for short in shorts]
         self.with_raft = [f"{short}@127.0.0.1" for short in with_raft]
+        self.has_auctions = release != THIRD
+        self.has_auctioneer = self.has_auctions and shorts == with_raft
         self.running: dict[str, Member] = {}
         self.lives: dict[str, str] = {}  # the name of the present run of each node
         self.all_lives: list[str] = []
@@ -34,7 +44,8 @@ class Deploy:
 
     def join(self, **versions: Version) -> None:
         first = not self.all_lives
-        new = dict(zip(versions, self.start({"imports": "mixed_shop"}, **versions), strict=True))
+        program = "mixed_auctions" if self.has_auctions else "mixed_shop"
+        new = dict(zip(versions, self.start({"imports": program}, **versions), strict=True))
         self.running |= new
         members = list(self.running.values())
         ask_all(members, "sees", [member.name for member in members])
@@ -45,6 +56,10 @@ class Deploy:
         )
         if first:
             members[0].ask("mixed_shop:start_clusters", self.with_raft)
+        if self.has_auctions:
+            ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
+        if self.has_auctioneer:
+            ask_all([*new.values()], "mixed_auctions:start_auctioneer")
         for short, member in new.items():
             self.lives[short] = f"{short}{len(self.all_lives)}"
             self.all_lives.append(self.lives[short])
@@ -55,10 +70,15 @@ class Deploy:
         ask_all(members, "mixed_shop:hears", list(self.lives.values()))
         member.ask("mixed_shop:await_slots")
         self.check()
+        if self.has_auctions:
+            member.ask("mixed_auctions:back_up_bank", self.with_raft)
 
     def stop_requests(self, short: str) -> None:
-        for what, values in self.running[short].ask("mixed_shop:stop_requests").items():
+        member = self.running[short]
+        for what, values in member.ask("mixed_shop:stop_requests").items():
             self.answered[what] += values
+        if self.has_auctioneer:
+            self.answered["auctioneers"] += member.ask("mixed_auctions:stop_auctioneer")
         del self.lives[short]
 
     def leave(self, short: str) -> None:
@@ -82,6 +102,8 @@ class Deploy:
             assert "failed" not in transfers
             items = member.ask("mixed_shop:in_carts", self.all_lives)
             assert {"first", *self.answered["items"]} <= {*items}
+            if self.has_auctions and member.name in self.with_raft:
+                assert {*self.answered["bids"]} <= {*member.ask("mixed_auctions:deposits")}
             assert not HARM.search(member.complaints()), member.complaints()
 
     def stop_all_requests(self) -> None:
@@ -96,11 +118,14 @@ class Deploy:
         assert {slot.partition("@")[0] for slot in answered["slots"]} == {"tick", "tock"}
         assert len(answered["slots"]) == len({*answered["slots"]})
         assert sorted(answered["reminded"]) == sorted(answered["reminders"])
-        for (token, _, end), (next_token, start, _) in pairwise(sorted(answered["terms"])):
-            assert token < next_token
-            assert end <= start
+        if self.with_raft == self.names:
+            check_terms(answered["terms"])
+        if self.has_auctioneer:
+            check_terms(answered["auctioneers"])
         for member in self.running.values():
             member.ask("mixed_keys:check_answers", answered["keys"])
+            if self.has_auctions:
+                member.ask("mixed_auctions:check_lots", answered["bids"])
         for member in self.running.values():
             member.kill()
 
@@ -113,30 +138,31 @@ class Deploy:
         pytest.param("abc abC aBC abC abc", marks=pytest.mark.long),
     ],
 )
+@each_compatible_release
 def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
-    start_members: Callable[[], Start], stages: str
+    start_members: Callable[[], Start], release: Version, stages: str
 ) -> None:
     first, *later = (
-        {letter.lower(): "current" if letter.isupper() else LATEST for letter in stage}
+        {letter.lower(): "current" if letter.isupper() else release for letter in stage}
         for stage in stages.split()
     )
-    deploy = Deploy(start_members(), "abc", with_raft="abc")
+    deploy = Deploy(start_members(), release, "abc", with_raft="abc")
     deploy.join(**first)
     for stage in later:
         for short, version in stage.items():
             if deploy.running[short].version != version:
                 deploy.replace(short, version)
     deploy.stop_all_requests()
-    assert deploy.answered["terms"]
     deploy.finish()
 
 
+@each_compatible_release
 def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
-    start_members: Callable[[], Start],
+    start_members: Callable[[], Start], release: Version
 ) -> None:
-    deploy = Deploy(start_members(), "ab", with_raft="a")
+    deploy = Deploy(start_members(), release, "ab", with_raft="a")
     deploy.join(a="current")
-    deploy.join(b=LATEST)
+    deploy.join(b=release)
     deploy.stop_all_requests()
     bank = deploy.running.pop("a")
     bank.ask("mixed_shop:close_shop")  # all carts and keys move to the released node
@@ -144,11 +170,12 @@ def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
     bank.kill()
 
 
+@each_compatible_release
 def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versions(
-    start_members: Callable[[], Start],
+    start_members: Callable[[], Start], release: Version
 ) -> None:
     start = start_members()
-    nodes = start({"imports": "first_use"}, a=LATEST, b=LATEST, c="current", d="current")
+    nodes = start({"imports": "first_use"}, a=release, b=release, c="current", d="current")
     first, second, third, web = nodes
     ask_all(nodes, "sees", [one.name for one in nodes])
     ask_all(nodes, "first_use:open_shop")
