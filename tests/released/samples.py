@@ -5,19 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.released import RELEASES
+from tests.released.released import FOURTH, THIRD, releases_since
 
 FORMATS = Path(__file__).parents[1] / "formats"
 
 
-def each_sample(name, *older):
-    """Run a test with this ``sample`` of each release since 0.3, and with those of older ones."""
-    names = [*older, *(f"{release}/{name}" for release in RELEASES[2:])]
+def each_sample(name, *older, since=THIRD):
+    """Run a test with this ``sample`` of each release that has it, and with older samples."""
+    names = [*older, *(f"{release}/{name}" for release in releases_since(since))]
     return pytest.mark.parametrize("sample", [FORMATS / one for one in names], ids=names)
 
 
-def is_of_0_2(sample):
-    return sample.parent == FORMATS
+def is_since(release, sample):
+    """Whether this release or a later one has written the sample."""
+    return sample.parent.name in releases_since(release)
 
 
 def copied(sample, target):
@@ -43,14 +44,17 @@ def reader(shared_reader):
     shared_reader.ask("stored_shop:stop_reading")
 
 
-def check_ledger(member, entries, *, stored):
+def check_ledger(member, entries, sample=None):
     """Check what the ledger has about these entries, and that cron goes on from there.
 
-    With ``stored``, the ledger also has stored entries that have not run yet.
+    If it is a fresh copy of ``sample``, also check the stored entries, which have not run yet.
     """
     member.ask("stored_shop:read_cron", entries)
-    for place in entries if stored else ():
-        member.ask("stored_shop:read_entries", place)
+    for place in entries if sample else ():
+        if is_since(THIRD, sample):
+            member.ask("stored_shop:read_entries", place)
+        if is_since(FOURTH, sample):
+            member.ask("stored_shop:read_replaced", place)
     member.ask("stored_shop:write_cron", "later")
     member.ask("stored_shop:read_cron", [*entries, "later"])
 

@@ -131,13 +131,49 @@ def read_entries(place: str) -> None:
     eventually(lambda: cron.runs(due.name), TIMEOUT)  # cron finds it, though years too late
 
 
+def write_replaced(place: str, ledger: str) -> None:
+    """Replace an entry while one of its slots waits, so that the slot keeps the old definition."""
+    name = f"replaced in {place}"
+    cron.add(name, "remind", "0 0 29 2 *", args=ARGS, kwargs=KWARGS, ledger=ledger)
+    times = [datetime(year, 1, 1, tzinfo=UTC) for year in (2024, 2025)]
+    assert cron.backfill(name, *times, ledger=ledger) == 1
+    cron.add(name, "remind", "0 0 29 2 *", args=["new"], ledger=ledger)
+
+
+def read_replaced(place: str) -> None:
+    """Check that the slot runs with the old arguments, and that the entry has the new ones."""
+    name = f"replaced in {place}"
+    eventually(lambda: (name, ARGS, KWARGS) in REMINDED, TIMEOUT)
+    assert [*cron.get(name).args] == ["new"]
+
+
+def fail() -> None:
+    raise LookupError("no such customer")
+
+
+def write_history(ledger: str) -> None:
+    """Leave an entry that is over, with two failed slots."""
+    supervisor.start_link([(cron.Cron, {"jobs": {"fail": fail}, "ledger": ledger})], name="jobs")
+    cron.add("failing", "fail", at=datetime.now(UTC))
+    eventually(lambda: read_history(ledger) == ["failed"], TIMEOUT)
+    cron.run_now("failing")
+    eventually(lambda: read_history(ledger) == ["failed", "failed"], TIMEOUT)
+    stop_cron()
+
+
+def read_history(ledger: str) -> list[str]:
+    """The states of those slots. It needs no ``Cron``, which would prune them when they are old."""
+    (entry,) = cron.find("failing", ledger=ledger)
+    return [row.state for row in cron.runs(entry.name, ledger=ledger)]
+
+
 def stop_cron() -> None:
     supervisor.stop("jobs")
 
 
 def stop_reading() -> None:
-    """Stop the cron and the candidate that a test has started."""
-    for name in ("jobs", "warmer"):
+    """Stop the cron, the candidate and the Raft members that a test has started."""
+    for name in ("jobs", "warmer", "ra"):
         if process.whereis(name):
             gen_server.stop(name)
     mixed_shop.HEARD.clear()
@@ -200,6 +236,9 @@ def read_values(file: str) -> None:
         assert found[0] is found[1]
 
 
+# A backup of Raft.
+
+
 def write_backup(first: str, target: str) -> None:
     ra.start(ra.MemoryStore())
     ra.start_cluster("elections", ra.Elections, [node.self_()])
@@ -210,3 +249,17 @@ def write_backup(first: str, target: str) -> None:
     ra.start(store)
     ra.process_command("elections", ("take", "after", "bob", None))
     ra.backup("elections", target)
+
+
+def read_backup(file: str) -> list[Any]:
+    """Restore the backup; return the holder and the token of its elections and of a new one."""
+    store = ra.MemoryStore()
+    ra.restore(file, store, node.self_())
+    ra.start(store)
+
+    def take(name: str, **options: Any) -> Any:
+        command = ("take", name, "eve", None)
+        return ra.process_command("elections", command, timeout=TIMEOUT, **options).reply[:2]
+
+    assert take("free", once=("ann", 1)) == take("before")  # the stored answer
+    return [take(name) for name in ("before", "after", "free")]

@@ -24,12 +24,12 @@ from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
 from tests.released import mixed_keys
 from tests.released.members import Start, ask_all
+from tests.released.released import FOURTH
 from tests.released.samples import (
     FORMATS,
     check_ledger,
     copied,
     each_sample,
-    is_of_0_2,
     succeed_leader,
 )
 
@@ -165,7 +165,7 @@ def test_stored_raft_members_have_what_was_in_snapshot_checkpoint_and_log(
         leaders = [member.ask("mixed_shop:leader", "raft", place, "") for place in places]
         assert leaders == [member.name] * 3
         member.ask("stored_shop:start_cron", "raft")
-        check_ledger(member, entries, stored=entries == places and not is_of_0_2(sample))
+        check_ledger(member, entries, sample if entries == places else None)
         if entries != places:
             member.ask("mixed_shop:stand", "raft", "log", "")
             assert member.ask("mixed_shop:elected", "log") > 1
@@ -192,11 +192,28 @@ def test_a_replaced_member_keeps_its_identity_and_one_that_differed_takes_the_st
         member.kill()
 
 
+@each_sample("raft.backup", since=FOURTH)
+def test_a_stored_backup_is_restored_with_its_holders_and_their_tokens(reader, sample) -> None:
+    holders, tokens = zip(*reader.ask("stored_shop:read_backup", str(sample)), strict=True)
+    assert holders == ("ann", "bob", "eve")
+    assert tokens[0] < 2**50 < tokens[1] < tokens[2]  # each is of another epoch
+
+
+@each_sample("raft-epoch.zip", since=FOURTH)
+def test_a_restored_member_goes_on_in_its_epoch(start_members, sample, tmp_path) -> None:
+    folder = copied(sample, tmp_path / "sample")
+    last = int((folder / "index").read_text())
+    (member,) = start_members()(a="current")
+    index = member.ask("stored_auctions:read_epoch", str(folder / "data"))
+    assert 2**50 < last < index < last + 100
+    member.kill()
+
+
 @each_sample("cron", "otpy-cron-1-default")
 def test_the_stored_default_ledger_is_found_by_its_file_name(reader, sample, tmp_path) -> None:
     copied(sample, tmp_path / ".otpy" / "cron")
     reader.ask("stored_shop:start_cron", None, str(tmp_path))
-    check_ledger(reader, ["log"], stored=not is_of_0_2(sample))
+    check_ledger(reader, ["log"], sample)
 
 
 @each_sample("cron")
@@ -228,6 +245,17 @@ def test_a_saved_key_goes_on_with_its_state_and_the_next_version(
     start_supervised(mixed_keys.horde_in(tmp_path))
     assert mixed_keys.append("Saved", "ann", "bread") == 3
     assert mixed_keys.saved("ann") == (["tea", "milk", "bread"], 3)
+
+
+@each_sample("store.db", since=FOURTH)
+def test_stored_keys_keep_their_states_and_their_alarms(reader, sample, tmp_path) -> None:
+    file = copied(sample, tmp_path / "store.db")
+    reader.ask("stored_auctions:read_keys", f"sqlite:///{file}")
+
+
+@each_sample("values-attributes", since=FOURTH)
+def test_stored_attributes_and_typed_requests_are_read_whole(reader, sample) -> None:
+    reader.ask("stored_auctions:read_values", str(sample))
 
 
 @each_sample("values")

@@ -1,4 +1,4 @@
-"""The current version goes on with the ledgers and elections that a release has left in a server.
+"""The current version goes on with the ledgers, elections and keys of a release in a server.
 
 Each test first prolongs the term of the stored leader, which has ended long ago.
 """
@@ -8,7 +8,8 @@ from functools import partial
 
 from otpy.testing import eventually
 from tests.election.fixtures import servers
-from tests.released.samples import check_ledger, each_sample, is_of_0_2, succeed_leader
+from tests.released.released import FOURTH
+from tests.released.samples import check_ledger, each_sample, is_since, succeed_leader
 
 __all__ = ["servers"]
 
@@ -16,26 +17,30 @@ EACH_RECORD = each_sample("elections.json", "otpy-elections.json")
 
 
 @each_sample("postgres.sql", "otpy-postgres-1.sql")
-def test_tables_of_postgres_keep_the_ledger_and_the_election(servers, reader, sample):
+def test_tables_of_postgres_keep_the_keys_the_ledger_and_the_election(servers, reader, sample):
     server = servers("postgres")
     server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     server.sql(sample.read_text())
+    if is_since(FOURTH, sample):
+        reader.ask("stored_auctions:read_keys", server.url())
     reader.ask("stored_shop:start_cron", server.url())
-    check_ledger(reader, ["log"], stored=not is_of_0_2(sample))
+    check_ledger(reader, ["log"], sample)
     ((token,),) = server.sql("UPDATE otpy_elections SET until = '2999-01-01' RETURNING token")
     end_term = partial(server.sql, "UPDATE otpy_elections SET until = now()")
     assert succeed_leader(reader, "postgres", server.url(), end_term) > token
 
 
 @each_sample("mysql.sql")
-def test_tables_of_mysql_keep_the_ledger_and_the_election(servers, reader, sample):
+def test_tables_of_mysql_keep_the_keys_the_ledger_and_the_election(servers, reader, sample):
     server = servers("mariadb")
     database = server.new_database()
     sql, url = partial(server.sql, database=database), server.url_of("root", database)
     for statement in sample.read_text().split(";\n")[:-1]:
         sql(statement)
+    if is_since(FOURTH, sample):
+        reader.ask("stored_auctions:read_keys", url)
     reader.ask("stored_shop:start_cron", url)
-    check_ledger(reader, ["log"], stored=True)
+    check_ledger(reader, ["log"], sample)
     sql("UPDATE otpy_elections SET `until` = `until` * 2")
     ((token,),) = sql("SELECT token FROM otpy_elections")
     end_term = partial(sql, "UPDATE otpy_elections SET `until` = 0")
@@ -50,8 +55,10 @@ def test_keys_of_redis_keep_the_ledger_and_the_election(servers, reader, sample)
         server.ask("HSET", key, *(one for pair in fields.items() for one in pair))
     for key, scores in keys["zset"].items():
         server.ask("ZADD", key, *(one for pair in scores.items() for one in reversed(pair)))
+    if is_since(FOURTH, sample):
+        assert reader.ask("stored_shop:read_history", url) == ["failed", "failed"]
     reader.ask("stored_shop:start_cron", url)
-    check_ledger(reader, ["log"], stored=True)
+    check_ledger(reader, ["log"], sample)
     stored = keys["hash"]["otpy:election:warmer"]
     change = partial(server.ask, "HSET", "otpy:election:warmer")
     change("until", int(stored["until"]) * 2)

@@ -14,14 +14,19 @@ SAMPLES = {
     "the checksum of a lease | 1 | 0.3": "otpy-lease-checksum-1 */leases",
     "the directory of nodes | none | 0.2": "otpy-nodes */nodes",
     "values with named fields | 2 | 0.3": "otpy-values-2 */values",
-    "attributes, exceptions and converted types in values | 2 | 0.4": "otpy-values-2-attributes",
+    "attributes, exceptions and converted types in values | 2 | 0.4": (
+        "otpy-values-2-attributes */values-attributes"
+    ),
+    "stored typed requests | none | 0.4": "*/values-attributes */store.db",
     "Raft's log and snapshots in `raft.db` | 2 | 0.2": "otpy-raft-[12]* */raft.zip",
     "Raft's checkpoints | 1 | 0.2": "otpy-raft-checkpoint-1 */raft.zip",
     "the encoding of Raft's commands and states | 2 | 0.3": "otpy-raft-state-2 */raft.zip",
     "Raft's progress file | 1 | 0.3": "otpy-raft-progress-1 */raft.zip",
     "the identities of Raft members | none | 0.3": "otpy-raft-progress-1 */raft-cluster.zip",
     "the mark of a Raft member whose state differs | none | 0.3": "*/raft-cluster.zip",
-    "Raft's backups, and the epochs of a recovered cluster | 1 | 0.4": "otpy-raft-backup-1",
+    "Raft's backups, and the epochs of a recovered cluster | 1 | 0.4": (
+        "otpy-raft-backup-1 */raft.backup */raft-epoch.zip"
+    ),
     "elections and cron's ledger in Raft | machine version 0 | 0.2": "otpy-raft-2-* */raft.zip",
     "cron's ledger in SQLite | 1 | 0.2": "otpy-cron-1.db */cron",
     "cron's ledger in PostgreSQL | 1 | 0.2": "otpy-postgres-1.sql */postgres.sql",
@@ -31,11 +36,13 @@ SAMPLES = {
     ),
     "the crontabs of nodes in cron's ledger | none | 0.3": "otpy-cron-1-crontabs.db */cron",
     "elections and cron's ledger in Redis | 1 | 0.3": "otpy-*-redis-1.json */redis.json",
+    "the hash `more` and the indexes of a Redis ledger | none | 0.4": "*/redis.json",
     "elections and cron's ledger in MySQL | 1 | 0.3": "otpy-*-mysql-1.sql */mysql.sql",
     "the definitions of cron's replaced slots | migration 1; in Raft `otpy cron row 1` | 0.4": (
-        "otpy-cron-migration-1.db otpy-cron-row-1.json"
+        "otpy-cron-migration-1.db otpy-cron-row-1.json "
+        "*/cron */raft.zip */postgres.sql */mysql.sql */redis.json"
     ),
-    "the table `otpy_keys` | 1 | 0.4": "otpy-keys-*-1.sql",
+    "the table `otpy_keys` | 1 | 0.4": "otpy-keys-*-1.sql */store.db */postgres.sql */mysql.sql",
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",

@@ -1,9 +1,10 @@
 """Write samples of the formats of the ``otpy`` that Python finds.
 
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
-release do the writing, with the programs ``mixed_shop`` and ``stored_shop``.
+release do the writing, with the programs ``stored_shop`` and ``stored_auctions``.
 
-An earlier form of this script wrote the samples of 0.2, which are directly in ``tests/formats``.
+It needs otpy 0.4 or later. Its earlier forms wrote the samples of 0.3, and those of 0.2, which are
+directly in ``tests/formats``.
 """
 
 import json
@@ -40,6 +41,7 @@ def fill_ledger(member: Member, ledger: str, place: str = "log") -> None:
     member.ask("stored_shop:start_cron", ledger, None, "other")
     member.ask("stored_shop:write_cron", place)
     member.ask("stored_shop:write_entries", place, ledger)
+    member.ask("stored_shop:write_replaced", place, ledger)
 
 
 def elect(member: Member, kind: str, where: str) -> None:
@@ -48,8 +50,12 @@ def elect(member: Member, kind: str, where: str) -> None:
 
 
 def fill_store(temporary: Path, kind: str, url: str) -> None:
-    """Leave cron's ledger and an election in a store, as a node does that is killed."""
+    """Leave cron's ledger, an election and, in SQL, keys, as a node does that is killed."""
     member = start(temporary)
+    if kind == "redis":
+        member.ask("stored_shop:write_history", url)  # so that each index has rows
+    else:
+        member.ask("stored_auctions:write_keys", url)
     fill_ledger(member, url)
     elect(member, kind, url)
     member.kill()
@@ -89,7 +95,7 @@ def raft_cluster(target: Path, temporary: Path) -> None:
     eventually(lambda: a.ask("otpy.ra:members_info", "faulty")[c.name]["status"] == "voter", 30.0)
     a.ask("stored_shop:command_faulty", "tricky")
     eventually(lambda: "its state differs" in b.complaints(), 60.0)
-    for member in members:
+    for member in (b, a, c):  # b first, before it takes the leader's state
         member.ask("stored_shop:stop_raft")
         member.stop()
     pack(data, target)
@@ -102,6 +108,16 @@ def raft_backup(target: Path, temporary: Path) -> None:
     member.stop()
 
 
+def raft_epoch(target: Path, temporary: Path) -> None:
+    """The folder of a member that was restored from a backup, and its last index."""
+    member = start(temporary)
+    sample = temporary / "sample"
+    index = member.ask("stored_auctions:write_epoch", str(sample / "data"))
+    member.kill()
+    (sample / "index").write_text(f"{index}\n")
+    pack(sample, target)
+
+
 def default_ledger(target: Path, temporary: Path) -> None:
     """The folder ``~/.otpy/cron``, with the ledger of the jobs in ``/srv/shop``."""
     member = start(temporary)
@@ -109,13 +125,14 @@ def default_ledger(target: Path, temporary: Path) -> None:
     member.ask("stored_shop:write_cron", "log")
     (file,) = (temporary / ".otpy" / "cron").glob("*.db")
     member.ask("stored_shop:write_entries", "log", f"sqlite:///{file}")
+    member.ask("stored_shop:write_replaced", "log", f"sqlite:///{file}")
     member.ask("stored_shop:stop_cron")
     member.stop()
     shutil.copytree(temporary / ".otpy" / "cron", target)
 
 
 def postgres_tables(target: Path, temporary: Path) -> None:
-    """A dump of a database with cron's ledger and an election."""
+    """A dump of a database with cron's ledger, an election and keys."""
     with closing(postgres.Server()) as server:
         fill_store(temporary, "postgres", server.url())
         dump = [Path(postgres.INITDB).with_name("pg_dump"), "--inserts", "--no-owner", server.url()]
@@ -128,13 +145,14 @@ def mysql_tables(target: Path, temporary: Path) -> None:
     """The same for MariaDB."""
     with closing(mariadb.Server(temporary)) as server:
         fill_store(temporary, "mariadb", server.url)
-        dump = ["mariadb-dump", "--no-defaults", "--compact", f"--socket={server.socket}", "jobs"]
+        options = ["--no-defaults", "--compact", "--hex-blob", f"--socket={server.socket}"]
+        dump = ["mariadb-dump", *options, "jobs"]
         lines = subprocess.check_output(dump, text=True).splitlines()
     target.write_text("".join(f"{line}\n" for line in lines if not line.startswith("/*")))
 
 
 def redis_keys(target: Path, temporary: Path) -> None:
-    """The same for Redis: its hashes and its sorted sets."""
+    """The ledger and the election in Redis: its hashes and its sorted sets."""
     keys = {"hash": {}, "zset": {}}
     with closing(redis.Server(temporary)) as server:
         fill_store(temporary, "redis", server.url)
@@ -207,6 +225,21 @@ def saved_keys(target: Path, temporary: Path) -> None:
     shutil.copy(temporary / "keys.db", target)
 
 
+def stored_keys(target: Path, temporary: Path) -> None:
+    """The table ``otpy_keys`` in SQLite."""
+    member = start(temporary)
+    member.ask("stored_auctions:write_keys", f"sqlite:///{temporary}/store.db")
+    member.stop()
+    with closing(sqlite3.connect(temporary / "store.db")) as database:
+        database.execute("VACUUM INTO ?", [str(target)])
+
+
+def values_with_attributes(target: Path, temporary: Path) -> None:
+    member = start(temporary)
+    member.ask("stored_auctions:write_values", str(target))
+    member.stop()
+
+
 def values(target: Path, temporary: Path) -> None:
     member = start(temporary)
     member.ask("stored_shop:write_values", str(target))
@@ -225,9 +258,12 @@ WRITERS = {
     "postgres.sql": postgres_tables,
     "raft.backup": raft_backup,
     "raft-cluster.zip": raft_cluster,
+    "raft-epoch.zip": raft_epoch,
     "raft.zip": raft_member,
     "redis.json": redis_keys,
+    "store.db": stored_keys,
     "values": values,
+    "values-attributes": values_with_attributes,
 }
 
 if __name__ == "__main__":
