@@ -408,6 +408,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "name_no_quorum": ("the name", "For three times `lease_time`, no majority has granted it"),
     "overlapping_partition": ("`mesh`", "Two nodes are not connected, and Raft needs both"),
     "election_store": ("the election", "Its store does not answer, or refuses the candidate"),
+    "start_waits": ("the election", "`election.once` has waited 10 s for its turn"),
     "unreadable_values": (
         "the registry, presence or scope of `pg`",
         "The node ignores entries that it cannot read",

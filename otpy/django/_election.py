@@ -12,6 +12,7 @@ from otpy.cron.database import Transaction, span
 from otpy.django._databases import address_of
 from otpy.django._ledger import sqlite_database
 from otpy.election import MySQL, Postgres
+from otpy.election._lock import LockSession, WithLock
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -33,7 +34,7 @@ SCHEMA = """CREATE TABLE IF NOT EXISTS otpy_elections (
 
 
 @dataclass(frozen=True, repr=False)
-class DatabaseElection(ServerElection):
+class DatabaseElection(ServerElection, WithLock):
     """An election in the database ``using``: ``DatabaseElection("mailer")``.
 
     It is an election of ``Postgres`` or ``MySQL`` with the address from the settings, which are
@@ -51,6 +52,10 @@ class DatabaseElection(ServerElection):
             return self._resolved().watch(candidate, now)
         except StoreRefused:
             return None  # the requests of the candidate report it
+
+    def _lock_session(self) -> LockSession | None:
+        resolved = self._resolved()
+        return resolved._lock_session() if isinstance(resolved, WithLock) else None
 
     def _resolved(self) -> StoreElection:
         address = address_of(self.using)

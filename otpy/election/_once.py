@@ -1,43 +1,76 @@
 """``election.once``: a function that one node at a time runs before its later children start."""
 
+import inspect
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import update_wrapper, wraps
 from logging import WARNING
 from typing import Any
 
-from otpy import gen_server, process, task
+from otpy import gen_server, node, process, task
 from otpy.behaviours._children import AWAITED_CANDIDATE, STOPPED_MEANWHILE
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import IGNORE, Ignore, Stop
 from otpy.election._child import Candidate, check_election
 from otpy.election._elector import LOG, Resign
-from otpy.election.behaviour import Election
+from otpy.election._lock import LockKeeper, MayBegin, WithLock, has_code
+from otpy.election._requests import look_up
+from otpy.election.behaviour import Election, store_election
+from otpy.election.names import GlobalElection
+from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
+from otpy.runtime._term import Term
 from otpy.runtime.arguments import check_function
+from otpy.runtime.marks import expects_exit
+from otpy.runtime.problems import Problem
 from otpy.runtime.reports import function_name
+from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import StartError
 from otpy.terms.messages import Exit
+from otpy.terms.names import pid_from_stored
 from otpy.terms.pid import Pid
+from otpy.terms.plain import name_text
 from otpy.terms.reasons import NORMAL, SHUTDOWN, is_word, start_failure
-from otpy.terms.texts import shown
+from otpy.terms.secrets import redacted
+from otpy.terms.texts import shown, text_of
 from otpy.terms.values import ByName
 
 CALL_OFF = "$call_off"
+FIND_CAUSE = "$find_cause"
+NOT_ELECTED = "this node has not been elected"
+LONG_WAIT = 10.0  # seconds after which a wait for the turn is a lasting problem
+CAUSE_INTERVAL = 4.0  # seconds between two attempts to find the cause of a wait
+LOOKUP_TIMEOUT = 2.0  # seconds for which such an attempt waits for the store
 
 
 def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> ChildSpec:
     """Return a child that runs ``fn(*args)`` before the later children start, such as a migration.
 
     Every node runs the function when its supervisor starts, but only one at a time, so it must skip
-    what is done already. It runs as a task, may be ``async def``, and can call ``election.lease``.
-    Give it an election with a name of its own: it waits for as long as another process leads, and
-    while the store is down.
+    what is done already. It runs as a task, may be ``async def`` or return a coroutine, and can
+    call ``election.lease``. Give it an election with a name of its own: it waits for as long as
+    another process leads, and while the store is down. After 10 seconds that wait is the lasting
+    problem ``start_waits``.
 
     If the function raises, the supervisor does not start. If its node dies, the next one goes on.
     A graceful stop lets it finish. If the term is lost, it is stopped, and runs again in a later
     term. The child leaves no process, and does not run again when its siblings restart. Raises
     ``BadArgument``.
+
+    A function that blocks may outlast its term. So in PostgreSQL and MySQL, also through Django's
+    ``DatabaseElection``, the node holds a lock until the function's code has stopped, and the next
+    node waits for that. Other elections have no such lock. Its limits:
+
+    - A node loses the lock when the server has not heard from it for 60 seconds, as when its host
+      has died. TCP is slow to resume, so a network cut of more than half that time may be enough.
+      Before PostgreSQL 14, a program that is only frozen keeps the lock.
+    - A restart of the server releases the lock. The node warns and takes it again, but if it has
+      lost its term, another node may be faster.
+    - Behind a pooler, or if the server refuses the lock or its connection, the node warns and runs
+      the function without it. ``Postgres`` takes the lock at ``direct``, if that is given.
+    - Nodes of otpy 0.4 neither take the lock nor wait for it.
     """
     check_election(election)
     check_function("election.once", fn)
@@ -45,17 +78,54 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
     return ChildSpec(id_, (_run, (election, fn, args)), restart="temporary")
 
 
+@dataclass(frozen=True, slots=True)
+class NotElected:
+    """The store's answer to the question why a candidate still waits."""
+
+    cause: str
+
+
 class Turn(Candidate):
     """The candidate that waits for this node's turn to run the function."""
 
-    earlier: Pid | None = None  # the task of the previous term
+    latest_run: Term | None = None  # the term in which the function last began
+    keeper: LockKeeper | None = None  # that of the present term
     is_called_off = False  # True if the function may finish, but must not begin
+
+    def init(self, arg: tuple[Election, ChildSpec, tuple[Any, ...]], /) -> Any:
+        election, spec, _ = arg
+        self.chosen = store_election(election)
+        self.function = str(spec.id)
+        subject = redacted(str(name_text(election.name)))
+        self.waiting = Problem(current().node, LOG, "start_waits", subject)
+        self.report_wait(NOT_ELECTED)
+        process.send_after(process.self_pid(), FIND_CAUSE, CAUSE_INTERVAL)
+        return super().init(arg)
 
     def handle_cast(self, request: Any, state: Child, /) -> Any:
         self.is_called_off |= is_word(request, CALL_OFF)
         return Stop(SHUTDOWN) if self.is_called_off and state.pid is None else None
 
+    def handle_info(self, message: Any, state: Child, /) -> Any:
+        match message:
+            case MayBegin(term):
+                if not term.is_over:
+                    return self.begin(state, self.loop.lease)
+            case str() if message == FIND_CAUSE:
+                process.send_after(process.self_pid(), FIND_CAUSE, CAUSE_INTERVAL)
+                if state.pid is None:
+                    self.find_cause()
+            case NotElected(cause):
+                if self.loop.lease is None:
+                    self.report_wait(cause)
+            case _:
+                if self.keeper is not None and _has_returned(state, message):
+                    self.keeper.release()
+                return super().handle_info(message, state)
+        return None
+
     def surrendered(self, state: Child, /) -> Any:
+        self.keeper = None
         if state.pid is not None:
             text = f"{state.id} is stopped before its end, because its term is over"
             current().node.deadline.report_loss(LOG, text, WARNING)
@@ -63,18 +133,103 @@ class Turn(Candidate):
         return Stop(SHUTDOWN) if self.is_called_off else None
 
     def elected(self, state: Child, lease: Lease, /) -> Any:
-        if self.earlier in current().node.orphans:  # its thread is still in the function
+        me = current()
+        if self.still_runs():
             process.send(self.loop.elector, Resign())
             return None
+        if not isinstance(self.chosen, WithLock) or me.node.simulated:
+            return self.begin(state, lease)
+        assert me.term is not None
+        self.keeper = LockKeeper(self.chosen, me.term, self.function)
+        self.keeper.start()
+        return None
+
+    def begin(self, state: Child, lease: Lease) -> Any:
+        """Start the function, unless the lease has expired."""
+        me = current()
+        self.latest_run = me.term
         result = super().elected(state, lease)
-        self.earlier = state.pid
+        if state.pid is not None:
+            self.waiting.clear(f"{me.node.name} has its turn to run {self.function}")
         return result
+
+    def still_runs(self) -> bool:
+        """Return whether the function's code of an earlier term has not stopped yet."""
+        return self.latest_run is not None and has_code(self.latest_run)
+
+    def find_cause(self) -> None:
+        """State why the function has not begun, or have the store asked."""
+        if self.still_runs():
+            self.report_wait("its run of an earlier term has not stopped yet on this node")
+        elif self.keeper is not None:
+            self.report_wait(self.keeper.cause)
+        else:
+            process.spawn(_ask_store, self.chosen, process.self_pid())
+
+    def report_wait(self, cause: str) -> None:
+        """State the present cause of the wait."""
+        text = (
+            f"{current().node.name}: the start waits for its turn to run {self.function} in the "
+            f"election {shown(self.chosen.name)}, because {cause}"
+        )
+        self.waiting.report(text, after=LONG_WAIT)
+
+
+def _has_returned(function: Child, message: Any) -> bool:
+    is_its_end = isinstance(message, Exit) and message.pid == function.pid
+    return is_its_end and is_word(message.reason, NORMAL)
+
+
+def _ask_store(election: StoreElection, candidate: Pid) -> None:
+    process.send(candidate, NotElected(_why_not_elected(election)))
+
+
+def _why_not_elected(election: StoreElection) -> str:
+    try:
+        holder = look_up(election, LOOKUP_TIMEOUT)
+    except Exception as error:  # noqa: BLE001 - a store may be user code
+        return f"its store cannot be used: {text_of(error)}"
+    if holder is not None:
+        leader = pid_from_stored(holder.candidate)
+        return f"{leader.node if isinstance(leader, Pid) else shown(leader)} has the turn"
+    if isinstance(election, GlobalElection) and election.quorum is not None:
+        nodes = ", ".join(sorted([node.self_(), *node.list_()]))
+        return f"there is no quorum: it has quorum={election.quorum!r}, and the nodes are {nodes}"
+    return NOT_ELECTED
+
+
+class _PlainFunction:
+    """A function that may return a coroutine, and is then not finished until that has run.
+
+    In reports it has the name of the user's function.
+    """
+
+    def __init__(self, fn: Callable[..., Any]) -> None:
+        self.fn = fn
+        update_wrapper(self, fn, updated=())
+
+    def __repr__(self) -> str:
+        return shown(self.fn)
+
+    @expects_exit
+    def __call__(self, *args: Any) -> None:
+        result = self.fn(*args)
+        if is_coroutine(result):
+
+            @wraps(self.fn, updated=())
+            async def finish() -> None:
+                await result
+
+            task.await_(task.async_(finish), timeout=None)
 
 
 def _run(election: Election, fn: Callable[..., Any], args: tuple[Any, ...]) -> Ignore:
     """Wait, as the supervisor, until the function has returned or the supervisor is stopped."""
     me, name = current(), function_name(fn)
-    spec = ChildSpec(name, (task.start_link, (fn, *args)), "temporary", "infinity")
+    body = fn if inspect.iscoroutinefunction(fn) else _PlainFunction(fn)
+    spec = ChildSpec(name, (task.start_link, (body, *args)), "temporary", "infinity")
+    if isinstance(election, WithLock):
+        election = election._polled()
     LOG.info("%s waits for its turn to run %s", me.node.name, name)
     turn = gen_server.start_link(Turn, (election, spec, ()))
     parent = getattr(me.server, "parent", None)

@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy.election._lock import WithLock
+from otpy.election._lock_sessions import MySQLLockSession
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -76,7 +78,7 @@ AWAIT_LOCK: Final = f"SELECT GET_LOCK(%(lock)s, %(seconds)s); {UNLOCK}"
 
 
 @dataclass(frozen=True, repr=False)
-class MySQL(ServerElection):
+class MySQL(ServerElection, WithLock):
     """An election in MySQL or MariaDB: ``MySQL("warmer", "mysql://user:password@host/db")``.
 
     ``url`` is written as for SQLAlchemy, Celery or dj-database-url. Of several hosts, separated by
@@ -102,6 +104,9 @@ class MySQL(ServerElection):
 
     def watch(self, candidate: str, now: Now) -> "MySQLWatch":
         return MySQLWatch(MySQLStore(self, candidate, now))
+
+    def _lock_session(self) -> MySQLLockSession:
+        return MySQLLockSession(self.url, self.name)
 
 
 class MySQLStore(Store[int]):

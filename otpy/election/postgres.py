@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url
+from otpy.election._lock import WithLock
+from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     LONGEST_NAME,
@@ -140,7 +142,7 @@ PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 
 
 @dataclass(frozen=True, repr=False, init=False)
-class Postgres(StoreElection):
+class Postgres(StoreElection, WithLock):
     """An election in a PostgreSQL database: ``Postgres("warmer", "postgresql://user@host/db")``.
 
     ``url`` is a URL or a string like ``host=a,b dbname=jobs``, as libpq or SQLAlchemy take it. What
@@ -150,7 +152,8 @@ class Postgres(StoreElection):
 
     If ``url`` leads to a pooler that shares its connections, such as PgBouncer in transaction mode,
     ``direct`` should lead to the server itself. Notices do not pass such a pooler, and without them
-    a key that is given back is noticed later.
+    a key that is given back is noticed later. Behind any pooler, ``election.once`` needs ``direct``
+    for its lock.
 
     The table is in ``schema``, or else where the role's ``search_path`` finds it. It is created if
     it does not exist. This needs psycopg: ``pip install 'otpy-actors[postgres]'``.
@@ -204,6 +207,10 @@ class Postgres(StoreElection):
 
     def watch(self, candidate: str, now: Now) -> "PostgresWatch":
         return PostgresWatch(self, candidate)
+
+    def _lock_session(self) -> PostgresLockSession:
+        url = self.url if self.direct is None else self.direct
+        return PostgresLockSession(url, self.schema, self.name)
 
 
 @dataclass(frozen=True, repr=False, init=False)

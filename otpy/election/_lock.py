@@ -1,0 +1,234 @@
+"""The lock that ``election.once`` holds in a database, in addition to its term.
+
+A lease expires after seconds, but the transaction of a migration survives a cut or a pause. So the
+function also runs under a lock that lasts as long as a connection. The rules:
+
+- The lock is first taken in a term, because nodes of otpy 0.4 know only the election.
+- It is released when the function has returned, or else when all code of the term has stopped. That
+  may be after the node's own stop, so a plain thread keeps it, and no process owns the socket.
+- The thread polls, and opens no transaction. ``CREATE INDEX CONCURRENTLY`` would deadlock with a
+  statement that waits for the lock.
+- The server ends a session that is silent for ``SILENCE_LIMIT``. The client never does so earlier.
+- Nothing is set or locked in a session that may be a pooler's, where it would outlive the client.
+- If no lock can be had although the election works, the function runs without one.
+"""
+
+import hashlib
+import socket
+import threading
+import time
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from copy import copy
+from dataclasses import dataclass
+from typing import Self
+
+from otpy import process
+from otpy.election.store import Now, Watch
+from otpy.runtime._term import Term
+from otpy.runtime.logger import logger
+from otpy.terms.errors import ProcessExit, StoreError, StoreRefused
+from otpy.terms.texts import text_of
+
+LOG = logger("otpy.election")
+SILENCE_LIMIT = 60  # seconds after which the server takes the lock from a silent node
+POLL_INTERVAL = 0.25  # seconds between two attempts to take the lock, or two signs of life
+REQUEST_TIMEOUT = 5.0  # seconds for a request, unless giving it up would lose the lock
+# Seconds of failures after which the function runs without the lock. An outage of the whole store
+# ends a term with the default ttl earlier.
+FAILURE_LIMIT = 8.0
+NOT_OWN = "the connection leads to a pooler or proxy, which might keep the lock"
+
+
+class LockSession(ABC):
+    """A connection for the lock of one election.
+
+    Its methods raise ``StoreError``, or ``StoreRefused`` if it can have no lock. Only ``connect``
+    needs a current process.
+    """
+
+    @abstractmethod
+    def connect(self, until: float) -> socket.socket:
+        """Connect, and return the socket, which the current process owns."""
+
+    @abstractmethod
+    def prepare(self, until: float, silence_limit: int) -> None:
+        """Make sure that no other client gets this session, and then set its time limits."""
+
+    @abstractmethod
+    def try_lock(self, until: float) -> str | None:
+        """Take the lock and return None, or else describe the session that has it."""
+
+    @abstractmethod
+    def ping(self, until: float) -> None:
+        """Give a sign of life."""
+
+    @abstractmethod
+    def unlock(self, until: float) -> None:
+        """Release the lock."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Close the connection, if there is one."""
+
+
+class WithLock(ABC):
+    """An election in a database that may have such locks."""
+
+    @abstractmethod
+    def _lock_session(self) -> LockSession | None:
+        """Return a session that is not connected yet, or None if the database has no locks."""
+
+    def _polled(self) -> Self:
+        """Return this election without the connection on which it waits for changes.
+
+        The lock takes the place of that connection. One more could be the last that the role may
+        open, which the function needs.
+        """
+        polled = copy(self)  # listings show the class of an election, so it must stay the same
+        vars(polled).update(watch=_Poll)
+        return polled
+
+
+@dataclass(frozen=True, slots=True)
+class _Poll(Watch):
+    """A wait that ends at once. The watcher then pauses for growing times, up to a second."""
+
+    candidate: str
+    now: Now
+
+    def wait(self, seconds: float) -> bool:
+        return True
+
+
+@dataclass(frozen=True, slots=True)
+class MayBegin:
+    """The keeper of this term has the lock, or has found that there is none."""
+
+    term: Term
+
+
+class LockKeeper:
+    """The thread that has the lock for one term. It sends ``MayBegin`` to the term's holder."""
+
+    def __init__(self, election: WithLock, term: Term, function: str) -> None:
+        self.election = election
+        self.term = term
+        self.node = term.holder.node
+        self.function = function
+        self.cause = "the database has not answered the request for its lock"  # why it waits
+        self._session: LockSession | None = None
+        self._is_held = False
+        self._released = threading.Event()
+
+    def start(self) -> None:
+        """Start the thread."""
+        threading.Thread(target=self._run, name="otpy-once-lock", daemon=True).start()
+
+    def release(self) -> None:
+        """Have the lock released, because the function has returned."""
+        self._released.set()
+
+    def _is_needed(self) -> bool:
+        lasts = self.term.holder.alive and not self.term.is_over
+        return not self._released.is_set() and (lasts or has_code(self.term))
+
+    def _run(self) -> None:
+        try:
+            self._acquire()
+            self.node.delivery.put_message(self.term.holder.pid, MayBegin(self.term))
+            if self._is_held:
+                self._hold()
+        finally:
+            if self._session is not None and self._is_held:
+                with suppress(StoreError):  # the end of the session releases it, too
+                    self._session.unlock(time.monotonic() + REQUEST_TIMEOUT)
+            self._close()
+
+    def _acquire(self) -> None:
+        """Poll until the lock is held, cannot be had, or is not needed any more."""
+        give_up_at = time.monotonic() + FAILURE_LIMIT
+        holder = None
+        while self._is_needed():
+            try:
+                holder = self._try_lock()
+            except StoreError as error:
+                self.cause = f"its lock cannot be taken: {error}"
+                is_lasting = isinstance(error, StoreRefused) or time.monotonic() > give_up_at
+                if is_lasting and holder is None and self.term.is_valid():
+                    self._warn("runs without a lock, so after a lost term", error)
+                    return
+            else:
+                if holder is None:
+                    return
+                self.cause = f"an earlier run still has its lock, in {holder}"
+            self._released.wait(POLL_INTERVAL)
+
+    def _hold(self) -> None:
+        """Keep the session alive, and take the lock again if the server has ended it."""
+        while not self._released.wait(POLL_INTERVAL) and self._is_needed():
+            if self._session is not None and self._is_held:
+                try:
+                    self._session.ping(time.monotonic() + SILENCE_LIMIT)
+                except StoreError as error:
+                    self._close()
+                    self._warn("has lost its lock, so until it has it again", error)
+            else:
+                with suppress(StoreError):
+                    if self._try_lock() is None:
+                        LOG.info("%s: %s has its lock again", self.node.name, self.function)
+
+    def _try_lock(self) -> str | None:
+        """Make one attempt; return the session that is in the way. Raises ``StoreError``."""
+        try:
+            session = self._session or self._open()
+            if session is None:
+                return None
+            holder = session.try_lock(time.monotonic() + REQUEST_TIMEOUT)
+        except (Exception, ProcessExit) as error:  # the node may have stopped
+            self._close()
+            if isinstance(error, StoreError):
+                raise
+            raise StoreError(text_of(error)) from error
+        self._is_held = holder is None
+        return holder
+
+    def _open(self) -> LockSession | None:
+        with self.node.attached():
+            session = self._session = self.election._lock_session()
+            if session is None:
+                return None
+            guard = session.connect(time.monotonic() + REQUEST_TIMEOUT)
+            process.disown(guard)
+        _outlast_cuts(guard)
+        session.prepare(time.monotonic() + REQUEST_TIMEOUT, SILENCE_LIMIT)
+        return session
+
+    def _close(self) -> None:
+        if self._session is not None:
+            self._session.close()
+        self._session = None
+        self._is_held = False
+
+    def _warn(self, what: str, error: StoreError) -> None:
+        text = "%s: %s %s another node may run it at the same time: %s"
+        LOG.warning(text, self.node.name, self.function, what, str(error))
+
+
+def has_code(term: Term) -> bool:
+    """Return whether a process of a term lives, or its code still runs."""
+    return bool(term.members or term.running())
+
+
+def lock_number(namespace: str | None, name: str) -> int:
+    """Return the lock for an election in a schema or database. All versions must agree on it."""
+    digest = hashlib.sha256(f"otpy once\0{namespace or ''}\0{name}".encode()).digest()
+    return int.from_bytes(digest[:8]) >> 1
+
+
+def _outlast_cuts(guard: socket.socket) -> None:
+    """Undo the settings with which this host would give the connection up before the server."""
+    if guard.family in (socket.AF_INET, socket.AF_INET6):
+        guard.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
+        if (user_timeout := getattr(socket, "TCP_USER_TIMEOUT", None)) is not None:
+            guard.setsockopt(socket.IPPROTO_TCP, user_timeout, 0)

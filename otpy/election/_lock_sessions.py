@@ -1,0 +1,151 @@
+"""The lock of ``election.once`` in PostgreSQL and in MySQL. ``_lock.py`` has the rules.
+
+A server names the session in its greeting. A pooler must invent that name, because it has not
+chosen a session yet. So a session is otpy's own if a statement runs in the one that was named.
+
+Statements go straight to the connection, because a ``Dialer`` would replace a lost one silently.
+"""
+
+import socket
+from typing import Any, Final, LiteralString
+
+from otpy._stores.address import Url
+from otpy._stores.mysql import primary_of
+from otpy._stores.postgres import database_of
+from otpy.election._lock import NOT_OWN, LockSession, lock_number
+from otpy.terms.errors import StoreError, StoreRefused
+
+# The session, and the schema in which the role finds the election.
+POSTGRES_SESSION: Final = """
+SELECT pg_backend_pid(), coalesce(
+    (SELECT nspname FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+    WHERE pg_class.oid = to_regclass('otpy_elections')),
+    current_schema())::text
+"""
+# The settings of TCP replace shorter ones of the server. Before PostgreSQL 14, which added
+# ``idle_session_timeout``, they are also what ends the session of a dead host.
+POSTGRES_LIMITS: Final = """
+SELECT set_config(name, wanted::text, false) FROM pg_settings JOIN (VALUES
+    ('idle_session_timeout', %(seconds)s * 1000),
+    ('statement_timeout', 0),
+    ('tcp_user_timeout', %(seconds)s * 1000),
+    ('tcp_keepalives_idle', 1),
+    ('tcp_keepalives_interval', 1),
+    ('tcp_keepalives_count', %(seconds)s)
+) AS limits (name, wanted) USING (name)
+"""
+POSTGRES_HOLDER: Final = """
+SELECT pid, host(client_addr) FROM pg_locks JOIN pg_stat_activity USING (pid)
+WHERE locktype = 'advisory' AND granted AND datname = current_database()
+AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = %(lock)s
+"""
+MYSQL_NOT_SUPPORTED = 1235  # the number of an error; Galera has no named locks
+
+
+class PostgresLockSession(LockSession):
+    """A session with an advisory lock."""
+
+    def __init__(self, url: Url, schema: str | None, name: str) -> None:
+        self.database = database_of(url)
+        self.schema = schema
+        self.name = name
+        self.lock = 0
+
+    def connect(self, until: float) -> socket.socket:
+        self.connection = self.database.connected(until)
+        return self.connection.guard
+
+    def prepare(self, until: float, silence_limit: int) -> None:
+        ((pid, schema),) = self._ask(POSTGRES_SESSION, until)
+        if pid != self.connection.info.backend_pid:
+            raise StoreRefused(
+                f"{NOT_OWN}; give the election the address of the server itself, as in "
+                "Postgres(..., direct=URL)"
+            )
+        self.lock = lock_number(self.schema or schema, self.name)
+        self._ask(POSTGRES_LIMITS, until, seconds=silence_limit)
+
+    def try_lock(self, until: float) -> str | None:
+        if self._ask("SELECT pg_try_advisory_lock(%(lock)s)", until) == [(True,)]:
+            return None
+        try:
+            holders = self._ask(POSTGRES_HOLDER, until)
+        except StoreError:
+            holders = []  # the role may lack the right, and must wait all the same
+        if not holders:
+            return "another session of PostgreSQL"
+        pid, host = holders[0]
+        return f"PostgreSQL's backend {pid}" + (f" for the host {host}" if host else "")
+
+    def ping(self, until: float) -> None:
+        self._ask("SELECT 1", until)
+
+    def unlock(self, until: float) -> None:
+        self._ask("SELECT pg_advisory_unlock(%(lock)s)", until)
+
+    def close(self) -> None:
+        self.database.close()
+
+    def _ask(self, statement: LiteralString, until: float, **values: int) -> list[tuple[Any, ...]]:
+        import psycopg
+
+        from otpy._stores.postgres_connection import LASTING
+
+        try:
+            return self.connection.ask(statement, {"lock": self.lock, **values}, until)[0]
+        except (psycopg.Error, TimeoutError) as error:
+            kind = StoreRefused if isinstance(error, LASTING) else StoreError
+            raise kind(f"PostgreSQL: {error}") from None
+
+
+class MySQLLockSession(LockSession):
+    """A session with a named lock."""
+
+    def __init__(self, url: Url, name: str) -> None:
+        self.dialer = primary_of(url).dialer
+        self.name = name
+
+    @property
+    def lock(self) -> str:
+        """The name of the lock as a literal. Such names belong to the whole server."""
+        return f"'otpy once {lock_number(self.dialer.url.database, self.name)}'"
+
+    def connect(self, until: float) -> socket.socket:
+        self.connection = self.dialer.connected(until)
+        assert self.dialer._guard is not None
+        return self.dialer._guard
+
+    def prepare(self, until: float, silence_limit: int) -> None:
+        named: int = self.connection.thread_id()  # type: ignore[no-untyped-call,unused-ignore]
+        # A proxy may answer a plain "SELECT CONNECTION_ID()" by itself.
+        if self._ask(f"SELECT {named} = CONNECTION_ID()", until) != [(1,)]:
+            raise StoreRefused(f"{NOT_OWN}; give the election the address of the server itself")
+        self._ask(f"SET SESSION wait_timeout = {silence_limit}", until)
+
+    def try_lock(self, until: float) -> str | None:
+        statement = f"SELECT GET_LOCK({self.lock}, 0), IS_USED_LOCK({self.lock})"
+        ((is_taken, holder),) = self._ask(statement, until)
+        if is_taken is None:
+            raise StoreError("MySQL: GET_LOCK has failed")
+        return None if is_taken else f"MySQL's connection {holder}"
+
+    def ping(self, until: float) -> None:
+        self._ask("SELECT 1", until)
+
+    def unlock(self, until: float) -> None:
+        self._ask(f"DO RELEASE_LOCK({self.lock})", until)
+
+    def close(self) -> None:
+        self.dialer.close()
+
+    def _ask(self, statement: str, until: float) -> list[tuple[Any, ...]]:
+        import pymysql
+
+        from otpy._stores.mysql_connection import LASTING, error_code
+
+        try:
+            return self.connection.ask(statement, until)[0].rows
+        except pymysql.Error as error:
+            is_lasting = error_code(error) in (*LASTING, MYSQL_NOT_SUPPORTED)
+            kind = StoreRefused if is_lasting else StoreError
+            raise kind(f"MySQL: {error}") from None
