@@ -16,6 +16,7 @@ from otpy.distribution.codec import PLAIN
 from otpy.peer._conversation import MAIN_IN_CHILD, described, rebuilt
 from otpy.peer._pickling import Made, or_else
 from otpy.peer._wire import Packed, pack
+from otpy.runtime.logger import HOOKS
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -52,6 +53,7 @@ def log(value: Packed) -> None:
     """Hand a record of a child to the logger of its name."""
     record = logging.makeLogRecord(value.open())
     logger = logging.getLogger(record.name)
+    HOOKS.restore()
     if logger.isEnabledFor(record.levelno):
         try:
             logger.handle(record)

@@ -11,7 +11,7 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from otpy.runtime.handlers import HandlerThread
@@ -29,6 +29,23 @@ STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
 LOG_THREAD = HandlerThread("otpy-log")
+
+
+class Hooks:
+    """What ``otpy run`` adds to otpy's loggers, where no configuration of ``logging`` reaches."""
+
+    def __init__(self) -> None:
+        self.restore: Callable[[], None] = lambda: None  # called before a logger is used
+        # For a logger's name, a handler that gets the records of its own level, logged or not.
+        self.readers: dict[str, logging.Handler] = {}
+
+    def reader_of(self, name: str, level: int) -> logging.Handler | None:
+        """Return the reader that wants such a record, if there is one."""
+        reader = self.readers.get(name)
+        return reader if reader is not None and level >= reader.level else None
+
+
+HOOKS = Hooks()
 
 
 def _is_plain(arg: Any) -> bool:
@@ -67,9 +84,11 @@ class Logger:
         self._logger = logging.getLogger(name)
 
     def isEnabledFor(self, level: int) -> bool:
-        """Return whether records of that level are logged."""
+        """Return whether records of that level are logged, or have a reader."""
+        logger = self._logger
         try:
-            return self._logger.isEnabledFor(level)
+            HOOKS.restore()
+            return logger.isEnabledFor(level) or HOOKS.reader_of(logger.name, level) is not None
         except Exception:  # noqa: BLE001 - the class of loggers may be user-defined
             return False
 
@@ -137,10 +156,15 @@ class Logger:
 def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
     dropped, LOG_THREAD.dropped = LOG_THREAD.dropped, 0
     try:
+        HOOKS.restore()
         if dropped:
             lost = "%d log records of otpy were dropped: a log handler had not returned for long"
             logger.warning(lost, dropped)
-        logger.handle(record)
+        reader = HOOKS.reader_of(logger.name, record.levelno)
+        if reader is not None:
+            reader.handle(record)
+        if reader is None or logger.isEnabledFor(record.levelno):
+            logger.handle(record)
     except KeyboardInterrupt:
         if threading.current_thread() is threading.main_thread():
             raise  # Ctrl-C is for the program

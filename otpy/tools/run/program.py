@@ -25,7 +25,7 @@ from otpy.distribution.inbox import NO_FULL_COLLECTION
 from otpy.runtime._default import offer_default_node
 from otpy.runtime._old_terms import ORPHAN_RUNNING
 from otpy.runtime._terminal import stop_on_hangup
-from otpy.runtime.logger import LOG_THREAD, logger
+from otpy.runtime.logger import HOOKS, LOG_THREAD, logger
 from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_reason
 from otpy.terms.errors import (
@@ -40,6 +40,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, SHUTDOWN, is_shutdown
 from otpy.terms.texts import text_of
+from otpy.tools.run._log import Log
 from otpy.tools.run.dump import write_dump
 from otpy.tools.run.exit_report import (
     SHOWN_PROCESSES,
@@ -50,7 +51,7 @@ from otpy.tools.run.exit_report import (
     user_processes,
 )
 from otpy.tools.run.health import Health, serve
-from otpy.tools.run.log_formats import escaped, formatter_of
+from otpy.tools.run.log_formats import escaped
 from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
 from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, ORPHANED, Pipe
 from otpy.tools.run.target import NoTarget, find, find_beam, start
@@ -62,15 +63,6 @@ EXIT_TIME = 0.5  # seconds after --shutdown in which the interpreter must have e
 POLL_INTERVAL = 0.5  # seconds
 LOG_TIMEOUT = 1.0  # seconds for log handlers at the end
 LOG = logging.getLogger("otpy.run")
-
-
-def _is_news(record: logging.LogRecord) -> bool:
-    """Return whether a log record is no progress report, which Erlang does not show either.
-
-    A start has dozens of them, three lines each. ``child_started`` events have the same facts.
-    """
-    report: dict[str, Any] = getattr(record, "otpy_report", {})
-    return report.get("label") != "progress"
 
 
 def _is_no_report(record: logging.LogRecord) -> bool:
@@ -88,6 +80,7 @@ class Program:
         self.health = Health(pipe, options.min_nodes)
         self.causes = Causes()
         self.handler = logging.StreamHandler()
+        self.log = Log(self.handler)
         self.node: Node | None = None
         self.top_supervisor: Pid | None = None  # None if the tree is an application
         self.app: str | None = None
@@ -102,7 +95,7 @@ class Program:
     def run(self) -> int:
         """Run the tree until it ends or a signal comes; return the exit code."""
         options = self.options
-        self._log()
+        self.log.begin(options.log_format, level_of(options))
         self._listen()
         self.pipe.report("handles", options.drain + options.shutdown)
         for warning in (*misspelt(os.environ), *unusual_paths(options)):
@@ -129,6 +122,7 @@ class Program:
         self._listen()  # the module may have changed the handlers of signals
         if stop_on_hangup(lambda: self._signalled(signal.SIGHUP, None)):
             self.pipe.report("hangup", "stops")
+        self.log.keep()
         self._read_reports()
         self.pipe.report("nodes", options.nodes)
         if options.ops is not None:
@@ -140,21 +134,9 @@ class Program:
         threading.Thread(target=self._keep, args=(target, name, node_options), daemon=True).start()
         return self._wait()
 
-    def _log(self) -> None:
-        self.handler.setFormatter(formatter_of(self.options.log_format))
-        level = level_of(self.options)
-        self.handler.setLevel(level)
-        if level > logging.DEBUG:
-            self.handler.addFilter(_is_news)
-        logging.basicConfig(level=level, handlers=[self.handler])
-
     def _read_reports(self) -> None:
         """Let the reports of supervisors decide about the exit code, whatever else is logged."""
-        reports = logging.getLogger("otpy.supervisor")
-        reports.disabled = False  # ``logging.config`` disables all loggers that it does not know
-        if not reports.isEnabledFor(logging.ERROR):
-            reports.setLevel(logging.ERROR)
-        reports.addHandler(self.causes)
+        HOOKS.readers["otpy.supervisor"] = self.causes
 
     def _show(self, error: BaseException) -> None:
         """Write the traceback of an exception, whatever the module has done to ``logging``."""
@@ -164,7 +146,7 @@ class Program:
 
     def _note(self, text: str, *args: object) -> None:
         """Log a step. A log handler that hangs, or is busy, must not keep the program from it."""
-        work = threading.Thread(target=LOG.info, args=(text, *args), daemon=True)
+        work = threading.Thread(target=logger(LOG.name).info, args=(text, *args), daemon=True)
         work.start()
         work.join(LOG_TIMEOUT)
 
