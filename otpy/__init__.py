@@ -59,6 +59,7 @@ _HOMES: dict[str, str] = {
     "DynamicSupervisor": "otpy.dynamic_supervisor",
     "PartitionSupervisor": "otpy.partition_supervisor",
     **dict.fromkeys(("self_pid", "make_ref", "actor_ref"), "otpy.process"),
+    "alembic_filter": "otpy._stores.tables",
     "phash2": "otpy.terms.hashing",
     "register_type": "otpy.distribution.codec.former",
     "formerly": "otpy.distribution.codec.former",
@@ -116,6 +117,7 @@ if TYPE_CHECKING:
     from otpy import timer as timer
     from otpy import wsgi as wsgi
     from otpy._pykka import pykka_child as pykka_child
+    from otpy._stores.tables import alembic_filter as alembic_filter
     from otpy.agent import Agent as Agent
     from otpy.application import Application as Application
     from otpy.application import ApplicationSpec as ApplicationSpec
@@ -378,6 +380,7 @@ __all__ = [
     "actor_ref",
     "agent",
     "aio",
+    "alembic_filter",
     "application",
     "asgi",
     "beam",

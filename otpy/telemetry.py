@@ -409,6 +409,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "overlapping_partition": ("`mesh`", "Two nodes are not connected, and Raft needs both"),
     "election_store": ("the election", "Its store does not answer, or refuses the candidate"),
     "start_waits": ("the election", "`election.once` has waited 10 s for its turn"),
+    "table_vanished": ("the table", "It was dropped while in use; this lasts until a restart"),
     "unreadable_values": (
         "the registry, presence or scope of `pg`",
         "The node ignores entries that it cannot read",

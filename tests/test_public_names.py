@@ -80,6 +80,7 @@ ConsumerSupervisor GenStage NoTable beam consumer_supervisor counters ets former
 register_type
 Backoff MaybeHandled NotHandled
 MySQL Redis
+alembic_filter
 """
 MODULES = [
     (

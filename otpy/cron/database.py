@@ -150,6 +150,10 @@ class Database(ABC):
     def enforce_limit(self, is_abandoned: bool) -> None:  # noqa: B027 - a server does so itself
         """Roll back a job's transaction, from another thread, if its job is dead."""
 
+    def present_tables(self) -> set[str]:
+        """Return the ledger's tables that exist now, if this database is one that has tables."""
+        return set()
+
     def may_use(self, made: Transaction, table: str) -> bool:
         """Return whether a migration's table exists, and this role may read and change it."""
         return bool(made.rows("SELECT 1 FROM sqlite_master WHERE name = ?", table))

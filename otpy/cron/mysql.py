@@ -189,10 +189,14 @@ class MySQLDatabase(Database):
         return ["" if self._sees_tables() else ";\n".join(first), *later]
 
     def exists(self) -> bool:
-        if self._sees_tables():
-            return True
+        return self._sees_tables() or self._has(*TABLES)
+
+    def present_tables(self) -> set[str]:
+        return {name for name in TABLES + ADDED_TABLES if self._has(name)}
+
+    def _has(self, *names: str) -> bool:
         try:
-            self._ask(f"SELECT 1 FROM {', '.join(TABLES)} WHERE FALSE")
+            self._ask(f"SELECT 1 FROM {', '.join(names)} WHERE FALSE")
         except StoreError as error:
             if code_of(error) == NO_TABLE:
                 return False

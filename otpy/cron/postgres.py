@@ -15,7 +15,7 @@ import time
 from collections.abc import Generator
 from contextlib import contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
-from itertools import chain
+from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.dialer import has_ended
@@ -229,6 +229,11 @@ class PostgresDatabase(Database):
     def exists(self) -> bool:
         with self.reading() as made:
             return all(self._has(made, *TABLES))
+
+    def present_tables(self) -> set[str]:
+        names = TABLES + ADDED_TABLES
+        with self.reading() as made:
+            return set(compress(names, self._has(made, *names)))
 
     def _has(self, made: PostgresTransaction, *names: str) -> Row:
         found = ", ".join(["to_regclass(?) IS NOT NULL"] * len(names))

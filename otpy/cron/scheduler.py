@@ -23,6 +23,7 @@ from math import inf
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._stores.tables import report_vanished
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _questions
@@ -210,6 +211,7 @@ class Scheduler:
         self.problem = Problem(self.node, LOG, "cron_ledger", name)
         self.refusal = Problem(self.node, LOG, "cron_outdated_node", name)
         self.is_open = False
+        self.tables = set[str]()  # those that the ledger had when it was last opened
         self.step = MAX_STEP  # smaller after a failure, which too much work may have caused
         self.ends: list[End] = []  # not in the ledger yet
         self.gathering_time = 0.0  # seconds that the next tick waits for jobs that have just begun
@@ -342,12 +344,20 @@ class Scheduler:
 
     # Transactions.
 
+    def open(self) -> None:
+        """Open the ledger. That creates missing tables, so first report those that it has lost."""
+        if self.tables:
+            for table in sorted(self.tables - self.database.present_tables()):
+                report_vanished(table)
+        self.database.open()
+        self.tables = self.database.present_tables()
+        self.is_open = True
+
     def enter(self) -> None:
         """Connect to the ledger and record the crontab, as far as that is necessary."""
         deployment = self.deployment
         if not self.is_open:
-            self.database.open()
-            self.is_open = True
+            self.open()
         if deployment.has_joined:
             return
         if deployment.identity is None and isinstance(self.database, DefaultDatabase):
@@ -355,7 +365,10 @@ class Scheduler:
             LOG.info(where, self.node.name, self.database.path)
         with self.ledger.turn() as turn:
             found = deployment.join(turn)
+        earlier = deployment.identity
         deployment.joined(*found, instant(turn.now))
+        if self.tables and earlier not in (None, deployment.identity):
+            report_vanished("otpy_cron_number")  # another node may have created the tables again
         self.pruning.wait_for_earlier_nodes()
         self.next_poll = self.next_renewal = float("-inf")
         self.stored.forget()

@@ -16,9 +16,17 @@ from datetime import UTC, datetime
 from typing import Any
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
-from otpy.cron._migrations import MIGRATIONS
+from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
-from otpy.cron.database import SCHEMA, STATE_FORMAT, Database, Row, check_format, stored_format
+from otpy.cron.database import (
+    SCHEMA,
+    STATE_FORMAT,
+    TABLES,
+    Database,
+    Row,
+    check_format,
+    stored_format,
+)
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 
@@ -87,6 +95,12 @@ class SqliteDatabase(SqliteFile, Database):
 
     def exists(self) -> bool:
         return os.path.exists(self.path) and self._has_tables()
+
+    def present_tables(self) -> set[str]:
+        if not os.path.exists(self.path):
+            return set()
+        names = {name for (name,) in self.read("SELECT name FROM sqlite_master")}
+        return names & {*TABLES, *ADDED_TABLES}
 
     def _has_tables(self) -> bool:
         with self.transaction() as made:

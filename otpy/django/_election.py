@@ -8,9 +8,11 @@ from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS
 
+from otpy._stores.tables import report_vanished
 from otpy.cron.database import Transaction, span
 from otpy.django._databases import address_of
 from otpy.django._ledger import sqlite_database
+from otpy.django._settings import is_testing
 from otpy.election import MySQL, Postgres
 from otpy.election._lock import LockSession, WithLock
 from otpy.election.store import (
@@ -85,6 +87,7 @@ class SqliteStore(Store[int]):
         self.database = sqlite_database(election.path)
         self.name, self.ttl = election.name, span(election.seconds)
         self.candidate, self.now = candidate, now
+        self._must_exist = False  # whether a missing table is a problem
 
     @contextmanager
     def _row(self, timeout: float) -> Generator[tuple[Transaction, str, int], None, None]:
@@ -92,10 +95,14 @@ class SqliteStore(Store[int]):
         self.database.request_timeout = timeout
         try:
             with self.database.transaction() as made:
+                if self._must_exist and not self.database.may_use(made, "otpy_elections"):
+                    report_vanished("otpy_elections")
                 made.write(SCHEMA)
                 sql = "SELECT candidate, token, until FROM otpy_elections WHERE name = ?"
                 holder, token, until = (made.rows(sql, self.name) or [("", 0, 0)])[0]
                 yield made, holder if until > span(time.time()) else "", token
+            # Tests replace their database, and one in memory ends with each connection.
+            self._must_exist = not is_testing() and self.database.path != ":memory:"
         finally:
             self.database.close()  # a connection belongs to the thread that has made it
 

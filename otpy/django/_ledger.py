@@ -9,10 +9,10 @@ from typing import Any
 from django import db
 from django.db import transaction
 
+from otpy._stores.tables import TABLES
 from otpy.cron import mysql, postgres
-from otpy.cron._migrations import ADDED_TABLES
 from otpy.cron._sqlite_lock import JobLock
-from otpy.cron.database import TABLES, Database, Row, Transaction
+from otpy.cron.database import Database, Row, Transaction
 from otpy.cron.mysql_dialect import translated
 from otpy.cron.redis import RedisDatabase
 from otpy.cron.row_copy import no_tables_of_jobs
@@ -80,6 +80,9 @@ class DatabaseLedger(Database):
 
     def exists(self) -> bool:
         return self._inner.exists()
+
+    def present_tables(self) -> set[str]:
+        return set() if is_testing() else self._inner.present_tables()  # tests replace them
 
     def may_use(self, made: Transaction, table: str) -> bool:
         return self._inner.may_use(made, table)
@@ -268,6 +271,5 @@ def empty_stores(using: str) -> None:
     """Remove otpy's rows from a test database, when Django has removed those of the models."""
     connection = db.connections[using]
     with connection.cursor() as cursor:
-        tables = {*TABLES, *ADDED_TABLES, "otpy_elections", "otpy_keys"}
-        for table in tables & {*connection.introspection.table_names(cursor)}:
+        for table in TABLES.keys() & {*connection.introspection.table_names(cursor)}:
             cursor.execute(f"DELETE FROM {table}")

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy._stores.tables import report_vanished
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import MySQLLockSession
 from otpy.election.store import (
@@ -173,7 +174,12 @@ class MySQLStore(Store[int]):
             "token": token,
             "lock": f"otpy {lock.hexdigest()[:40]}",
         }
-        return self.primary.ask(statements, values | more, until)
+        try:
+            return self.primary.ask(statements, values | more, until)
+        except StoreError as error:
+            if code_of(error) == NO_TABLE and token:  # a token has come from the table
+                report_vanished("otpy_elections")
+            raise
 
     def ask_unless_missing(self, statements: str, until: float, token: int = 0) -> "list[Result]":
         """Return what ``ask`` returns, or no results if the table does not exist."""

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url
+from otpy._stores.tables import report_vanished
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._machine import DEADLINES_PER_TTL
@@ -243,6 +244,7 @@ class Table:
             "schema": election.schema,
         }
         self._is_inspected = False
+        self.has_existed = False  # whether this candidate has used the table
 
     def ask(self, statements: LiteralString, until: float, token: int | None = None) -> Rows:
         """Return the rows of each statement that has some. Raises as ``Database.ask``."""
@@ -250,7 +252,12 @@ class Table:
         milliseconds = max(1, int(min(timeout * 1000, LONGEST_TIMEOUT)))
         values = {**self._values, "token": token, "milliseconds": milliseconds}
         begin = BEGIN if self.schema is None else BEGIN + IN_SCHEMA
-        return self.database.ask(begin + statements, values, timeout)
+        try:
+            return self.database.ask(begin + statements, values, timeout)
+        except StoreError as error:
+            if sqlstate(error) == NO_TABLE and (self.has_existed or token):
+                report_vanished("otpy_elections")
+            raise
 
     def rows(self, statements: LiteralString, until: float, token: int | None = None) -> Rows:
         """Return what ``ask`` returns, or no rows if the table does not exist."""
@@ -353,6 +360,7 @@ class PostgresStore(Store[int]):
             except StoreError as error:
                 self._prepare(error, until)
                 continue
+            self.table.has_existed = True
             if taken:
                 ((token,),) = taken
                 return Acquired(sent, token, token)

@@ -10,10 +10,12 @@ import msgspec
 
 from otpy._stores import mysql, postgres
 from otpy._stores.dialer import has_ended
+from otpy._stores.tables import report_vanished
 from otpy.terms.errors import StoreError, StoreRefused
 
 FORMAT = 1  # the format of each row; the default of that column is the format of the table
 TIMEOUT = 5.0  # seconds for a request; a server gives up a second earlier
+CREATED = "created by otpy at"  # the table's comment, before the time in nanoseconds
 TABLE = """CREATE TABLE otpy_keys (
     horde TEXT NOT NULL, class_name TEXT NOT NULL, key_text TEXT NOT NULL,
     state {bytes} NOT NULL, tag {hex} NOT NULL, saved_at {time} NOT NULL,
@@ -63,6 +65,7 @@ class Dialect(ABC):
 
     schema: str
     columns: str  # the query for the names and defaults of the table's columns
+    comment: str  # the query for a text that contains the table's comment
     alarm = "alarm"  # the expression for the alarm as text, in ISO 8601
     after_cursor = "(alarm, id) > (:alarm, :id)"
     by_alarm = ""  # the hint to read a range of the index of alarms
@@ -81,13 +84,23 @@ class Dialect(ABC):
     @abstractmethod
     def close(self) -> None: ...
 
+    @abstractmethod
+    def commented(self, comment: str) -> str:
+        """Return the statements that create the table with a comment."""
+
+    def creation(self) -> str | None:
+        """Return what tells this table from an earlier one, or None if it has no such comment."""
+        found = re.search(rf"{CREATED} \d+", str(self.ask(self.comment)))
+        return None if found is None else found[0]
+
     def check(self, may_create: bool) -> None:
         """Make sure that the table exists and has the known format."""
         if not (found := self.ask(self.columns)):
             if not may_create:
+                report_vanished("otpy_keys")
                 raise StoreRefused("it has vanished; restore it, or restart to get an empty one")
             try:
-                self.ask(self.schema)
+                self.ask(self.commented(f"{CREATED} {time.time_ns()}"))
             except StoreError as error:
                 if not self.ask(self.columns):  # otherwise another node was faster
                     raise type(error)(f"{error}. Its owner can run:\n{self.schema}") from None
@@ -114,6 +127,7 @@ class Postgres(Dialect):
     columns = """SELECT attname, pg_get_expr(adbin, adrelid) FROM pg_attribute
     LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
     WHERE attrelid = to_regclass('otpy_keys') AND attnum > 0"""
+    comment = "SELECT obj_description(to_regclass('otpy_keys'), 'pg_class')"
     alarm, zone = "to_json(alarm) #>> '{}'", "+00"
     # With outdated statistics, the planner would read the whole table for each batch.
     BEGIN = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL timezone = 'UTC';
@@ -138,6 +152,9 @@ class Postgres(Dialect):
 
     def __init__(self, url: object) -> None:
         self._database = postgres.database_of(url)
+
+    def commented(self, comment: str) -> str:
+        return f"{self.schema}; COMMENT ON TABLE otpy_keys IS '{comment}'"
 
     def check(self, may_create: bool) -> None:
         super().check(may_create)
@@ -173,6 +190,8 @@ class MySQL(Dialect):
     schema = TABLE.format(bytes="LONGBLOB", hex=HEX, time="DATETIME(6)", end=END)
     columns = """SELECT column_name, CAST(column_default AS CHAR) FROM information_schema.columns
     WHERE table_schema = DATABASE() AND table_name = 'otpy_keys'"""
+    comment = """SELECT table_comment FROM information_schema.tables
+    WHERE table_schema = DATABASE() AND table_name = 'otpy_keys'"""
     alarm = "CAST(alarm AS CHAR)"
     after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"  # only this uses the index
     by_alarm = "FORCE INDEX (otpy_keys_alarm)"
@@ -187,6 +206,9 @@ class MySQL(Dialect):
 
     def __init__(self, url: object) -> None:
         self._primary = mysql.primary_of(url)
+
+    def commented(self, comment: str) -> str:
+        return f"{self.schema} COMMENT '{comment}'"
 
     def ask(self, sql: str, **values: Any) -> Rows:
         until = time.monotonic() + TIMEOUT

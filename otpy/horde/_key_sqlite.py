@@ -14,7 +14,11 @@ from otpy.horde._key_sql import INDEX, TABLE, TIMEOUT, Change, Dialect, RowRefus
 class Sqlite(SqliteFile, Dialect):
     schema = TABLE.format(bytes="BLOB", hex="TEXT", time="TEXT", end=INDEX)
     columns = "SELECT name, dflt_value FROM pragma_table_info('otpy_keys')"
+    comment = "SELECT sql FROM sqlite_master WHERE name = 'otpy_keys'"
     request_timeout = TIMEOUT
+
+    def commented(self, comment: str) -> str:
+        return self.schema.replace("(", f"( /* {comment} */", 1)
 
     @contextmanager
     def _transaction(self, only_reads: bool) -> Generator[sqlite3.Connection, None, None]:

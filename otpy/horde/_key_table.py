@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from otpy._stores import address, mysql, postgres
+from otpy._stores.tables import report_vanished
 from otpy.distribution.codec import encode_key
 from otpy.horde._key_sql import FORMAT, TIMEOUT, Change, Contended, Dialect, MySQL, Postgres, listed
 from otpy.horde._key_sql import RowRefused as RowRefused
@@ -28,6 +29,7 @@ from otpy.terms.plain import class_name
 
 MAX_STATE = 4 * 2**20  # bytes
 MAX_BATCH = 6 * 2**20  # bytes of states and keys; in hex they fit MariaDB's packet of 16 MiB
+COMPARE_INTERVAL = 5.0  # seconds between two checks that the table is still the same
 EPOCH, LAST_TIME = datetime(1970, 1, 1, tzinfo=UTC), 253_402_300_799.99997  # the end of 9999
 EXPECTED = "sqlite:///FILE, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
 PARTS = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, msgspec.Raw])  # a type code, class and key
@@ -61,7 +63,9 @@ class Table:
         self.horde, self._new_dialect, self.connections = horde, dialect, connections
         self._dialect: Dialect | None = None
         self._horde_id = _digest(horde.encode(errors="surrogatepass"), 16)
-        self._seen = set[str]()  # where this object or a copy has found the table
+        # Where this object or a copy has found the table, with its ``Dialect.creation``.
+        self._seen: dict[str, str | None] = {}
+        self._compared_at = 0.0
 
     def again(self) -> "Table":
         """Return the same table with a connection of its own."""
@@ -81,12 +85,22 @@ class Table:
             if self._dialect is None:
                 self._dialect = self._new_dialect()
                 self._dialect.check(may_create=self._dialect.path not in self._seen)
-                self._seen.add(self._dialect.path)
+                self._compare(self._dialect)
+            elif time.monotonic() - self._compared_at >= COMPARE_INTERVAL:
+                self._compare(self._dialect)
             yield self._dialect
         except StoreError as error:
             self.close()
             kind = StoreRefused if isinstance(error, StoreRefused) else StoreError
             raise kind(f"the table otpy_keys cannot be used: {error}") from None
+
+    def _compare(self, dialect: Dialect) -> None:
+        """Report a table that a new node has created again before this one has missed it."""
+        creation = dialect.creation()
+        first = self._seen.setdefault(dialect.path, creation)
+        if creation not in (None, first):
+            report_vanished("otpy_keys")
+        self._compared_at = time.monotonic()
 
     def _prefix(self, cls: bytes | msgspec.Raw) -> str:
         return self._horde_id + _digest(bytes(cls), 16)
