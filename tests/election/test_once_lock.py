@@ -1,0 +1,181 @@
+"""The lock of ``election.once`` in PostgreSQL and MySQL."""
+
+import time
+from contextlib import closing
+
+import pytest
+
+from otpy import Postgres, process
+from otpy.election import _lock
+from otpy.testing import eventually
+from tests.election.servers import ORACLE, module_of
+from tests.election.test_once import Migration, cause
+from tests.election.test_once import migrations as migrations
+
+pytestmark = pytest.mark.second_tier
+
+LONG = pytest.mark.long
+only_postgres = pytest.mark.parametrize("server", ["postgres"], indirect=True)
+
+
+@pytest.fixture(params=["postgres", "mariadb", ORACLE])
+def server(request, servers):
+    return servers(request.param)
+
+
+@pytest.fixture
+def chosen(server):
+    return server.election(f"migration {time.monotonic_ns()}", 5.0)
+
+
+def holder(server, chosen):
+    """Return the session that has the lock, or None."""
+    if isinstance(chosen, Postgres):
+        query = "SELECT max(pid) FROM pg_locks WHERE (classid::bigint << 32 | objid::bigint) = %s"
+        return server.sql(query, _lock.lock_number("public", chosen.name))[0][0]
+    name = f"otpy once {_lock.lock_number('jobs', chosen.name)}"
+    return server.sql("SELECT IS_USED_LOCK(%s)", name)[0][0]
+
+
+def test_the_number_of_a_lock_never_changes():
+    assert _lock.lock_number("public", "migration") == 2595084265875653516
+
+
+@pytest.mark.parametrize(
+    ("server", "form"),
+    [("mariadb", "plain"), *(("postgres", form) for form in Migration.FORMS)],
+    indirect=["server"],
+)
+def test_the_next_node_waits_for_the_code_of_a_lost_term(nodes, migrations, server, chosen, form):
+    first, second = migrations
+    first.start(nodes[0], chosen, form)
+    eventually(lambda: first.runs)
+    session = holder(server, chosen)
+    server.sql("UPDATE otpy_elections SET token = token + 1")
+    server.sql(f"UPDATE otpy_elections SET until = {'now()' if type(chosen) is Postgres else 0}")
+    second.start(nodes[1], chosen)
+    eventually(lambda: "has not stopped yet" in cause(nodes[0]))
+    eventually(lambda: second.runs or "still has its lock" in cause(nodes[1]))
+    assert not second.runs
+    assert str(session) in cause(nodes[1])
+    first.may_end.set()
+    second.may_end.set()
+    eventually(lambda: first.has_started.is_set() and second.has_started.is_set())
+    eventually(lambda: holder(server, chosen) is None)
+
+
+@only_postgres
+def test_the_lock_outlasts_its_node_and_holds_up_no_index_and_no_stop(
+    nodes, migrations, server, chosen
+):
+    first, second = migrations
+    first.start(nodes[0], chosen)
+    eventually(lambda: first.runs)
+    nodes[0].stop(0.5)
+    server.delete_key(chosen.name)
+    starter = second.start(nodes[1], chosen)
+    eventually(lambda: second.runs or "still has its lock" in cause(nodes[1]))
+    server.sql("CREATE TABLE orders (id int)")
+    server.sql("CREATE INDEX CONCURRENTLY ON orders (id)")
+    with nodes[1].attached():
+        (tree,) = process.info(starter, "links")["links"]
+        process.exit(starter, "shutdown")
+        eventually(lambda: not process.alive(tree))
+    assert holder(server, chosen)
+    first.may_end.set()
+    eventually(lambda: holder(server, chosen) is None)
+    assert not second.runs
+
+
+@only_postgres
+def test_a_helper_that_outlives_a_finished_function_keeps_no_lock(
+    nodes, migrations, server, chosen
+):
+    migration, helper = migrations
+
+    def migrate():
+        process.spawn_link(helper.plain)
+        eventually(lambda: helper.runs)
+
+    migration.plain = migrate
+    migration.start(nodes[0], chosen)
+    eventually(migration.has_started.is_set)
+    eventually(lambda: holder(server, chosen) is None)
+
+
+@LONG
+def test_the_lock_is_taken_again_after_a_restart(nodes, migrations, server, chosen, caplog):
+    migrations[0].start(nodes[0], chosen)
+    eventually(lambda: migrations[0].runs)
+    server.kill()
+    eventually(lambda: "has lost its lock" in caplog.text)
+    server.start()
+    eventually(lambda: holder(server, chosen))
+
+
+def locked(chosen, silence_limit):
+    """Return a session that has the lock, and its socket."""
+    session = chosen._lock_session()
+    until = time.monotonic() + 30
+    guard = session.connect(until)
+    session.prepare(until, silence_limit)
+    assert session.try_lock(until) is None
+    return session, guard
+
+
+def test_a_silent_session_loses_the_lock(node, server, chosen):
+    with closing(locked(chosen, 1)[0]):
+        eventually(lambda: holder(server, chosen) is None)
+
+
+def test_a_copy_of_the_socket_as_in_a_forked_child_keeps_no_lock(node, server, chosen):
+    session, guard = locked(chosen, 100)
+    with guard.dup():
+        session.close()
+        eventually(lambda: holder(server, chosen) is None)
+
+
+@only_postgres
+@pytest.mark.parametrize("is_direct", [False, True])
+def test_no_lock_is_taken_through_a_pooler(nodes, migrations, server, chosen, is_direct, caplog):
+    module, migration = module_of("postgres"), migrations[0]
+    if module.NO_POOLER:
+        pytest.skip(module.NO_POOLER)
+    with closing(module.Pooler(server, "transaction")) as pooler:
+        direct = server.url() if is_direct else None
+        migration.start(nodes[0], Postgres(chosen.name, pooler.url(), direct=direct))
+        eventually(lambda: migration.runs)
+        assert bool(holder(server, chosen)) == is_direct
+        assert ("runs without a lock" in caplog.text) != is_direct
+        migration.may_end.set()
+        eventually(migration.has_started.is_set)
+        eventually(lambda: not server.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
+        assert pooler.sql("SHOW idle_session_timeout") == [("0",)]
+
+
+@pytest.mark.parametrize("server", ["mariadb"], indirect=True)
+def test_no_lock_is_taken_in_a_session_that_the_greeting_has_not_named(
+    nodes, migrations, server, chosen, monkeypatch, caplog
+):
+    monkeypatch.setattr("pymysql.Connection.thread_id", lambda _: 10**9)
+    migrations[0].start(nodes[0], chosen)
+    eventually(lambda: migrations[0].runs)
+    assert holder(server, chosen) is None
+    assert "pooler or proxy" in caplog.text
+
+
+@only_postgres
+@pytest.mark.parametrize("limit", [1, 3])
+def test_a_role_needs_no_more_connections_than_without_the_lock(
+    nodes, migrations, server, limit, monkeypatch, caplog
+):
+    monkeypatch.setattr("otpy.election._once.CAUSE_INTERVAL", 60.0)
+    monkeypatch.setattr(_lock, "FAILURE_LIMIT", 0.0)
+    role = f"tight{limit}"
+    server.sql(f"CREATE ROLE {role} LOGIN CONNECTION LIMIT {limit}")
+    server.sql(f"CREATE DATABASE {role} OWNER {role}")
+    migrations[0].start(nodes[0], Postgres("migration", server.url(role, role)))
+    eventually(lambda: migrations[0].runs)
+    assert ("runs without a lock" in caplog.text) == (limit == 1)
+    if limit == 3:
+        assert server.sql("SELECT 1", user=role, database=role)  # the migration's own connection
