@@ -2,9 +2,9 @@
 
 ``election.once`` lets one node migrate at a time, and holds back the later children. If that node
 dies, the next one goes on. With a database server, let it decide: ``Postgres("migration", url)``.
-A ``Global`` name needs no server, but has a holder on each side of a network split. Every node
-runs the function in its turn, so each step is a transaction that checks whether the step was made,
-and records that it is.
+That adds a lock which outlasts a short network cut. A ``Global`` name needs no server, but has a
+holder on each side of a network split. Every node runs the function in its turn, so each step is a
+transaction that checks whether the step was made, and records that it is.
 """
 
 import logging
