@@ -108,15 +108,22 @@ class MayBegin:
     term: Term
 
 
+@dataclass(frozen=True, slots=True)
+class MustWait:
+    """An attempt of the keeper of this term to take the lock has failed."""
+
+    term: Term
+    cause: str
+
+
 class LockKeeper:
-    """The thread that has the lock for one term. It sends ``MayBegin`` to the term's holder."""
+    """The thread that has the lock for one term. It sends its messages to the term's holder."""
 
     def __init__(self, election: WithLock, term: Term, function: str) -> None:
         self.election = election
         self.term = term
         self.node = term.holder.node
         self.function = function
-        self.cause = "the database has not answered the request for its lock"  # why it waits
         self._session: LockSession | None = None
         self._is_held = False
         self._released = threading.Event()
@@ -153,7 +160,7 @@ class LockKeeper:
             try:
                 holder = self._try_lock()
             except StoreError as error:
-                self.cause = f"its lock cannot be taken: {error}"
+                cause = f"its lock cannot be taken: {error}"
                 is_lasting = isinstance(error, StoreRefused) or time.monotonic() > give_up_at
                 if is_lasting and holder is None and self.term.is_valid():
                     self._warn("runs without a lock, so after a lost term", error)
@@ -161,7 +168,8 @@ class LockKeeper:
             else:
                 if holder is None:
                     return
-                self.cause = f"an earlier run still has its lock, in {holder}"
+                cause = f"an earlier run still has its lock, in {holder}"
+            self.node.delivery.put_message(self.term.holder.pid, MustWait(self.term, cause))
             self._released.wait(POLL_INTERVAL)
 
     def _hold(self) -> None:

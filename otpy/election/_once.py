@@ -14,7 +14,7 @@ from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import IGNORE, Ignore, Stop
 from otpy.election._child import Candidate, check_election
 from otpy.election._elector import LOG, Resign
-from otpy.election._lock import LockKeeper, MayBegin, WithLock, has_code
+from otpy.election._lock import LockKeeper, MayBegin, MustWait, WithLock, has_code
 from otpy.election._requests import look_up
 from otpy.election.behaviour import Election, store_election
 from otpy.election.names import GlobalElection
@@ -66,6 +66,8 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
     - A node loses the lock when the server has not heard from it for 60 seconds, as when its host
       has died. TCP is slow to resume, so a network cut of more than half that time may be enough.
       Before PostgreSQL 14, a program that is only frozen keeps the lock.
+    - The transaction of a dead host may keep its own locks for longer. Only the server's settings
+      limit that, such as ``idle_in_transaction_session_timeout``.
     - A restart of the server releases the lock. The node warns and takes it again, but if it has
       lost its term, another node may be faster.
     - Behind a pooler, or if the server refuses the lock or its connection, the node warns and runs
@@ -111,6 +113,9 @@ class Turn(Candidate):
             case MayBegin(term):
                 if not term.is_over:
                     return self.begin(state, self.loop.lease)
+            case MustWait(term, cause):
+                if not term.is_over:
+                    self.report_wait(cause)
             case str() if message == FIND_CAUSE:
                 process.send_after(process.self_pid(), FIND_CAUSE, CAUSE_INTERVAL)
                 if state.pid is None:
@@ -135,6 +140,7 @@ class Turn(Candidate):
     def elected(self, state: Child, lease: Lease, /) -> Any:
         me = current()
         if self.still_runs():
+            self.find_cause()
             process.send(self.loop.elector, Resign())
             return None
         if not isinstance(self.chosen, WithLock) or me.node.simulated:
@@ -161,9 +167,7 @@ class Turn(Candidate):
         """State why the function has not begun, or have the store asked."""
         if self.still_runs():
             self.report_wait("its run of an earlier term has not stopped yet on this node")
-        elif self.keeper is not None:
-            self.report_wait(self.keeper.cause)
-        else:
+        elif self.keeper is None:  # a keeper sends its causes by itself
             process.spawn(_ask_store, self.chosen, process.self_pid())
 
     def report_wait(self, cause: str) -> None:

@@ -75,10 +75,10 @@ def test_a_migration_is_applied_once(nodes, tmp_path, gate, fault, seconds):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("tool", "kind"), list(product(["alembic"], KINDS)))
-def test_a_dead_host_loses_the_lock_in_the_stated_time(nodes, tmp_path):
+@pytest.mark.parametrize(("tool", "kind"), list(product(["django"], KINDS)))
+def test_a_dead_host_loses_the_lock_in_the_stated_time(nodes):
     began = time.monotonic()
     nodes.partition({"a"}, {"b", "c"})
     nodes.kill("a")
-    eventually((tmp_path / "began.b").exists, SILENCE_LIMIT + 15)
+    eventually(lambda: "has its turn" in nodes.logs("b"), SILENCE_LIMIT + 15)
     assert time.monotonic() - began > SILENCE_LIMIT - 5

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from functools import partial
 
 import pytest
 
@@ -15,8 +16,10 @@ from otpy import (
     Ok,
     Reply,
     StartError,
+    StoreError,
     Supervisor,
     Task,
+    aio,
     dynamic_supervisor,
     election,
     gen_server,
@@ -28,6 +31,7 @@ from otpy import (
     sys,
     task,
 )
+from otpy.runtime.reports import initial_call
 from otpy.supervisor import child_spec
 from otpy.testing import eventually
 from tests.simulations import simulated as simulated
@@ -406,3 +410,65 @@ def test_a_stop_lets_the_function_finish_and_starts_nothing_more(sim, store, fn,
     assert steps == [(A, "begins"), (A, "ends"), (B, "begins"), (B, "ends"), (B, "later child")]
     assert tree not in sim.nodes[A].procs
     assert "failed to start" not in caplog.text
+
+
+def cause(node):
+    return "".join(one["text"] for one in node.problems.current() if one["kind"] == "start_waits")
+
+
+def test_a_returned_coroutine_runs_in_the_term_and_is_cancelled_with_it(sim, store):
+    async def migrate(steps):
+        await aio.sleep(0)
+        assert election.lease().valid()
+        await migrate_async(steps)
+
+    steps, _ = migrating(sim, store, lambda steps: migrate(steps), nodes=[A])
+    store.server.delete("job")
+    sim.let_pass(60)
+    assert of(A, steps) == ["begins", "begins", "ends", "later child"]
+
+
+def test_a_returned_coroutine_that_raises_fails_the_start(sim, store):
+    async def migrate():
+        raise LookupError("no such column")
+
+    steps, [outcome] = migrating(sim, store, lambda _: migrate(), nodes=[A])
+    assert "no such column" in str(outcome)
+    assert steps == []
+
+
+@pytest.mark.parametrize("fn", [process.sleep, partial(process.sleep)])
+def test_the_task_has_the_name_of_the_users_function(sim, store, fn):
+    child = election.once(store, fn, 20)
+    begin(sim, A, child)
+    assert child.id[-1] in map(initial_call, sim.nodes[A].procs.values())
+
+
+@pytest.mark.parametrize("chosen", [None, Global("m"), Global("m", quorum=2)])
+def test_a_long_wait_is_a_problem_that_names_who_has_the_turn(sim, store, chosen):
+    steps, _ = migrating(sim, chosen or store)
+    sim.let_pass(5)
+    assert cause(sim.nodes[A]) == cause(sim.nodes[B]) == ""
+    sim.wait(lambda: steps)
+    sim.let_pass(10)
+    first, second = (A, B) if of(A, steps) else (B, A)
+    assert cause(sim.nodes[first]) == ""
+    assert cause(sim.nodes[second]).endswith(f"because {first} has the turn")
+    sim.wait(lambda: of(second, steps))
+    assert cause(sim.nodes[second]) == ""
+
+
+def test_a_long_wait_names_a_missing_quorum(sim):
+    migrating(sim, Global("m", quorum=5))
+    sim.let_pass(15)
+    assert "no quorum: it has quorum=5, and the nodes are a@sim, b@sim" in cause(sim.nodes[A])
+
+
+def test_a_long_wait_after_a_lost_term_names_a_store_that_is_down(sim, store):
+    def fail(*_):
+        raise StoreError("it is down")
+
+    migrating(sim, store, nodes=[A])
+    store.server.take = store.server.keep = store.server.holding = fail
+    sim.let_pass(30)
+    assert "because its store cannot be used: it is down" in cause(sim.nodes[A])

@@ -1,16 +1,16 @@
-"""The lock of ``election.once`` in PostgreSQL and MySQL."""
+"""``election.once`` with code that outlasts its term, and its lock in PostgreSQL and MySQL."""
 
 import time
 from contextlib import closing
 
 import pytest
 
-from otpy import Postgres, process
+from otpy import Postgres, election, process
 from otpy.election import _lock
 from otpy.testing import eventually
+from tests.election.migrating import Migration, cause
+from tests.election.migrating import migrations as migrations
 from tests.election.servers import ORACLE, module_of
-from tests.election.test_once import Migration, cause
-from tests.election.test_once import migrations as migrations
 
 pytestmark = pytest.mark.second_tier
 
@@ -37,6 +37,23 @@ def holder(server, chosen):
     return server.sql("SELECT IS_USED_LOCK(%s)", name)[0][0]
 
 
+@pytest.mark.parametrize("form", Migration.FORMS)
+def test_a_migration_does_not_restart_beside_its_old_thread(nodes, migrations, form, caplog):
+    caplog.set_level("INFO", "otpy.election")
+    migration = migrations[0]
+    chosen = election.Memory("job", election.MemoryServer(), ttl=5.0)
+    migration.start(nodes[0], chosen, form)
+    eventually(lambda: migration.runs)
+    chosen.server.delete("job")
+    migration.kill(nodes[0], caplog)
+    eventually(lambda: "(resigned)" in caplog.text or migration.runs > 1)
+    assert migration.runs == 1
+    eventually(lambda: "has not stopped yet on this node" in cause(nodes[0]))
+    migration.may_end.set()
+    eventually(migration.has_started.is_set)
+    assert migration.runs == 2
+
+
 def test_the_number_of_a_lock_never_changes():
     assert _lock.lock_number("public", "migration") == 2595084265875653516
 
@@ -46,15 +63,18 @@ def test_the_number_of_a_lock_never_changes():
     [("mariadb", "plain"), *(("postgres", form) for form in Migration.FORMS)],
     indirect=["server"],
 )
-def test_the_next_node_waits_for_the_code_of_a_lost_term(nodes, migrations, server, chosen, form):
+def test_the_next_node_waits_for_the_code_of_a_lost_term(
+    nodes, migrations, server, chosen, form, caplog
+):
     first, second = migrations
     first.start(nodes[0], chosen, form)
     eventually(lambda: first.runs)
     session = holder(server, chosen)
     server.sql("UPDATE otpy_elections SET token = token + 1")
     server.sql(f"UPDATE otpy_elections SET until = {'now()' if type(chosen) is Postgres else 0}")
-    second.start(nodes[1], chosen)
+    first.kill(nodes[0], caplog)
     eventually(lambda: "has not stopped yet" in cause(nodes[0]))
+    second.start(nodes[1], chosen)
     eventually(lambda: second.runs or "still has its lock" in cause(nodes[1]))
     assert not second.runs
     assert str(session) in cause(nodes[1])
@@ -165,12 +185,10 @@ def test_no_lock_is_taken_in_a_session_that_the_greeting_has_not_named(
 
 
 @only_postgres
-@pytest.mark.parametrize("limit", [1, 3])
+@pytest.mark.parametrize("limit", [pytest.param(1, marks=LONG), 3])
 def test_a_role_needs_no_more_connections_than_without_the_lock(
-    nodes, migrations, server, limit, monkeypatch, caplog
+    nodes, migrations, server, limit, caplog
 ):
-    monkeypatch.setattr("otpy.election._once.CAUSE_INTERVAL", 60.0)
-    monkeypatch.setattr(_lock, "FAILURE_LIMIT", 0.0)
     role = f"tight{limit}"
     server.sql(f"CREATE ROLE {role} LOGIN CONNECTION LIMIT {limit}")
     server.sql(f"CREATE DATABASE {role} OWNER {role}")

@@ -12,7 +12,7 @@ from otpy import Cron, MySQL, Postgres, cron
 from otpy._stores.tables import TABLES
 from otpy.cron._migrations import ADDED_TABLES
 from otpy.cron.urls import _database_at
-from otpy.horde._key_table import table_at
+from otpy.horde._key_table import COMPARE_INTERVAL, table_at
 from otpy.testing import eventually
 from tests.forking import Forked
 
@@ -92,15 +92,18 @@ def test_a_missing_table_of_keys_is_reported(node, db):
     assert vanished(node) == {"otpy_keys"}
 
 
-def test_a_table_of_keys_that_another_node_has_created_again_is_reported(node, db, monkeypatch):
-    monkeypatch.setattr("otpy.horde._key_table.COMPARE_INTERVAL", 0.0)
+def test_a_table_of_keys_that_another_node_has_created_again_is_reported(node, db):
+    def use_later():
+        table._compared_at -= COMPARE_INTERVAL
+        table.due(0, None, 1)
+
     table = db.create_keys()
     db.sql("ALTER TABLE otpy_keys ADD COLUMN note TEXT")
-    table.due(0, None, 1)
+    use_later()
     assert not vanished(node)
     db.sql("DROP TABLE otpy_keys")
     db.create_keys()
-    table.due(0, None, 1)
+    use_later()
     assert vanished(node) == {"otpy_keys"}
 
 
