@@ -87,7 +87,7 @@ def test_a_migration_changes_neither_the_level_nor_json(start):
     [
         "alembic(); children = one",
         "children = [once(alembic), once(logging.root.setLevel, 'ERROR'), *one]",
-        "logging.getLogger('otpy').setLevel('ERROR'); children = [once(alembic), *one]",
+        "children = [once(logging.getLogger('otpy').setLevel, 'ERROR'), once(alembic), *one]",
         "logging.getLogger('otpy.run').disabled = True; children = one",
     ],
     ids=["at the import", "later", "for otpy", "disabled"],
