@@ -125,7 +125,6 @@ class LockKeeper:
         self.node = term.holder.node
         self.function = function
         self._session: LockSession | None = None
-        self._is_held = False
         self._released = threading.Event()
 
     def start(self) -> None:
@@ -144,10 +143,10 @@ class LockKeeper:
         try:
             self._acquire()
             self.node.delivery.put_message(self.term.holder.pid, MayBegin(self.term))
-            if self._is_held:
+            if self.term.has_lock:
                 self._hold()
         finally:
-            if self._session is not None and self._is_held:
+            if self._session is not None and self.term.has_lock:
                 with suppress(StoreError):  # the end of the session releases it, too
                     self._session.unlock(time.monotonic() + REQUEST_TIMEOUT)
             self._close()
@@ -175,7 +174,7 @@ class LockKeeper:
     def _hold(self) -> None:
         """Keep the session alive, and take the lock again if the server has ended it."""
         while not self._released.wait(POLL_INTERVAL) and self._is_needed():
-            if self._session is not None and self._is_held:
+            if self._session is not None and self.term.has_lock:
                 try:
                     self._session.ping(time.monotonic() + SILENCE_LIMIT)
                 except StoreError as error:
@@ -198,7 +197,7 @@ class LockKeeper:
             if isinstance(error, StoreError):
                 raise
             raise StoreError(text_of(error)) from error
-        self._is_held = holder is None
+        self.term.has_lock = holder is None
         return holder
 
     def _open(self) -> LockSession | None:
@@ -216,7 +215,7 @@ class LockKeeper:
         if self._session is not None:
             self._session.close()
         self._session = None
-        self._is_held = False
+        self.term.has_lock = False
 
     def _warn(self, what: str, error: StoreError) -> None:
         text = "%s: %s %s another node may run it at the same time: %s"

@@ -1,9 +1,7 @@
 """``election.once``: a function that one node at a time runs before its later children start."""
 
-import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import update_wrapper, wraps
 from logging import WARNING
 from typing import Any
 
@@ -23,10 +21,8 @@ from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
 from otpy.runtime._term import Term
 from otpy.runtime.arguments import check_function
-from otpy.runtime.marks import expects_exit
 from otpy.runtime.problems import Problem
 from otpy.runtime.reports import function_name
-from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import StartError
 from otpy.terms.messages import Exit
 from otpy.terms.names import pid_from_stored
@@ -61,7 +57,8 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
 
     A function that blocks may outlast its term. So in PostgreSQL and MySQL, also through Django's
     ``DatabaseElection``, the node holds a lock until the function's code has stopped, and the next
-    node waits for that. Other elections have no such lock. Its limits:
+    node waits for that. Meanwhile ``--exit-on-orphan`` does not apply. Other elections have no such
+    lock. Its limits:
 
     - A node loses the lock when the server has not heard from it for 60 seconds, as when its host
       has died. TCP is slow to resume, so a network cut of more than half that time may be enough.
@@ -202,36 +199,10 @@ def _why_not_elected(election: StoreElection) -> str:
     return NOT_ELECTED
 
 
-class _PlainFunction:
-    """A function that may return a coroutine, and is then not finished until that has run.
-
-    In reports it has the name of the user's function.
-    """
-
-    def __init__(self, fn: Callable[..., Any]) -> None:
-        self.fn = fn
-        update_wrapper(self, fn, updated=())
-
-    def __repr__(self) -> str:
-        return shown(self.fn)
-
-    @expects_exit
-    def __call__(self, *args: Any) -> None:
-        result = self.fn(*args)
-        if is_coroutine(result):
-
-            @wraps(self.fn, updated=())
-            async def finish() -> None:
-                await result
-
-            task.await_(task.async_(finish), timeout=None)
-
-
 def _run(election: Election, fn: Callable[..., Any], args: tuple[Any, ...]) -> Ignore:
     """Wait, as the supervisor, until the function has returned or the supervisor is stopped."""
     me, name = current(), function_name(fn)
-    body = fn if inspect.iscoroutinefunction(fn) else _PlainFunction(fn)
-    spec = ChildSpec(name, (task.start_link, (body, *args)), "temporary", "infinity")
+    spec = ChildSpec(name, (task.start_link, (fn, *args)), "temporary", "infinity")
     if isinstance(election, WithLock):
         election = election._polled()
     LOG.info("%s waits for its turn to run %s", me.node.name, name)

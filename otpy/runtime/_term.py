@@ -40,6 +40,7 @@ class Term:
     __slots__ = (
         "elsewhere",
         "has_isolated_task",
+        "has_lock",
         "holder",
         "is_done",
         "is_leased",
@@ -59,6 +60,7 @@ class Term:
         self.outer: Term | None = holder.term  # the term in which the holder works
         self.is_leased = False  # True with a quorum or a store, where no two holders may work
         self.has_isolated_task = False  # it then ends a moment before its lease would expire
+        self.has_lock = False  # True while a lock makes successors wait, even after a lost lease
         self.is_over = False
         self.was_lost = False  # ``is_lost()`` at the moment of its end
         self.is_released = False  # True once a successor no longer waits for it
@@ -167,7 +169,8 @@ class Term:
     def may_have_successor(self) -> bool:
         """Return whether another process may do the holder's work by now."""
         holder = self.holder
-        return self.is_released or self.is_lost() or holder.pid not in holder.node.procs
+        has_ended = self.is_released or self.is_lost() or holder.pid not in holder.node.procs
+        return has_ended and not self.has_lock
 
     def end(self, done: Callable[[], None]) -> None:
         """End the members; call ``done()`` on the kernel's thread when a successor may begin."""

@@ -70,6 +70,7 @@ def test_the_next_node_waits_for_the_code_of_a_lost_term(
     first.start(nodes[0], chosen, form)
     eventually(lambda: first.runs)
     session = holder(server, chosen)
+    (first_term,) = {proc.term for proc in list(nodes[0].procs.values())} - {None}
     server.sql("UPDATE otpy_elections SET token = token + 1")
     server.sql(f"UPDATE otpy_elections SET until = {'now()' if type(chosen) is Postgres else 0}")
     first.kill(nodes[0], caplog)
@@ -78,6 +79,7 @@ def test_the_next_node_waits_for_the_code_of_a_lost_term(
     eventually(lambda: second.runs or "still has its lock" in cause(nodes[1]))
     assert not second.runs
     assert str(session) in cause(nodes[1])
+    assert not first_term.may_have_successor()  # so its code is neither interrupted nor a problem
     first.may_end.set()
     second.may_end.set()
     eventually(lambda: first.has_started.is_set() and second.has_started.is_set())

@@ -84,6 +84,7 @@ VALUES = {
     "--log-format": "json",
     "--auto-connect": "once",
     "--pyproject": "no",
+    "--exit-on-orphan": "yes",
     **dict.fromkeys(("--hidden", "--watchdog", "--prevent-overlapping-partitions"), "yes"),
 }
 AROUND = ["{}\n", "{}\r", "\ufeff{}\r\n", " {}\t"]
