@@ -40,9 +40,9 @@ class NameTerm(Term):
     __slots__ = ("given", "hands_over", "latest_lease", "loss", "service", "stands_by")
 
     def __init__(self, loop: "BehaviourLoop", standby: "Standby") -> None:
-        super().__init__(loop.proc, standby.key)
+        has_quorum = isinstance(loop.name, Global) and loop.name.quorum is not None
+        super().__init__(loop.proc, standby.key, is_leased=has_quorum)
         self.given = loop.name
-        self.is_leased = isinstance(loop.name, Global) and loop.name.quorum is not None
         self.service = standby.service
         self.stands_by = standby.allowed
         self.hands_over = loop.module._otpy_sees_messages()
@@ -68,7 +68,7 @@ class NameTerm(Term):
         return not self.is_over and (not in_doubt or self._has_global_name())
 
     def is_lost(self) -> bool:
-        return self.loss is not None
+        return self.loss is not None or (self.is_leased and is_demotion(self.holder.reason))
 
     def lease_end(self) -> float:
         lease = self.lease()

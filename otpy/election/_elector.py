@@ -65,12 +65,11 @@ class ElectedTerm(_term.Term):
     __slots__ = ("elector", "has_resigned", "lease")
 
     def __init__(self, holder: Process, name: Any, elector: Pid, lease: Lease) -> None:
-        super().__init__(holder, name)
+        super().__init__(holder, name, is_leased=lease.until < FOREVER)
         if isinstance(self.outer, ElectedTerm) and self.outer.holder is holder:
             self.outer = self.outer.outer  # the skipped one was its previous term
         self.elector = elector
         self.lease = lease
-        self.is_leased = lease.until < FOREVER
         self.has_resigned = False
 
     def is_valid(self) -> bool:

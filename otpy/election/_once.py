@@ -130,6 +130,8 @@ class Turn(Candidate):
         self.keeper = None
         if state.pid is not None:
             text = f"{state.id} is stopped before its end, because its term is over"
+            if self.latest_run is not None and self.latest_run.has_lock:
+                text += "; blocking code may still finish, and its lock makes other nodes wait"
             current().node.deadline.report_loss(LOG, text, WARNING)
         super().surrendered(state)
         return Stop(SHUTDOWN) if self.is_called_off else None

@@ -15,10 +15,10 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._current import current
+from otpy.runtime.limits import described
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.process_state import ANY, REPLY, CallRequest, Process, has_started, is_task
-from otpy.runtime.reports import called
 from otpy.runtime.spawning import SPAWNER
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -97,11 +97,12 @@ def _end(node: "Node", calls: list[OpenCall]) -> None:
     for pid, tag in calls:
         proc = node.procs.get(pid)
         if proc is not None and proc.call_tag == tag and _may_be_idle(proc):
+            worker = described(proc)
             proc.submit(ExitSignal(pid, pid, proc.leaving, False))
             LOG.info(
-                "%s is stopped while it waits for an idle server. If that call must be answered "
-                "first, give it a timeout",
-                called(proc),
+                "%s is stopped in a call that an idle server has not answered. If that call must "
+                "finish first, give it a timeout",
+                worker,
             )
 
 
@@ -131,6 +132,6 @@ def _may_answer(server: Process) -> bool:
         return True
     if any(type(one) is CallRequest for one in list((server.monitors or {}).values())):
         return True
-    if is_task(server) and server.has_subtasks():
+    if is_task(server) and server.has_work_on_loop():
         return True
     return server.node.timers.has_one_for_call(server, server.node.clock.now() + LATEST_TIMER)

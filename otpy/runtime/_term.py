@@ -17,6 +17,7 @@ from logging import WARNING
 from math import inf
 from typing import Any
 
+from otpy.runtime._background_work import BackgroundWork
 from otpy.runtime._current import THREAD
 from otpy.runtime._stalls import note_task
 from otpy.runtime.logger import logger
@@ -38,6 +39,7 @@ class Term:
     """One term of a holder. Any thread may use it, so loops run over copies of its dicts."""
 
     __slots__ = (
+        "background",
         "elsewhere",
         "has_isolated_task",
         "has_lock",
@@ -54,11 +56,13 @@ class Term:
         "was_lost",
     )
 
-    def __init__(self, holder: Process, name: Any) -> None:
+    def __init__(self, holder: Process, name: Any, is_leased: bool = False) -> None:
         self.holder = holder
         self.name = name
         self.outer: Term | None = holder.term  # the term in which the holder works
-        self.is_leased = False  # True with a quorum or a store, where no two holders may work
+        self.is_leased = is_leased  # True with a quorum or a store, where no two holders may work
+        is_watched = is_leased and not holder.node.simulated
+        self.background = BackgroundWork(holder.node, name) if is_watched else None
         self.has_isolated_task = False  # it then ends a moment before its lease would expire
         self.has_lock = False  # True while a lock makes successors wait, even after a lost lease
         self.is_over = False
@@ -159,6 +163,9 @@ class Term:
         """Mark the term as over; return whether anything is left for ``end``."""
         if not self.is_over:
             self.was_lost = self.is_lost()
+            if self.was_lost and self.background is not None:
+                seconds = HAND_OVER_TIME + 2 * self.holder.node.orphan_grace  # for the clean-up
+                self.background.warn_after(seconds, [self.holder, *self.members.copy()])
         self.is_over = True
         return bool(self.members or self.elsewhere or self.running())
 

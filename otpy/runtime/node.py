@@ -86,8 +86,9 @@ class Node:
     most.
 
     A term counts as lost unless its holder ends with "normal", or is a key that is idle or deleted.
-    After such an end the problem is only a warning, which ``--exit-on-orphan`` ignores. otpy knows
-    nothing of threads that your code starts itself, or of the term of a task on another node.
+    After such an end the problem is only a warning, which ``--exit-on-orphan`` ignores. Threads and
+    asyncio tasks that your code starts itself are no orphans; after a lost lease, they get only a
+    warning in the log. The orphan of a task on another node belongs to no term.
 
     A killed process keeps its names in the cluster, and its links and monitors wait, while these
     still work for it: linked processes that end with it, the children of its tree, and threads that

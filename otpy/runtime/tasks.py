@@ -182,10 +182,12 @@ class TaskProcess(LockedProcess):
             self.jobs += awaited_jobs(self.task)
             self.task.cancel()
 
-    def has_subtasks(self) -> bool:
-        """Return whether an asyncio task that its code has created still runs."""
-        others = asyncio.all_tasks(self.loop) - {self.task}
-        parts = gc.get_referents(*others)  # Python 3.11 lacks ``Task.get_context``
+    def has_work_on_loop(self) -> bool:
+        """Return whether an asyncio task or timer that its code has created is still there."""
+        tasks = asyncio.all_tasks(self.loop) - {self.task}
+        scheduled = list(getattr(self.loop, "_scheduled", ()))
+        timers = [one for one in scheduled if one is not self._alarm and not one.cancelled()]
+        parts = gc.get_referents(*tasks, *timers)  # Python 3.11 lacks ``get_context``
         contexts = (one for one in parts if type(one) is contextvars.Context)
         return any(context.get(TASK_PROCESS) is self for context in contexts)
 

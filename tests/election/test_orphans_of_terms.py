@@ -316,3 +316,22 @@ def test_the_tick_of_a_leader_is_a_problem_and_finishes(node, job):
     job.end()
     assert finished.wait(LONG)
     eventually(lambda: not problems(node))
+
+
+def test_threads_and_timers_that_a_library_leaves_behind_get_a_warning(node, job, caplog):
+    async def schedule():
+        threading.Thread(target=job.own_loop, name="Scheduler").start()
+        task.start(process.receive)
+        asyncio.get_running_loop().call_later(3600, print)
+        await asyncio.Event().wait()
+
+    async def tidy():
+        other.step()
+        await asyncio.sleep(3600)
+
+    other = Job()
+    elect_and_lose(other, (Task, tidy))
+    eventually(lambda: not any(proc.is_task for proc in list(node.procs.values())))
+    elect_and_lose(job, (Task, schedule))
+    eventually(lambda: "it: the thread 'Scheduler', a task or timer of asyncio." in caplog.text)
+    assert caplog.text.count("cannot stop") == 1

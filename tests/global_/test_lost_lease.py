@@ -192,8 +192,14 @@ class Tree(Supervisor):
         return supervisor.init([(WithBacklog, log)])
 
 
-def test_a_server_in_a_named_tree_skips_its_queue(world):
-    it = world(Tree, LEASED)
+class Owner(GenServer):
+    def init(self, log):
+        return Ok(gen_server.start_link(WithBacklog, log))
+
+
+@pytest.mark.parametrize("holder", [Tree, Owner])
+def test_a_server_below_the_holder_skips_its_queue(world, holder):
+    it = world(holder, LEASED)
     it.cut_off()
     it.seconds_until_its_end()
     assert it.on_its_node() == ["terminate"]

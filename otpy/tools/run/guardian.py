@@ -219,6 +219,8 @@ class Guardian:
                     member.deadline = until if first else max(member.deadline, until)
                 case "ends":  # with this exit code; Python no longer handles signals then
                     member.reported_code = int(value)
+                    if member.reported_code == ORPHANED:  # Python may wait for the orphan's thread
+                        member.deadline = time.monotonic() + END_GRACE
                 case "hangup":  # is a request to stop for it
                     member.stops_on_hangup = True
                 case "nodes":  # are wanted, of which it is the first
