@@ -73,7 +73,7 @@ class SlowStart(GenServer):
 
 
 def pass_gate(*_):
-    gen_server.call("gate", None, None)
+    gen_server.call("gate", None, LONG)
 
 
 def ask_top(*_):
@@ -134,9 +134,9 @@ WAITS |= {
     "terminate me": lambda: supervisor.terminate_child("top", "child"),
 }
 ASYNC_WAITS = {  # a coroutine runs the other waits as the wrappers in ``aio`` do
-    "call": lambda: aio.call("gate", None, None),
+    "call": lambda: aio.call("gate", None, LONG),
     "blocking": lambda: aio.blocking(pass_gate),
-    "gather": lambda: asyncio.gather(aio.call("gate", None, None), asyncio.sleep(0)),
+    "gather": lambda: asyncio.gather(aio.call("gate", None, LONG), asyncio.sleep(0)),
     "sleep": lambda: aio.sleep(float("inf")),
     "receive": lambda: aio.receive(float),
     "top by blocking": lambda: aio.blocking(ask_top),

@@ -214,3 +214,12 @@ class Owing(Worker):
 def test_only_a_worker_is_ended_although_the_callee_looks_idle(simulated, kind):
     forwarding = (Later, lambda from_: gen_server.cast("bank", from_))
     assert answers_after_a_stop(simulated(1), kind, forwarding) == ["charged"]
+
+
+def test_a_call_that_is_passed_on_unseen_finishes_if_it_is_quick(simulated):
+    sim, answers = simulated(1), []
+    calls = []
+    begin(sim, A, (Later, calls.append), (Worker, ("callee", answers)))
+    sim.call(A, process.spawn, charge, calls[0], 0.4)
+    seconds_to_stop(sim)
+    assert answers == ["charged"]

@@ -331,7 +331,7 @@ def test_threads_and_timers_that_a_library_leaves_behind_get_a_warning(node, job
 
     other = Job()
     elect_and_lose(other, (Task, tidy))
-    eventually(lambda: not any(proc.is_task for proc in list(node.procs.values())))
+    eventually(lambda: not any(proc.is_task and proc.fn for proc in list(node.procs.values())))
     elect_and_lose(job, (Task, schedule))
     eventually(lambda: "it: the thread 'Scheduler', a task or timer of asyncio." in caplog.text)
     assert caplog.text.count("cannot stop") == 1

@@ -44,6 +44,7 @@ FORWARDED = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIG
 # A shell stops and continues all processes of a job by these. The first process of a container has
 # no shell.
 JOB_CONTROL = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT)
+ORPHANED_EXIT_TIME = 3.0  # seconds for the exit functions of a program that has an orphan
 END_GRACE = 1.0  # seconds after its time in which a program must end, or ask for more time
 STACKS_TIMEOUT = 3.0  # seconds in which a program on a busy machine begins to write its stacks
 QUIET_TIME = 0.25  # seconds without output after which the stacks of a program are complete
@@ -220,7 +221,7 @@ class Guardian:
                 case "ends":  # with this exit code; Python no longer handles signals then
                     member.reported_code = int(value)
                     if member.reported_code == ORPHANED:  # Python may wait for the orphan's thread
-                        member.deadline = time.monotonic() + END_GRACE
+                        member.deadline = time.monotonic() + ORPHANED_EXIT_TIME
                 case "hangup":  # is a request to stop for it
                     member.stops_on_hangup = True
                 case "nodes":  # are wanted, of which it is the first
