@@ -2,6 +2,7 @@
 
 import pytest
 
+from otpy import StartError, process, supervisor
 from otpy.testing import ClusterSimulation
 
 
@@ -31,3 +32,20 @@ def simulated():
     yield make
     for sim in made:
         sim.close()
+
+
+def begin(sim, node, *children, **flags):
+    """Start a tree without waiting for it; the list gets its pid or the reason of its failure."""
+    outcome = []
+
+    def run():
+        process.flag(trap_exit=True)
+        try:
+            outcome.append(supervisor.start_link(list(children), name="tree", **flags))
+        except StartError as error:
+            outcome.append(error.reason)
+        process.sleep(float("inf"))
+
+    sim.call(node, process.spawn, run)
+    sim.let_pass(0.5)
+    return outcome

@@ -69,7 +69,6 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
       lost its term, another node may be faster.
     - Behind a pooler, or if the server refuses the lock or its connection, the node warns and runs
       the function without it. ``Postgres`` takes the lock at ``direct``, if that is given.
-    - Nodes of otpy 0.4 neither take the lock nor wait for it.
     """
     check_election(election)
     check_function("election.once", fn)

@@ -1,9 +1,10 @@
 """The problem ``name_no_quorum``: processes of this node want a leased name that nobody can get."""
 
 import logging
-from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from otpy.global_._machines.lease import Candidate
 from otpy.global_._machines.lease_messages import CROWDED, MISCONFIGURATIONS, OTHER_LEASE, Refused
@@ -21,8 +22,7 @@ LONGEST_RETRY_PAUSE = 5.0  # seconds that an elector may wait between two regist
 FIXED_NODES = "A quorum is for a fixed set of nodes; if yours change, elect in a database instead"
 
 
-@dataclass(slots=True)
-class _Vacancy:
+class _Vacancy(msgspec.Struct):
     problem: Problem
     since: float
     refused_at: float

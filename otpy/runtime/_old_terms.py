@@ -14,10 +14,11 @@ warning, and is interrupted only if it computes, like any other orphan.
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from types import FrameType
 from typing import TYPE_CHECKING
+
+import msgspec
 
 from otpy.runtime._term import Term, outwards
 from otpy.runtime.frames import frames_now, frames_of_job, user_places
@@ -39,8 +40,7 @@ CHECK_INTERVAL = 0.5  # seconds; code that ends within one after ``orphan_grace`
 REMEDY = "Give blocking calls a timeout, or move the work to a task with isolated=True"
 
 
-@dataclass(eq=False, slots=True)
-class _Code:
+class _Code(msgspec.Struct, eq=False):
     """The code of one process, which may outlive these terms."""
 
     proc: Process

@@ -22,7 +22,7 @@ from otpy import (
     task_supervisor,
 )
 from otpy.testing import eventually
-from tests.election.test_elected_children import begin
+from tests.simulations import begin
 from tests.simulations import simulated as simulated
 
 A, B = "a@sim", "b@sim"

@@ -15,7 +15,6 @@ from otpy import (
     NotRegistered,
     Ok,
     Reply,
-    StartError,
     StoreError,
     Supervisor,
     Task,
@@ -34,6 +33,7 @@ from otpy import (
 from otpy.runtime.reports import initial_call
 from otpy.supervisor import child_spec
 from otpy.testing import eventually
+from tests.simulations import begin
 from tests.simulations import simulated as simulated
 
 A, B = "a@sim", "b@sim"
@@ -64,23 +64,6 @@ def sim(simulated):
 @pytest.fixture
 def store(sim):
     return election.Memory("job", election.MemoryServer(lambda: sim.elapsed))
-
-
-def begin(sim, node, *children, **flags):
-    """Start a tree without waiting for it; the list gets its pid or the reason of its failure."""
-    outcome = []
-
-    def run():
-        process.flag(trap_exit=True)
-        try:
-            outcome.append(supervisor.start_link(list(children), name="tree", **flags))
-        except StartError as error:
-            outcome.append(error.reason)
-        process.sleep(float("inf"))
-
-    sim.call(node, process.spawn, run)
-    sim.let_pass(0.5)
-    return outcome
 
 
 def candidate(sim, node):

@@ -16,8 +16,7 @@ from otpy import (
     supervisor,
 )
 from otpy.supervisor import child_spec
-from tests.election.test_elected_children import begin
-from tests.simulations import node_names
+from tests.simulations import begin, node_names
 from tests.simulations import simulated as simulated
 
 A, B, C = NODES = node_names(3)

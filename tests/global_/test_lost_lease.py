@@ -21,8 +21,8 @@ from otpy import (
     sys,
     timer,
 )
-from tests.global_.test_lost_name import LEASED, PLAIN, A
-from tests.global_.test_lost_name import world as world
+from tests.global_.named_jobs import LEASED, PLAIN, A
+from tests.global_.named_jobs import world as world
 from tests.simulations import simulated as simulated
 
 

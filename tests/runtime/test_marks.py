@@ -460,6 +460,7 @@ def run_user_code_of_a_cluster() -> None:
 STARTS = re.compile(r"(spawn(_link|_monitor|_request)?|launch|node\.make|blocking|offload)\(")
 # The functions that start a process which calls no code of the user.
 OWN_WORK = {
+    "election._once.Turn.find_cause",
     *(f"beam._global_server.{name}" for name in ("NamesServer.init", "State.apply", "State.tick")),
     *("behaviours._departure._announce", "cluster.ready._wait", "cron.peers.Peers.check"),
     *("election._calls.KnownLeader.refresh", "election._elector.start"),
