@@ -79,6 +79,13 @@ class Cell(NamedTuple):
         return self.made_by in ("name", "named_horde_child")
 
     @property
+    def stops_work_at_once(self):
+        """Whether a loser's own work ends with its term, even if it traps exits."""
+        has_leased_name = (self.made_by, self.elected_by) == ("name", "quorum")
+        is_held_back = has_leased_name and self.child in ("server", "statem", "stage")
+        return self.child == "ticker" or is_held_back
+
+    @property
     def is_in_horde(self):
         return self.made_by in ("horde_child", "named_horde_child")
 

@@ -253,7 +253,7 @@ class Play:
             self.until(lambda: first not in self.witness.working(), "the first worker to stop")
         self.sim.wait(self.sim.meshed)
         self.one_works()
-        if self.cell.child == "ticker" and self.cell.traps and self.cell.is_named:
+        if self.cell.stops_work_at_once and self.cell.traps and self.cell.is_named:
             self.sim.let_pass(CALM)  # a loser is silent at once, but has this long to clean up
         self.sim.let_pass(CALM)
         assert self.witness.only_node(self.roles, NODES, CALM), (
@@ -284,9 +284,9 @@ class Play:
             return 0.0
         if cell.is_in_horde:  # it has no lease by which a node that was frozen could know
             return float("inf") if cell.event == "freeze" else 0.0
-        is_tick = cell.child == "ticker" and old.role == "main"
+        is_silent = cell.stops_work_at_once and old.role == "main"
         finishes_events = (cell.child, cell.made_by) == ("consumer_supervisor", "child_spec")
-        if finishes_events or (cell.traps and not is_tick):
+        if finishes_events or (cell.traps and not is_silent):
             return GRACE + (TERMINATE_TIME if cell.is_named else INSTANT)
         return INSTANT if cell.event == "freeze" else 0.0
 
