@@ -8,9 +8,11 @@ import pytest
 
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
+from otpy.runtime.logger import LOG_THREAD
 from tests.distribution.fakes import FakeNode
 
 Join = Callable[..., FakeNode]
+LOG_TIMEOUT = 30.0  # seconds
 
 
 @pytest.fixture
@@ -30,6 +32,8 @@ def join(tmp_path: Path) -> Iterator[Join]:
     yield make
     for mesh in meshes:
         mesh.stop()
+    # A mesh may log as it stops. Unlike a real node, a fake one does not wait for the handlers.
+    LOG_THREAD.settle(LOG_TIMEOUT)
 
 
 def meshed(*nodes: FakeNode) -> bool:
