@@ -38,7 +38,7 @@ def open_horde(folder, options):
     supervisor.start_link([horde_in(folder, **options)], name="tree")
 
 
-def race(life):
+def race(life, has_store):
     """Use keys that the clock chooses, at the instants at which the other clients do."""
     for number in count():
         if ENOUGH.wait(ROUND - time.monotonic() % ROUND):
@@ -51,7 +51,7 @@ def race(life):
             ANSWERS.append([kind, key, item, append(kind, key, item)])
 
         stop("Moving", f"never started {tick}")
-        assert append("Moving", life, item) == 1
+        assert append("Moving", life, item) == (number + 1 if has_store else 1)
         stop("Moving", life)
         try:
             outcome = horde.call("lists", (Refusing, tick), "hello")
@@ -60,8 +60,8 @@ def race(life):
         assert outcome == ("shutdown", "no such user")
 
 
-def start_client(life):
-    CLIENT.append(task.async_(race, life))
+def start_client(life, has_store):
+    CLIENT.append(task.async_(race, life, has_store))
 
 
 def await_answers(more):

@@ -12,7 +12,8 @@ import pytest
 RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe")
 FIRST, SECOND, THIRD, FOURTH = RELEASES  # 0.1, 0.2, 0.3 and 0.4
 LATEST = RELEASES[-1]
-COMPATIBLE = (THIRD, FOURTH)  # their running nodes share every subsystem with this version
+COMPATIBLE = (FOURTH,)  # their running nodes share every subsystem with this version
+OUTDATED = (SECOND, THIRD)  # they have Raft, hordes and stages, in which this version refuses them
 REPOSITORY = Path(__file__).parents[2]
 
 

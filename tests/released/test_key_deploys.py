@@ -1,7 +1,7 @@
 """Keys through a rolling upgrade and back, while all nodes race to start new ones.
 
-Only its own node knows of a key that has started while no node of 0.3 was there. A roll-back to
-0.3 must make all such keys known to the old nodes before the last new one has ended.
+The keys of ``Saved`` have callbacks that save them. Those of ``Moving`` are in the horde's store if
+it has one, and otherwise survive only by moving.
 """
 
 from itertools import count
@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import COMPATIBLE, THIRD
+from tests.released.released import COMPATIBLE
 
 long = pytest.mark.long
 QUORUM = {"quorum": [f"{short}@127.0.0.1" for short in "abc"]}
@@ -39,7 +39,9 @@ class Cluster:
 
     def start_clients(self, letters):
         for one in letters:
-            self.ask(one, "racing_keys:start_client", f"{one}{next(self.lives)}")
+            self.ask(
+                one, "racing_keys:start_client", f"{one}{next(self.lives)}", "store" in self.options
+            )
         self.clients |= {*letters}
 
     def stop_clients(self, letters):
@@ -78,25 +80,44 @@ def keys_cluster(request, start_members):
         print(member.name, member.complaints()[-3000:])
 
 
-@long
+@pytest.mark.parametrize("has_store", [False, True], ids=["unstored", "stored"])
 @pytest.mark.parametrize(
-    "options",
-    [{}, QUORUM, {"process_redistribution": "active"}, {"max_children": 100_000}],
-    ids=lambda options: next(iter(options), "plain"),
+    ("options", "keys"),
+    [
+        pytest.param({}, 100, id="few"),
+        pytest.param({}, 1500, id="plain", marks=long),
+        pytest.param(QUORUM, 1500, id="quorum", marks=long),
+        pytest.param({"process_redistribution": "active"}, 1500, id="active", marks=long),
+        pytest.param({"max_children": 100_000}, 1500, id="max_children", marks=long),
+    ],
 )
-def test_three_nodes_go_to_this_version_and_back_beside_clients_of_both(keys_cluster, options):
-    cluster, keys = keys_cluster, 3000
-    cluster.options = options
+def test_three_nodes_go_to_this_version_and_back_beside_clients_of_both(
+    keys_cluster, options, keys, has_store, tmp_path
+):
+    cluster = keys_cluster
+    cluster.options |= options
+    if has_store:
+        cluster.options["store"] = f"sqlite:///{tmp_path}/store.db"
     cluster.connect("xY")  # they never run the horde
     cluster.join("abc", answers=40)
     cluster.start_clients("xY")
+    assert cluster.append_to_many("Y", keys) == [1]
     for letter in "abcABC":
         if letter == "A":
-            assert cluster.append_to_many("x", keys) == [1]
+            assert cluster.append_to_many("x", keys) == [2]
+            assert cluster.append_to_many("x", 2 * keys) == [1, 3]  # half start on this version
         cluster.leave(letter)
         cluster.join(letter.swapcase(), answers=40)
-    assert cluster.append_to_many("Y", keys) == [2]
+    assert cluster.append_to_many("Y", 2 * keys) == [2, 4]
     cluster.check("a")
+    if has_store:  # without a hand-off, each version finds everything in the store
+        cluster.ask("abc", "mixed_keys:close_horde")
+        cluster.options.pop("quorum", None)
+        for letter, lengths in (("Y", [3, 5]), ("x", [4, 6])):
+            cluster.open_horde(letter)
+            assert cluster.append_to_many(letter, 2 * keys) == lengths
+            cluster.check(letter)
+            cluster.ask(letter, "mixed_keys:close_horde")
 
 
 @pytest.mark.parametrize(
@@ -127,23 +148,3 @@ def test_the_last_new_nodes_stop_right_after_the_first_old_one_has_joined(
     assert cluster.nodes["x"].answer() == [2]
     assert cluster.append_to_many("x", keys) == [3]
     cluster.check("x")
-
-
-@long
-@pytest.mark.parametrize("keys_cluster", [THIRD], indirect=True)
-def test_the_last_new_node_does_not_end_with_keys_that_are_still_on_their_way(keys_cluster):
-    """The node C never grants its shards, so nobody takes the keys of A until C counts as lost."""
-    cluster = keys_cluster
-    cluster.options = {"takeover_after": 1.0}
-    cluster.connect("ABCx")
-    cluster.open_horde("A")
-    assert cluster.append_to_many("A", 100) == [1]
-    cluster.open_horde("BC")
-    cluster.ask("ABC", "mixed_keys:has_members", 3)
-    cluster.ask("C", "otpy.sys:suspend", "lists")
-    cluster.leave("A")
-    cluster.open_horde("x")
-    cluster.ask("x", "mixed_keys:has_members", 2)
-    cluster.nodes["C"].kill()
-    cluster.ask("B", "mixed_keys:close_horde")
-    assert cluster.append_to_many("x", 100) == [2]
