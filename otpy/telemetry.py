@@ -422,7 +422,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "horde_children_fail": ("the horde", "Children pause, wait for their names, or were given up"),
     "horde_children_unplaced": ("the horde", "No node has room for some children"),
     "horde_no_quorum": ("the horde", "It has reached too few nodes of its quorum for 10 s"),
-    "horde_outdated_node": ("the horde or registry", "A connected node runs it on otpy 0.2"),
+    "horde_outdated_node": ("the horde or registry", "A node with an outdated otpy runs it"),
     "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
     "horde_store": ("the horde", "The state of a key cannot be loaded or saved"),
     "horde_store_slow": ("the horde", "`load_state` or `save_state` has not returned for 5 s"),
@@ -434,7 +434,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "the cluster",
         "A member does not answer the leader, or has lost its data",
     ),
-    "raft_member_outdated": ("the cluster", "Another member runs otpy 0.2, and is ignored"),
+    "raft_member_outdated": ("the cluster", "A member with an outdated otpy is ignored"),
     "raft_member_down": ("the cluster", "The member cannot run, for example with damaged data"),
     "raft_stopped": (
         "the cluster",
@@ -458,7 +458,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     ),
     "cron_outdated_node": (
         "the `Cron`",
-        "A node of otpy 0.2 uses its ledger, so it starts no jobs",
+        "A node with an outdated otpy uses its ledger, so it starts no jobs",
     ),
     "cron_pruning": ("the `Cron`", "Deleting old rows has failed for a minute"),
     "cron_ledgers_differ": ("the `Cron`", "A connected node runs the same entry on another ledger"),

@@ -7,6 +7,8 @@ So the roster adds a *probe*, which looks like a dead node with a crontab. With 
 0.2 deletes the rows of dead nodes, but leaves their links to crontabs, of which it knows nothing.
 Later versions delete both. A node without a crontab is *outdated* once it has renewed its row and
 only the link of the probe is left.
+
+All later releases write the same rows about themselves, so none of them is refused.
 """
 
 from collections.abc import Mapping
@@ -19,7 +21,7 @@ PROBE = "@probe"  # the name of the probe as a holder
 
 
 class OutdatedNodes:
-    """The holders that are known to run otpy 0.2. It is true while there are any."""
+    """The holders that are known to be outdated. It is true while there are any."""
 
     def __init__(self) -> None:
         self._holders: set[str] = set()
@@ -46,4 +48,4 @@ class OutdatedNodes:
             why = refusal(min(self._holders).rsplit("/", 2)[0], "a ledger of cron")
             problem.report(f"{me}: cron starts no jobs here, because {why}", ERROR)
         else:
-            problem.clear(f"{me}: no node of otpy 0.2 uses the ledger of cron any more")
+            problem.clear(f"{me}: no outdated node uses the ledger of cron any more")

@@ -87,8 +87,8 @@ class Definition:
     def has_made(self, planned: Planned, at: int | None, since: int | None, now: int) -> bool:
         """Return False for a slot that shows that it is older than this definition.
 
-        otpy 0.3 marks no slots when it replaces an entry. ``since`` is when the slot began or was
-        requested, by a clock that may be a second behind, or may have been set back.
+        A ledger may hold unmarked slots of entries that otpy 0.3 has replaced. ``since`` is when
+        the slot began or was requested, by a clock that may be a second behind, or set back.
         """
         if at is not None and at > span(self.added):
             return True

@@ -1,4 +1,4 @@
-"""The refusal of subscriptions with stages that run on otpy 0.2.
+"""The refusal of subscriptions with stages that run on outdated nodes.
 
 Such a consumer gets ``Closed`` in answer to its ``Subscribe``. Such a producer gets ``Cancel``
 before the first demand, and answers with ``Closed``. Either way the events stay in the producer.

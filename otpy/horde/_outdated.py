@@ -1,11 +1,12 @@
-"""The refusal of registries and supervisors that run on otpy 0.2.
+"""The refusal of registries and supervisors that run on outdated nodes.
 
-1. A server does not start while a connected node of otpy 0.2 runs one of the same name. That halts
-   a deploy which skips otpy 0.3, before the children are lost with the last old node.
+1. A server does not start while a connected outdated node runs one of the same name. That halts
+   a deploy which skips a release, before the children are lost with the last old node.
 2. A server never greets or answers such a replica. So neither counts the other as a member, and
    neither hands it a child.
 3. A server that is greeted by one goes on, and reports a problem until that replica is gone. It
-   does not count the replica as lost, because it may learn of its children from a node of otpy 0.3.
+   does not count the replica as lost, because it may learn of its children from a node whose
+   release lies between the two.
 """
 
 import logging
@@ -15,8 +16,7 @@ from otpy import erpc, process
 from otpy.crdt._machines.messages import Received
 from otpy.crdt._machines.replicated_map import Key
 from otpy.crdt.replica import Replica
-from otpy.distribution._outdated import is_outdated, refusal
-from otpy.distribution.handshake import NAMED_FIELDS
+from otpy.distribution._outdated import is_outdated, is_recent, refusal
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process
@@ -28,7 +28,7 @@ LOOKUP_TIMEOUT = 5.0  # seconds in which an outdated node must say whether it ru
 
 
 class HordeReplica(Replica):
-    """A replica whose peers run otpy 0.3 or later. ``title`` names its server in messages."""
+    """A replica that has no outdated peers. ``title`` names its server in messages."""
 
     def __init__(self, me: Process, name: str, title: str) -> None:
         super().__init__(me, name)
@@ -64,22 +64,17 @@ class HordeReplica(Replica):
         return super().handle(message)
 
     def _greet(self, node: str) -> None:
-        if self._is_recent(node):  # a node that has just left is greeted when it returns
+        if is_recent(self.me.node, node):  # a node that has just left is greeted when it returns
             super()._greet(node)
 
     def _apply(self, message: Received, connected: bool, now: float) -> list[Key]:
         pid = message.pid
         if not (connected and is_outdated(self.me.node, pid.node)):
-            return super()._apply(message, connected and self._is_recent(pid.node), now)
+            return super()._apply(message, connected and is_recent(self.me.node, pid.node), now)
         self.refused[process.monitor(pid)] = pid
         self._report()
         self._notify(pid)
         return []
-
-    def _is_recent(self, node: str) -> bool:
-        """Return whether a node is connected and runs otpy 0.3 or later."""
-        router = self.me.node.router
-        return router is not None and router.understands(node, NAMED_FIELDS)
 
     def _notify(self, pid: Pid) -> None:
         """Send the refusal to an outdated server, which logs any message that it does not know."""
@@ -89,7 +84,7 @@ class HordeReplica(Replica):
         with self.lock:
             self.exchange.refuse(self.refused.values())
         if (text := self.refusal()) is None:
-            self.problem.clear(f"no connected node runs {self.title} on otpy 0.2 any more")
+            self.problem.clear(f"no connected node runs {self.title} on an outdated otpy any more")
         else:
             text += ". Until then, a name or a child may exist on both sides"
             self.problem.report(text, logging.ERROR)

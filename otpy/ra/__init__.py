@@ -72,7 +72,7 @@ from otpy.ra._machines.user_machine import (
     TimedOut,
     Timer,
 )
-from otpy.ra._member import Ask, GoOnAlone, ListMembers, Piping, ReadIndex, Stand, Transfer
+from otpy.ra._member import Ask, ListMembers, Piping, ReadIndex, Stand, Transfer
 from otpy.ra._peers import check_version, is_connected, why_unavailable
 from otpy.ra._requests import (
     MAX_COMMAND_BYTES,
@@ -86,7 +86,7 @@ from otpy.ra._requests import (
 )
 from otpy.ra._sqlite import SqliteStore
 from otpy.ra._store import MemoryStore, Store
-from otpy.ra._system import LOG, UNKNOWN, Members, Options, System, call_system, manage
+from otpy.ra._system import Members, Options, System, call_system, manage
 from otpy.ra._trial import Step, try_out
 from otpy.ra._worker import Folders
 from otpy.runtime._current import check_may_wait, current, current_for_blocking, current_or_none
@@ -362,8 +362,7 @@ def pipeline_command(
     me = current()
     body, tag = encoded_command(command, max_bytes), encode_stored(correlation, "correlation")
     check_version(member.node)
-    is_older = member.node in me.node.connections.older  # it converts, and so drops the attributes
-    if is_connected(member.node) and not (me.node.renamed or is_older):
+    if is_connected(member.node) and not me.node.renamed:
         gen_server.cast(member, pack(Piping(b"", me.pid, tag, body)))
     else:
         # A node that turns out to run otpy 0.2 lacks this class and drops the message. From the
@@ -596,11 +595,9 @@ def force_shrink_to(server: Server) -> int:
     if _end_of_log(found[best]) > _end_of_log(own):
         raise NotDone(f"{best} has more; go on with that member")
     there, answer = call_system(member.node, ("shrink", str(member.name)), None)
-    if answer == UNKNOWN:
-        LOG.warning("%s runs otpy 0.3, so the lost members must never return", member.node)
-    elif answer != "ok":
+    if answer != "ok":
         raise (NotDone if there else MaybeDone)(answer)
-    call_member(member, GoOnAlone() if answer == UNKNOWN else Stand())
+    call_member(member, Stand())
     last: int = own["last_index"]
     return last
 
@@ -705,7 +702,7 @@ def backup(
 def _fetch_backup(member: At, local: bool, timeout: float) -> bytes:
     reader = call_system(member.node, ("backup", str(member.name), local), timeout)[1]
     if not isinstance(reader, Pid):
-        raise NotDone("otpy 0.3 makes no backups" if reader == UNKNOWN else reader)
+        raise NotDone(reader)
     data = bytearray()
     try:
         while piece := gen_server.call(reader, len(data), timeout):

@@ -57,7 +57,6 @@ class Status(msgspec.Struct, frozen=True):
     stopped: bool = False
     wants: int | None = None  # an answer, as soon as this entry is settled
     wants_copy: bool = False
-    # otpy 0.3 computes its digests differently, so neither release may read those of the other.
     digest: Digest | None = msgspec.field(default=None, name="value_digest")
 
 

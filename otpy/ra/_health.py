@@ -54,7 +54,7 @@ def check(raft: Raft, addresses: Addresses) -> None:
 
 
 def check_versions(raft: Raft, addresses: Addresses) -> None:
-    """Report the members that run otpy 0.2, or clear that problem."""
+    """Report the outdated members, or clear that problem."""
     node, cluster = addresses.node, addresses.cluster
     problem = Problem(node, LOG, "raft_member_outdated", cluster)
     if outdated := refusals(node, addresses.nodes_of(raft.members.names)):
@@ -64,7 +64,7 @@ def check_versions(raft: Raft, addresses: Addresses) -> None:
             logging.ERROR,
         )
     else:
-        problem.clear(f"no connected member of the Raft cluster {cluster!r} runs otpy 0.2 any more")
+        problem.clear(f"no connected member of the Raft cluster {cluster!r} is outdated any more")
 
 
 def _report_leaderless(problem: Problem, cluster: str, voters: Sequence[str]) -> None:

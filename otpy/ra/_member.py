@@ -165,7 +165,7 @@ class Change:
 
     ``node`` is the name of its identity. ``again``: an earlier request of the same call may have
     done it. A removal is refused if it would cost the majority, and answered when it is committed.
-    It travels as ``(change, basis)``, except from and to otpy 0.3.
+    It travels as ``(change, basis)``.
     """
 
     node: str
@@ -200,7 +200,7 @@ class Stand:
 
 @dataclass(frozen=True, slots=True)
 class GoOnAlone:
-    """Make the member the only one of its cluster, as otpy 0.3 asks for it."""
+    """Only outdated nodes send this. It must be readable, so that they get the refusal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -521,7 +521,7 @@ class MemberState:
             self.node.delivery.put_message(self.me.pid, Written(number))
 
     def accepts(self, message: Message) -> bool:
-        """Return False for a message of a member that runs otpy 0.2."""
+        """Return False for a message of an outdated member."""
         return not is_outdated(self.node, self.addresses.node_of(message.sender))
 
     def receive(self, data: bytes) -> None:
@@ -694,9 +694,6 @@ class MemberState:
         elif isinstance(request, Stand):
             self.do("stand_now")
             gen_server.reply(from_, None)
-        elif isinstance(request, GoOnAlone):
-            gen_server.send_request(self.system, ("shrink", self.cluster))
-            gen_server.reply(from_, None)
         elif not isinstance(request, TO_LEADER):
             gen_server.reply(from_, ("unknown_request",))
         elif raft.role == "removed":
@@ -709,7 +706,7 @@ class MemberState:
             self.hold(request, from_)
 
     def refuse_outdated(self, request: Any, from_: From) -> None:
-        """Refuse a caller on otpy 0.2, which then tries the next member unless this one leads."""
+        """Refuse an outdated caller, which then tries the next member unless this one leads."""
         if self.raft.role == "leader" and isinstance(request, TO_LEADER):
             # The caller may have sent the same request to an earlier leader.
             what = "unknown" if isinstance(request, (Propose, Change, Transfer)) else "failed"
@@ -761,8 +758,6 @@ class MemberState:
                 self.send_to_applier(FailCommand(index, from_))
             case ReadIndex():
                 self.do("read", [from_])
-            case Change():
-                self.lead((request, None), from_)
             case (Change(name, vote, again) as change, None | (int(), int(), frozenset())):
                 basis = cast("Basis | None", request[1])
                 forced = isinstance(change, ForcedChange)
@@ -776,7 +771,7 @@ class MemberState:
 
     def admit(self, body: bytes, named: bool = True) -> bytes:
         """Return a command as it enters the log. Raises ``Unfit``."""
-        older = self.node.connections.older
+        older = self.node.connections.older  # an ignored member still applies entries
         for_03 = bool(older) and not older.isdisjoint(self.nodes)
         return admitted(body, self.activity.settled >= 0, named, for_03)
 
@@ -868,8 +863,6 @@ class MemberState:
         elif caller is not None:
             self.refuse(caller, "not_leader")
         elif raft.leader is not None and raft.role == "follower":
-            if self.leader in self.node.connections.older:  # its conversion drops the attributes
-                request = Piping(request.named or request.body, request.sender, correlation)
             gen_server.cast(self.addresses.route(raft.leader)[0], pack(request))
 
     def drop(self, caller: Piped | None, why: str) -> None:

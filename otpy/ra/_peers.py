@@ -1,12 +1,14 @@
-"""The other nodes as Raft sees them: connecting to one, and refusing one that runs otpy 0.2.
+"""The other nodes as Raft sees them: connecting to one, and refusing one that is outdated.
 
 Requests from and to such a node fail with the text of ``why_refused``, and members ignore its
-messages. To the consensus that is a broken link, so no data depends on it. Two things still pass:
+messages. To the consensus that is a broken link, so no data depends on it. These still pass:
 
 - A leader keeps sending to the outdated member. That member then directs its callers to the leader,
-  from which they get the refusal.
+  from which they get the refusal. It may also apply entries, so the leader admits commands only
+  in a form that the member reads whole.
 - The metrics of a member can be read in both directions. Otherwise ``force_shrink_to`` would take a
   running majority for lost, and ``start_cluster`` would leave the node out without a reason.
+- The survey of a ``ClusterSpec`` is answered. Otherwise its node might found a second cluster.
 """
 
 from collections.abc import Iterable

@@ -17,7 +17,7 @@ from otpy.distribution.codec import MIN_SEPARATE_BYTES, DecodeError, decode, enc
 from otpy.ra._answers import read_reply
 from otpy.ra._batcher import Batchers
 from otpy.ra._errors import CommandFailed, MaybeDone, NotDone, RaftError
-from otpy.ra._formats import REFUSED, Unfit, admitted
+from otpy.ra._formats import REFUSED
 from otpy.ra._machines.membership import Basis
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import Ask, Change, ListMembers, Propose, ReadIndex, Transfer
@@ -40,7 +40,6 @@ MIN_ATTEMPT_TIME = 0.05  # seconds that must be left for the members to be asked
 NO_LEADER_PAUSE = 0.01  # seconds before members are asked again that know no living leader
 SILENT_MEMBER_PAUSE = 0.5  # seconds for which it is left alone, if there are others
 MAX_COMMAND_BYTES = 16 << 20  # the default limit of an encoded command, which is copied in one step
-TOO_LARGE = "the command has "  # begins the error of a leader on otpy 0.3, which has a fixed limit
 
 
 def members_of(server: Server) -> list[At]:
@@ -200,8 +199,6 @@ class _Attempts:
             self.unsure |= isinstance(late, CallTimeout)
             self.errors[target.node] = "timeout"
             return "timeout", None
-        except Unfit as error:
-            return "failed", str(error), None
         except DecodeError as error:
             raise MaybeDone(f"the reply cannot be read here: {error}") from None
         except CallExit as gone:
@@ -216,17 +213,12 @@ class _Attempts:
         """Send the request in the form that suits its size."""
         me = self.me
         sent: Any = self.request
-        if type(sent) is Propose and target.node in me.node.connections.older:
-            body = admitted(sent.body, by_name=True, named=True, for_03=is_connected(target.node))
-            sent = Propose(body, sent.client, sent.number, sent.reply_from)
         if self.batchers is not None and self.batchers.takes(me, target, sent):
             return self.batchers.call(me, target, sent, timeout)
         if self.basis is not None:
-            answer = gen_server.call(target, (sent, self.basis), timeout)
-            if answer != ("unknown_request",):  # a member on otpy 0.3 takes only the bare change
-                return answer
+            return gen_server.call(target, (sent, self.basis), timeout)
         if type(sent) is not Propose:
-            return gen_server.call(target, self.request, timeout)
+            return gen_server.call(target, sent, timeout)
         if len(sent.body) >= MIN_SEPARATE_BYTES:
             return call_leader(target, pack(sent), self.deadline, self.targets)
         return gen_server.call(target, pack(sent), timeout)
@@ -238,7 +230,7 @@ class _Attempts:
             self.batchers = None  # because a call waits for a leader
         match answer:
             case ("failed", error, _):
-                if self.unsure and str(error).startswith((REFUSED, TOO_LARGE)):
+                if self.unsure and str(error).startswith(REFUSED):
                     raise MaybeDone(error)  # an earlier leader may have taken it
                 raise CommandFailed(error)
             case ("unknown", error, _):

@@ -161,7 +161,7 @@ class System(GenServer["SystemState"]):
             return Stop(str(error))
 
     def handle_call(self, request: Any, from_: Any, state: "SystemState") -> Any:
-        if is_outdated(state.node, from_.pid.node) and not _reads_metrics(request):
+        if is_outdated(state.node, from_.pid.node) and not _is_open_to_all(request):
             refuse_call(from_)
             return NoReply()
         match request:
@@ -213,8 +213,17 @@ class System(GenServer["SystemState"]):
         state.members.end()
 
 
+def _is_open_to_all(request: object) -> bool:
+    """Return whether an outdated node gets an answer to a request: see ``_peers.py``."""
+    match request:
+        case ("about", str()):
+            return True
+        case _:
+            return _reads_metrics(request)
+
+
 def _reads_metrics(request: object) -> bool:
-    """Return whether a request is the one that outdated nodes share: see ``_peers.py``."""
+    """Return whether a request asks for the metrics of a member."""
     return isinstance(request, Manage) and request.what == "metrics"
 
 
@@ -253,8 +262,7 @@ def stop_earlier_epoch(node: str, cluster: str, uid: str) -> None:
     about = call_system(node, ("about", cluster), None)[1]
     if is_mapping(about) and about["term"] is not None and supersedes(uid, about["birth"].uid):
         LOG.warning("%r was recovered without its member on %s, which has to stop", cluster, node)
-        if call_system(node, ("supersede", cluster, uid), None)[1] == UNKNOWN:
-            manage(node, "stop", cluster)  # on otpy 0.3, where the data stays in the store
+        call_system(node, ("supersede", cluster, uid), None)
 
 
 class SystemState:

@@ -39,7 +39,7 @@ def test_all_nodes_refuse_a_node_of_0_2_finish_their_jobs_and_catch_up_when_it_s
         world.start([("31 0 0 * * *", slow, {"name": "slow"}), (ONCE, later)], node)
     live_as_0_2(world, 10)
     for node in world.sim.nodes:
-        assert "old@sim runs otpy 0.2" in world.problems(node)["cron_outdated_node"]
+        assert "old@sim runs an outdated otpy" in world.problems(node)["cron_outdated_node"]
     assert (world.ask("last_run", "slow").state, later.runs) == ("done", [])
     change(world, "DELETE FROM otpy_cron_node WHERE holder LIKE 'old@%'")
     world.let_pass(6.0)

@@ -8,7 +8,7 @@ from tests.horde.shop import A, B, C, open_shop
 
 
 def outdate(sim, node, seen_by):
-    """Let one node take another for otpy 0.2. The third one talks to both, as otpy 0.3 does."""
+    """Let one node take another for outdated. The third one talks to both."""
     router = sim.nodes[seen_by].router
     router.lacks = lambda peer, word: peer == node and peer in router.connected
     router.understands = lambda peer, word: peer != node and peer in router.connected

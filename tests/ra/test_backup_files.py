@@ -14,7 +14,7 @@ from otpy.testing import eventually
 from otpy.tools.cli import main
 from tests.ra.clusters import with_election_timeouts
 from tests.ra.programs import NODES, programs  # noqa: F401 - a fixture
-from tests.released.released import RELEASES
+from tests.released.released import LATEST
 
 SAMPLE = Path(__file__).parents[1] / "formats" / "otpy-raft-backup-1"
 A, B, C = NODES
@@ -113,12 +113,12 @@ def test_a_file_is_written_whole_and_never_over_another(tmp_path, monkeypatch):
 
 
 @pytest.mark.second_tier
-def test_members_on_0_3_are_stopped_with_their_data_and_join_after_an_upgrade(programs):  # noqa: F811
+def test_members_of_the_latest_release_are_superseded_and_keep_their_data(programs):  # noqa: F811
     def answered(name, command):
         return eventually(lambda: type(index := programs.command(name, command)) is int and index)
 
     programs.start("a", SHOP)
-    programs.start("bc", SHOP, RELEASES[2])
+    programs.start("bc", SHOP, LATEST)
     programs.found()
     for name in "bc":
         programs.ask(name, "ra.stop_server('shop')")
@@ -134,8 +134,6 @@ def test_members_on_0_3_are_stopped_with_their_data_and_join_after_an_upgrade(pr
     eventually(lambda: all("noproc" in str(programs.metrics(name)) for name in "bc"), 60.0)
     programs.awaits("a", ["kept"])
 
-    programs.ask("c", "ra.force_delete_server('shop')")
-    assert "newer_otpy" in programs.ask("a", f"ra.add_member('shop', {C!r})")["text"]
     programs.deploy("b", SHOP)
     problem = eventually(lambda: programs.problems("b", "raft_superseded"), 60.0)
     assert Backup.decode(Path(problem.split()[-1]).read_bytes(), "").stored.entries

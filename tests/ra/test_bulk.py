@@ -114,17 +114,17 @@ def test_no_option_admits_a_command_that_a_store_cannot_take(nodes, monkeypatch)
 
 
 class LateLeader(GenServer, name="sizes"):
-    """It loses a command, and refuses the repetition as a leader on otpy 0.3 does."""
+    """It loses a command, and refuses the repetition as a leader that lacks its class does."""
 
     def handle_call(self, request, from_, state):
-        refusal = ("failed", "the command has 16,777,222 bytes, and the limit is 16,777,216", None)
+        refusal = ("failed", "the leader cannot read the command", None)
         return Reply(refusal if state else ("lost", None), True)
 
 
 def test_a_command_that_an_earlier_leader_may_have_taken_is_not_reported_as_failed():
     def body():
         LateLeader.start_link(False)
-        with pytest.raises(ra.MaybeDone, match="the limit"):
+        with pytest.raises(ra.MaybeDone, match="cannot read"):
             ra.process_command("sizes", b"")
 
     Simulation(0).run(body)

@@ -6,7 +6,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.ra.programs import programs  # noqa: F401 - a fixture
-from tests.released.released import SECOND, THIRD, each_compatible_release
+from tests.released.released import SECOND, each_compatible_release
 
 pytestmark = pytest.mark.second_tier
 
@@ -310,8 +310,6 @@ def test_a_cluster_of_a_release_is_upgraded_under_traffic(programs, release):
 def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(programs, release):
     code = ORDERS.replace("cents: int\n", "cents: int\n    plan: object = None\n\nPLAN = {}\n")
     code = code.replace("append(command)", "append(Order(command.quantity, 995, PLAN))")
-    # A leader of 0.3 that builds its state again would differ from its followers of 0.3.
-    code = code.replace("    def init", "    raises_before_changes = True\n\n    def init")
     applier = "__import__('otpy').sys.get_state(node.own(ra.Members).table['shop'].applier)"
 
     def compare_under(leader):
@@ -335,19 +333,6 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(pr
     for name in "abc":
         programs.awaits(name, orders, "shop.plain(state)")
         assert "differ" not in programs.log(name)
-
-
-def test_a_member_of_0_3_stores_a_command_above_its_limit_but_admits_none(programs):
-    sizes = COUNTER.replace("state + command", "state + len(command)")
-    patient = OFTEN.replace("snapshot_entries", "election").replace("10", "3")
-    programs.start("a", sizes, prelude=patient)
-    programs.start("b", sizes, THIRD, patient)
-    programs.found("ab")
-    large = "bytes(17 << 20), max_bytes=None"
-    assert programs.command("a", large) is None
-    programs.lead("b")
-    assert "the command has 17," in programs.command("a", large)["text"]
-    programs.awaits("b", 17 << 20)
 
 
 def test_entries_by_position_are_replaced_before_the_fields_can_change_places(programs):

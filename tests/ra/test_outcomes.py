@@ -130,8 +130,8 @@ def test_a_repeated_change_gets_the_entry_of_the_first_attempt(counters):
     group = counters(2, members=[A])
     entry = group.do(ra.add_member, B, vote="never")
     group.do(ra.process_command, 1)
-    assert group.do(gen_server.call, Change(B, "never"))[1] == "already_member"
-    assert group.do(gen_server.call, Change(B, "never", again=True))[1] == ("ok", *entry)
+    assert group.do(gen_server.call, (Change(B, "never"), None))[1] == "already_member"
+    assert group.do(gen_server.call, (Change(B, "never", again=True), None))[1] == ("ok", *entry)
     assert group.do(gen_server.call, Transfer(B, again=True))[1] == "non_voter"
 
 

@@ -4,7 +4,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from otpy import At, OtpyError, PubSub, erpc, process, pubsub, ra, supervisor
+from otpy import OtpyError, PubSub, erpc, process, pubsub, supervisor
 from otpy.distribution import codec
 
 
@@ -37,22 +37,6 @@ def decoded_invoices(data, function):
     return invoices == [paid_invoice()] * 10, invoices[-1].paid
 
 
-class Invoices(ra.Machine):
-    def init(self, config):
-        return []
-
-    def apply(self, meta, invoice, state):
-        return [*state, invoice.paid], invoice.paid
-
-
-def start_invoices(folder, nodes):
-    ra.start_link(folder, clusters=[ra.ClusterSpec("invoices", Invoices, nodes)])
-
-
-def applied():
-    return ra.local_query("invoices", same, timeout=30).value
-
-
 def subscribe():
     supervisor.start_link([(PubSub, {"name": "news"})])
     pubsub.subscribe("news", "invoices")
@@ -72,12 +56,8 @@ def outcome(what, other):
         "send invoice": lambda: erpc.call(other, same, paid_invoice(), timeout=30).paid,
         "send path": lambda: erpc.cast(other, same, Path("1.png")),
         "fetch error": lambda: erpc.call(other, KeyError, timeout=30),
-        "apply invoice": lambda: ra.process_command("invoices", paid_invoice(), timeout=30).reply,
-        "apply path": lambda: ra.process_command("invoices", Path("1.png"), timeout=30),
-        "pipe invoice": lambda: ra.pipeline_command(At("invoices", other), paid_invoice()),
         "broadcast path": lambda: pubsub.broadcast("news", "invoices", Path("1.png")),
         "broadcast text": lambda: pubsub.broadcast("news", "invoices", other),
-        "lead": lambda: ra.transfer_leadership("invoices", other, timeout=30),
     }
     try:
         return repr(attempts[what]())

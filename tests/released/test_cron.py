@@ -14,7 +14,7 @@ from otpy.cron import Cron
 from otpy.testing import eventually
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
 from tests.released.members import home_of
-from tests.released.released import SECOND, each_compatible_release
+from tests.released.released import SECOND, THIRD, long_unless_latest, releases_since
 
 pytestmark = pytest.mark.second_tier
 
@@ -101,7 +101,7 @@ def refusals(node):
 
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize("ledger", ["sqlite", "postgres", "redis"], indirect=True)
-@each_compatible_release
+@pytest.mark.parametrize("release", [*map(long_unless_latest, releases_since(THIRD))])
 def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
     release,
     ledger,  # noqa: F811
@@ -131,7 +131,7 @@ def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
         start_supervised(canary, id="again")
         eventually(lambda: effects.slots("meanwhile"), WAIT)
         stop_supervised("again")
-    assert "otpy 0.2" not in caplog.text
+    assert "outdated" not in caplog.text
 
 
 def test_no_job_starts_beside_a_node_of_0_2_until_that_is_killed(
@@ -150,8 +150,8 @@ def test_no_job_starts_beside_a_node_of_0_2_until_that_is_killed(
         effects.here.clear()
         effects.wait_for_ticks(2)
         old = next(row.holder for row in cron.runs("tick") if row.attempt).partition("/")[0]
-        assert f"because {old} runs otpy 0.2 or earlier" in text
-        assert text.endswith("Upgrade all nodes to otpy 0.3 first")
+        assert f"because {old} runs an outdated otpy" in text
+        assert text.endswith("Upgrade all nodes to otpy 0.4 first, one release at a time")
         assert not effects.here
         assert not effects.slots("meanwhile")
     eventually(lambda: effects.slots("meanwhile"), WAIT)

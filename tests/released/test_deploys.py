@@ -2,7 +2,7 @@
 
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
-node may meet a value that it cannot read. Except beside 0.3, the shop includes ``mixed_auctions``.
+node may meet a value that it cannot read. The shop includes ``mixed_auctions``.
 """
 
 import re
@@ -13,7 +13,7 @@ from itertools import pairwise
 import pytest
 
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import THIRD, each_compatible_release
+from tests.released.released import each_compatible_release
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -31,12 +31,11 @@ def check_terms(terms: list[list]) -> None:
 class Deploy:
     """The nodes of the shop, and what their clients were answered."""
 
-    def __init__(self, start: Start, release: Version, shorts: str, with_raft: str) -> None:
+    def __init__(self, start: Start, shorts: str, with_raft: str) -> None:
         self.start = start
         self.names = [f"{short}@127.0.0.1" for short in shorts]
         self.with_raft = [f"{short}@127.0.0.1" for short in with_raft]
-        self.has_auctions = release != THIRD
-        self.has_auctioneer = self.has_auctions and shorts == with_raft
+        self.has_auctioneer = shorts == with_raft
         self.running: dict[str, Member] = {}
         self.lives: dict[str, str] = {}  # the name of the present run of each node
         self.all_lives: list[str] = []
@@ -44,8 +43,8 @@ class Deploy:
 
     def join(self, **versions: Version) -> None:
         first = not self.all_lives
-        program = "mixed_auctions" if self.has_auctions else "mixed_shop"
-        new = dict(zip(versions, self.start({"imports": program}, **versions), strict=True))
+        options = {"imports": "mixed_auctions"}
+        new = dict(zip(versions, self.start(options, **versions), strict=True))
         self.running |= new
         members = list(self.running.values())
         ask_all(members, "sees", [member.name for member in members])
@@ -56,8 +55,7 @@ class Deploy:
         )
         if first:
             members[0].ask("mixed_shop:start_clusters", self.with_raft)
-        if self.has_auctions:
-            ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
+        ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
         if self.has_auctioneer:
             ask_all([*new.values()], "mixed_auctions:start_auctioneer")
         for short, member in new.items():
@@ -70,8 +68,7 @@ class Deploy:
         ask_all(members, "mixed_shop:hears", list(self.lives.values()))
         member.ask("mixed_shop:await_slots")
         self.check()
-        if self.has_auctions:
-            member.ask("mixed_auctions:back_up_bank", self.with_raft)
+        member.ask("mixed_auctions:back_up_bank", self.with_raft)
 
     def stop_requests(self, short: str) -> None:
         member = self.running[short]
@@ -102,7 +99,7 @@ class Deploy:
             assert "failed" not in transfers
             items = member.ask("mixed_shop:in_carts", self.all_lives)
             assert {"first", *self.answered["items"]} <= {*items}
-            if self.has_auctions and member.name in self.with_raft:
+            if member.name in self.with_raft:
                 assert {*self.answered["bids"]} <= {*member.ask("mixed_auctions:deposits")}
             assert not HARM.search(member.complaints()), member.complaints()
 
@@ -124,8 +121,7 @@ class Deploy:
             check_terms(answered["auctioneers"])
         for member in self.running.values():
             member.ask("mixed_keys:check_answers", answered["keys"])
-            if self.has_auctions:
-                member.ask("mixed_auctions:check_lots", answered["bids"])
+            member.ask("mixed_auctions:check_lots", answered["bids"])
         for member in self.running.values():
             member.kill()
 
@@ -146,7 +142,7 @@ def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
         {letter.lower(): "current" if letter.isupper() else release for letter in stage}
         for stage in stages.split()
     )
-    deploy = Deploy(start_members(), release, "abc", with_raft="abc")
+    deploy = Deploy(start_members(), "abc", with_raft="abc")
     deploy.join(**first)
     for stage in later:
         for short, version in stage.items():
@@ -160,7 +156,7 @@ def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
 def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
     start_members: Callable[[], Start], release: Version
 ) -> None:
-    deploy = Deploy(start_members(), release, "ab", with_raft="a")
+    deploy = Deploy(start_members(), "ab", with_raft="a")
     deploy.join(a="current")
     deploy.join(b=release)
     deploy.stop_all_requests()

@@ -11,7 +11,7 @@ from otpy.testing import eventually
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
 from tests.forking import Forked
 from tests.released.members import home_of
-from tests.released.released import COMPATIBLE, SECOND, long_unless_latest
+from tests.released.released import COMPATIBLE, SECOND, THIRD, long_unless_latest
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """
@@ -48,7 +48,7 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
     sys.stdin.read()
 """
 ENDS = ("stop", "stop", "kill", "kill")  # of the leaders, so that each version has both
-SHARED = [(store, release) for release in COMPATIBLE for store in STORES]
+SHARED = [(store, release) for release in (THIRD, *COMPATIBLE) for store in STORES]
 SHARED += [(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernetes")]
 
 

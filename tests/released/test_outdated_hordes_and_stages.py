@@ -1,20 +1,22 @@
-"""Hordes and stages refuse a node of otpy 0.2, and take over what it has left to otpy 0.3."""
+"""Hordes and stages refuse an outdated node, and take over what it has left to later releases."""
+
+from itertools import pairwise
 
 import pytest
 
 from otpy.distribution._outdated import refusal
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import SECOND, THIRD
+from tests.released.released import OUTDATED, SECOND, releases_since
 
 IMPORTS = {"imports": "mixed_hordes, mixed_stages"}
 TIMEOUT = 30.0  # seconds
 TITLES = {"users": "horde.registry users", "carts": "the horde carts"}
 
 
-@pytest.fixture(scope="module")
-def nodes(start_members):
-    members = start_members()(IMPORTS, old=SECOND, new="current")
+@pytest.fixture(scope="module", params=OUTDATED)
+def nodes(request, start_members):
+    members = start_members()(IMPORTS, old=request.param, new="current")
     ask_all(members, "sees", [member.name for member in members])
     return members
 
@@ -91,15 +93,16 @@ def test_an_empty_horde_starts_no_child_that_an_outdated_one_may_run(pair):
 
 
 @pytest.mark.long
-def test_the_children_of_otpy_0_2_arrive_through_otpy_0_3(start_members):
-    old, middle, new = members = start_members()(IMPORTS, a=SECOND, b=THIRD, c="current")
+def test_the_children_of_otpy_0_2_arrive_through_each_later_release(start_members):
+    versions = {f"of_{version}": version for version in (*releases_since(SECOND), "current")}
+    old, *_, new = members = start_members()(IMPORTS, **versions)
     ask_all(members, "sees", [member.name for member in members])
     old.ask("mixed_hordes:start")
     old.ask("mixed_hordes:add", "bob")
     old.ask("mixed_hordes:crash_until_given_up", "bob")  # no later node writes this entry again
     old.ask("mixed_hordes:add", "ann")
     assert old.ask("mixed_hordes:count", "ann") == [1, old.name]
-    for count, (leaves, joins) in enumerate([(old, middle), (middle, new)], 2):
+    for count, (leaves, joins) in enumerate(pairwise(members), 2):
         assert joins.ask("mixed_hordes:start") == [None, None]
         ask_all([leaves, joins], "mixed_hordes:await_members", [leaves.name, joins.name])
         leaves.ask("mixed_hordes:stop")

@@ -1,11 +1,11 @@
-"""Raft refuses running nodes of otpy 0.2, and continues with the folders that they have written."""
+"""Raft refuses outdated nodes, and continues with the folders that they have written."""
 
 import pytest
 
 from otpy.distribution._outdated import refusal
 from otpy.testing import eventually
 from tests.ra.programs import NODES, Programs, programs  # noqa: F401 - a fixture
-from tests.released.released import SECOND, THIRD
+from tests.released.released import FOURTH, OUTDATED, SECOND, THIRD
 
 pytestmark = pytest.mark.second_tier
 
@@ -31,6 +31,10 @@ class Shop(ra.Machine):
         state.append(command)
         return state, len(state), [ra.ReleaseCursor()] if command.number == 1 else []
 
+def paid(order):
+    order.is_paid = True
+    return order
+
 def piped(member):
     ra.pipeline_command(member, Order(0), "tag")
     return process.receive(ra.Rejected, timeout=30.0).why
@@ -47,22 +51,25 @@ def as_a_store(member):
         return str(error)
 
 def in_a_batch(node, member):
-    from otpy.ra._courier import Couriers
-    with patch.object(node.own(Couriers), "takes", lambda *_: True):
+    try:
+        from otpy.ra._batcher import Batchers
+    except ImportError:
+        from otpy.ra._courier import Couriers as Batchers
+    with patch.object(node.own(Batchers), "takes", lambda *_: True):
         ra.process_command(member, Order(0))
 """
 NUMBERS = "[order.number for order in state]"
-OUTDATED = "raft_member_outdated"
+PROBLEM = "raft_member_outdated"
 REFUSAL = refusal(B, "Raft")
 CLUSTERS = {"a": "new", "b": "old"}
 
 
-@pytest.fixture(scope="module")
-def pair(tmp_path_factory):
-    """The node a of this version and b of 0.2, each with a cluster of its own."""
+@pytest.fixture(scope="module", params=OUTDATED)
+def pair(request, tmp_path_factory):
+    """The node a of this version and an outdated b, each with a cluster of its own."""
     made = Programs(tmp_path_factory.mktemp("pair"), tmp_path_factory)
     try:
-        for name, otpy in (("a", "current"), ("b", SECOND)):
+        for name, otpy in (("a", "current"), ("b", request.param)):
             made.start(name, SHOP, otpy)
             made.ask(name, f"ra.start_cluster({CLUSTERS[name]!r}, shop.Shop, [node.name])")
         eventually(lambda: made.ask("a", "list(node.peers)"))
@@ -121,6 +128,7 @@ def test_requests_that_take_other_ways_are_refused_too(pair, caller, call):
     assert_unharmed(pair)
 
 
+@pytest.mark.parametrize("pair", [SECOND], indirect=True)  # later releases read and apply it
 def test_a_command_that_leaves_before_the_version_is_known_stays_out_of_the_log(pair):
     pair.ask("a", f"shop.pipe_before_connecting(At('old', {B!r}))")
     eventually(lambda: "Piping" in pair.log("b"))
@@ -129,15 +137,31 @@ def test_a_command_that_leaves_before_the_version_is_known_stays_out_of_the_log(
 
 def test_no_second_cluster_is_founded_beside_an_outdated_node(pair):
     joining = "ra.Joining(ra.ClusterSpec('old', shop.Shop, 1), b'')"
-    assert REFUSAL in pair.ask("a", f"{joining}.step()")
+    assert REFUSAL in str(pair.ask("a", f"{joining}.step()"))
 
 
-def test_nodes_that_skip_a_release_are_refused_and_can_go_to_it_with_their_folders(programs):
-    programs.start("abc", SHOP, SECOND)
+@pytest.mark.parametrize("pair", [THIRD], indirect=True)  # the first release with ``ClusterSpec``
+def test_an_outdated_node_founds_no_second_cluster(pair):
+    joining = "ra.Joining(ra.ClusterSpec('new', shop.Shop, 1), b'')"
+    assert REFUSAL in str(pair.ask("b", f"{joining}.step()"))
+
+
+@pytest.mark.parametrize(
+    ("release", "following", "too_new"),
+    [
+        (SECOND, THIRD, "__import__('collections').deque()"),
+        (THIRD, FOURTH, "range(3)"),
+    ],
+    ids=OUTDATED,
+)
+def test_nodes_that_skip_a_release_are_refused_and_can_go_to_it_with_their_folders(
+    programs, release, following, too_new
+):
+    programs.start("abc", SHOP, release)
     programs.found()
     programs.command("a", "shop.Order(1)")
     programs.deploy("a", SHOP)
-    eventually(lambda: REFUSAL in programs.problems("a", OUTDATED))
+    eventually(lambda: REFUSAL in programs.problems("a", PROBLEM))
     before = programs.metrics("a")
     eventually(lambda: programs.query("b", NUMBERS) == [1])
     assert programs.command("b", "shop.Order(2)") == 2
@@ -148,24 +172,36 @@ def test_nodes_that_skip_a_release_are_refused_and_can_go_to_it_with_their_folde
 
     programs.deploy("c", SHOP)  # now the majority runs this version
     programs.awaits("a", [1, 2], NUMBERS)
-    assert programs.command("a", "shop.Order(3)") == 3
+    assert programs.command("a", "shop.paid(shop.Order(3))") == 3
     eventually(lambda: REFUSAL in programs.command("b", "shop.Order(0)")["text"])
-    assert "until all members" in programs.command("a", "__import__('collections').deque()")["text"]
+    assert "until all members" in programs.command("a", too_new)["text"]
 
-    programs.deploy("a", SHOP, otpy=THIRD)
-    programs.lead("a")
-    programs.ask("c", f"shop.pipe_before_connecting(At('shop', {A!r}))")
-    for name in "abc":
-        programs.awaits(name, [1, 2, 3, 0], NUMBERS)
-    assert programs.problems("c", OUTDATED)
-    programs.deploy("b", SHOP, otpy=THIRD)
+    for name in "ac":
+        programs.deploy(name, SHOP, otpy=following)
+    programs.awaits("b", [1, 2, 3], NUMBERS)
+    programs.deploy("b", SHOP, otpy=following)
     eventually(lambda: [programs.metrics(name)["format"] for name in "abc"] == [2, 2, 2])
-    assert not programs.problems("c", OUTDATED)
+    for name in "abc":  # no member has got an attribute that the outdated one could not read
+        programs.awaits(name, [{"number": one} for one in (1, 2, 3)], "[*map(vars, state)]")
     assert not any("Traceback" in programs.log(name) for name in "abc")
 
 
-def test_a_cluster_that_was_stopped_with_unequal_logs_continues_on_this_version(programs):
-    programs.start("abc", SHOP, SECOND)
+def test_a_member_counts_again_when_it_is_upgraded(programs):
+    programs.start("ab", SHOP, THIRD)
+    programs.found("ab")
+    programs.deploy("a", SHOP)
+    eventually(lambda: REFUSAL in programs.problems("a", PROBLEM))
+    programs.deploy("b", SHOP, otpy=FOURTH)
+    programs.awaits("a", [], NUMBERS)
+    programs.lead("b")
+    programs.ask("a", f"shop.pipe_before_connecting(At('shop', {B!r}))")
+    programs.awaits("a", [0], NUMBERS)
+    eventually(lambda: not programs.problems("a", PROBLEM))
+
+
+@pytest.mark.parametrize("release", OUTDATED)
+def test_a_cluster_that_was_stopped_with_unequal_logs_continues_on_this_version(programs, release):
+    programs.start("abc", SHOP, release)
     programs.found()
     programs.command("a", "shop.Order(0)")
     programs.stop("c", kill=True)
@@ -182,7 +218,7 @@ def test_a_cluster_that_was_stopped_with_unequal_logs_continues_on_this_version(
     programs.awaits("c", [0, 1, 2], NUMBERS)
     assert programs.command("c", once) == 3
     assert programs.command("c", "shop.Order(3)") == 4
-    assert programs.metrics("c")["format"] == 1
+    assert programs.metrics("c")["format"] == (1 if release == SECOND else 2)
     programs.start("a", SHOP)
     eventually(lambda: [programs.metrics(name)["format"] for name in "abc"] == [2, 2, 2])
     for name in "abc":

@@ -1,6 +1,5 @@
 """Released nodes get values in the form that they know, and keys keep their bytes."""
 
-import re
 from itertools import permutations
 
 import pytest
@@ -89,20 +88,6 @@ def test_a_released_node_gets_the_fields_and_a_new_kind_of_value_is_refused(with
     assert "upgrade that node" in old.ask("mixed_invoices:outcome", "fetch error", new.name)
 
 
-def test_a_raft_log_gets_only_what_every_member_reads(with_03):
-    old, new = with_03
-    for one in with_03:
-        one.ask("mixed_invoices:start_invoices", str(one.folder / one.name), [old.name, new.name])
-
-    def is_refused_by_the_new_leader():
-        new.ask("mixed_invoices:outcome", "lead", new.name)
-        why = new.ask("mixed_invoices:outcome", "apply path", None)
-        return re.search("until all members are upgraded.*Path", why)
-
-    eventually(is_refused_by_the_new_leader, timeout=60)
-    assert new.ask("mixed_invoices:outcome", "apply invoice", None) == "False"
-
-
 def test_a_release_since_0_4_gets_attributes_and_the_new_kinds_of_values(pair):
     if pair[0].version not in releases_since(FOURTH):
         pytest.skip("this release reads only fields")
@@ -114,8 +99,10 @@ def test_a_release_since_0_4_gets_attributes_and_the_new_kinds_of_values(pair):
         assert far.ask("mixed_invoices:decoded_invoices", data, "decode_exact") == [True, True]
 
 
-def check_that_a_refused_broadcast_reaches_nobody(sender, new, old):
-    ask_all([sender, new, old], "mixed_invoices:subscribe")
+def test_a_broadcast_that_an_old_node_cannot_read_reaches_nobody(start_members):
+    sender, new, old = members = start_members()(a="current", b="current", old=THIRD)
+    ask_all(members, "sees", [member.name for member in members])
+    ask_all(members, "mixed_invoices:subscribe")
     heard = []
 
     def hears(member, text):
@@ -127,25 +114,3 @@ def check_that_a_refused_broadcast_reaches_nobody(sender, new, old):
     assert "upgrade that node" in sender.ask("mixed_invoices:outcome", "broadcast path", None)
     eventually(lambda: hears(new, "after"), timeout=60)
     assert "1.png" not in heard
-
-
-def test_new_nodes_get_no_more_of_a_broadcast_or_a_raft_command_than_an_old_one(start_members):
-    new, _, old = members = start_members()(a="current", b="current", old=THIRD)
-    names = [member.name for member in members]
-    ask_all(members, "sees", names)
-    check_that_a_refused_broadcast_reaches_nobody(*members)
-    for one in members:
-        one.ask("mixed_invoices:start_invoices", str(one.folder / one.name), names)
-
-    def is_applied(what, member):
-        before = len(new.ask("mixed_invoices:applied"))
-        new.ask("mixed_invoices:outcome", what, member)
-        new.ask("mixed_invoices:outcome", "apply invoice", None)
-        return len(new.ask("mixed_invoices:applied")) >= before + 2
-
-    eventually(lambda: new.ask("mixed_invoices:outcome", "lead", old.name) == "None", timeout=60)
-    eventually(lambda: is_applied("pipe invoice", old.name), timeout=60)
-    eventually(lambda: is_applied("pipe invoice", new.name), timeout=60)
-    old.kill()
-    eventually(lambda: is_applied("apply invoice", None), timeout=60)
-    assert not any(new.ask("mixed_invoices:applied"))
