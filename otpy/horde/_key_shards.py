@@ -169,7 +169,6 @@ class Shards:
             has_left = pid in self.leaving and pid in exchange.ended and not exchange.awaits(pid)
             if not (gone(pid) or has_left or horde.liveness.was_gone(pid)):
                 others[pid] = None
-        known = [me, *others]
         self.old.remove_from(others)
         owners = children.able([me, *others]) or ([me, *others] if self.old.pids else [])
         self.is_stranded = not owners and me not in self.leaving
@@ -177,7 +176,7 @@ class Shards:
         servers = {one: self.node.name if one == me else one.node for one in owners}
         if not horde.liveness.has_quorum():
             servers = {}
-        for pid, identities in self.directory.follow(servers, others, known).items():
+        for pid, identities in self.directory.follow(servers, others).items():
             self._report_loss(pid, identities)
 
     def _report_loss(self, pid: Pid, identities: Identities) -> None:

@@ -22,7 +22,7 @@ A set of shards is an int with one bit for each.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import shake_128
 from struct import unpack
@@ -91,6 +91,23 @@ class Other:
     claim: Claim | None = None  # its claim, while that waits
     given: int = 0  # the shards whose keys it was told
 
+    def keep_only(self, shards: int) -> None:
+        """Forget its grants and its keys outside these shards."""
+        if self.granted & ~shards:
+            self.granted &= shards
+            self.keys = dict.fromkeys(_within(shards, self.keys))
+
+    def start_over(self) -> None:
+        """Forget all its answers, so that it gets a new claim."""
+        self.inbox.clear()
+        self.granted = 0
+        self.asked = 0
+        self.keys = {}
+
+    def is_stuck(self, now: float) -> bool:
+        """Return whether it is within reach, and its inbox has waited too long for the map."""
+        return bool(self.inbox) and self.meeting is not None and now - self.since > REPEAT_TIME
+
 
 class Directory:
     """The machine of the supervisor ``me``, whose own keys ``here`` returns.
@@ -108,12 +125,15 @@ class Directory:
     ) -> None:
         self.longest_gap = max(timeout, SHORTEST_FREEZE)  # seconds between calls of ``advance``
         self.valid_until = float("inf")
-        self.me, self.map, self.here = me, replicated, here
+        self.me = me
+        self.map = replicated
+        self.here = here
         self.servers: dict[Pid, str] = {}  # the servers that own shards, with their nodes
         self.owners: list[Pid] = []
-        self.known: set[Pid] = set()
+        self.known: set[Pid] = set()  # this supervisor and the others
         self.others: dict[Pid, Other] = {}
-        self.wanted = self.ready = 0
+        self.wanted = 0  # the shards that this supervisor owns
+        self.ready = 0  # those of them that all others have granted
         self.contested: Identities = {}
         self.left: list[bytes] = []  # own keys whose releases are not sent yet
         self.count = 0  # numbers the claims
@@ -139,29 +159,36 @@ class Directory:
     # Events. ``advance`` must follow.
 
     def follow(
-        self, servers: dict[Pid, str], others: Mapping[Pid, object], known: Collection[Pid]
+        self, servers: dict[Pid, str], others: Mapping[Pid, object]
     ) -> dict[Pid, Identities]:
         """Adopt a view of the cluster; return the supervisors that are gone, with their keys.
 
         ``others`` must grant shards. Each has a value that differs from meeting to meeting, or None
-        while it is out of reach. ``known`` also has those of otpy 0.3, which have no shards.
+        while it is out of reach.
         """
         gone = {pid: self.others.pop(pid).keys for pid in list(self.others) if pid not in others}
         for pid, meeting in others.items():
-            other = self.others.get(pid)
-            if other is None or meeting not in (None, other.meeting):
-                self.others[pid] = Other(meeting)
-            else:
-                other.meeting = meeting
-        if servers != self.servers or {*known} != self.known:
-            self.servers, self.owners, self.known = servers, owners_among(servers), {*known}
-            self.wanted = sum(1 << at for at, owner in enumerate(self.owners) if owner == self.me)
-            for other in self.others.values():
-                if other.granted & ~self.wanted:
-                    other.granted &= self.wanted
-                    other.keys = dict.fromkeys(_within(self.wanted, other.keys))
-                other.asked = 0  # a new claim replaces the open one
+            self._meet(pid, meeting)
+        known = {self.me, *others}
+        if servers != self.servers or known != self.known:
+            self.known = known
+            self._assign_shards(servers)
         return gone
+
+    def _meet(self, pid: Pid, meeting: object) -> None:
+        other = self.others.get(pid)
+        if other is None or meeting not in (None, other.meeting):
+            self.others[pid] = Other(meeting)
+        else:
+            other.meeting = meeting
+
+    def _assign_shards(self, servers: dict[Pid, str]) -> None:
+        self.owners = owners_among(servers)
+        self.servers = servers
+        self.wanted = sum(1 << at for at, owner in enumerate(self.owners) if owner == self.me)
+        for other in self.others.values():
+            other.keep_only(self.wanted)
+            other.asked = 0  # a new claim replaces the open one
 
     def receive(self, sender: Pid, message: Claim | Grant | Release, now: float) -> None:
         """Keep a message of another supervisor."""
@@ -179,28 +206,35 @@ class Directory:
 
     def advance(self, now: float) -> None:
         """Apply the grants and releases for which the map is complete, and update ``ready``."""
-        was_frozen, self.valid_until = now >= self.valid_until, now + self.longest_gap
+        was_frozen = now >= self.valid_until
+        self.valid_until = now + self.longest_gap
         self.ready = self.wanted
         for other in self.others.values():
-            while other.inbox and all(self.map.seen(x) >= n for x, n in other.inbox[0].seen):
+            while other.inbox and self._has_caught_up(other.inbox[0]):
                 self._apply(other, other.inbox.popleft())
                 other.since = now
-            is_stuck = other.inbox and other.meeting is not None and now - other.since > REPEAT_TIME
-            if is_stuck or was_frozen:
-                other.inbox.clear()
-                other.granted, other.asked, other.keys = 0, 0, {}
+            if was_frozen or other.is_stuck(now):
+                other.start_over()
             self.ready &= other.granted
+
+    def _has_caught_up(self, message: Grant | Release) -> bool:
+        return all(self.map.seen(replica) >= number for replica, number in message.seen)
 
     def _apply(self, other: Other, message: Grant | Release) -> None:
         if isinstance(message, Release):
             for identity in message.identities:
                 other.keys.pop(identity, None)
         elif other.asked and message.number == other.number:
-            other.granted, other.asked = other.granted | other.asked, 0
+            other.granted |= other.asked
+            other.asked = 0
             if listed := dict.fromkeys(message.identities):
-                for keys in (self.here(), *(one.keys for one in self.others.values())):
-                    self.contested.update((key, None) for key in keys if key in listed)
+                self._contest(listed, self.here())
+                for host in self.others.values():
+                    self._contest(listed, host.keys)
                 other.keys.update(listed)
+
+    def _contest(self, listed: Identities, keys: Iterable[bytes]) -> None:
+        self.contested.update((key, None) for key in keys if key in listed)
 
     def messages(self, now: float) -> Sends:
         """Return the messages that are due. The changes of the map must be sent before them."""
@@ -220,10 +254,17 @@ class Directory:
         if claim is None:
             return None
         shards = int.from_bytes(claim.shards)
-        if shards & self.wanted or not self.known <= {*claim.known}:
+        if self._wants_any(shards) or self._overlooks_somebody(claim):
             return None
-        other.claim, other.given = None, other.given | shards
+        other.claim = None
+        other.given |= shards
         return Grant([*self.map.vector.items()], _within(shards, self.here()), claim.number)
+
+    def _wants_any(self, shards: int) -> bool:
+        return bool(shards & self.wanted)
+
+    def _overlooks_somebody(self, claim: Claim) -> bool:
+        return not self.known <= {*claim.known}
 
     def _claim(self, other: Other, now: float) -> Claim | None:
         lacking = self.wanted & ~other.granted
@@ -231,7 +272,8 @@ class Directory:
             return None
         if not other.asked:
             self.count += 1
-            other.asked, other.number = lacking, self.count
+            other.asked = lacking
+            other.number = self.count
         other.since = now
         return Claim(other.number, lacking.to_bytes(SHARDS // 8), sorted(self.known))
 
