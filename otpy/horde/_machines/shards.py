@@ -11,7 +11,8 @@ them. This is the partitioned directory of Orleans. Rules:
 2. A supervisor grants only shards that it does not want, and forgets the grants for a shard when it
    stops wanting it. So of two supervisors that know each other, at most one has a shard ready.
 3. It also waits until the claim names all supervisors that it knows itself. So a node that has just
-   joined overlooks nobody.
+   joined overlooks nobody. If a supervisor goes before it has granted a shard, it may have waited
+   for that reason, so the shard is claimed anew from all others.
 4. A grant lists the keys of its sender in those shards, and a *release* follows when they leave.
    Both count only when the receiver's map has what the sender's had, because a key that has left
    may be in that map now.
@@ -166,14 +167,21 @@ class Directory:
         ``others`` must grant shards. Each has a value that differs from meeting to meeting, or None
         while it is out of reach.
         """
-        gone = {pid: self.others.pop(pid).keys for pid in list(self.others) if pid not in others}
+        gone = {pid: self.others.pop(pid) for pid in list(self.others) if pid not in others}
+        for lost in gone.values():
+            self._reopen_claims(lost)
         for pid, meeting in others.items():
             self._meet(pid, meeting)
         known = {self.me, *others}
         if servers != self.servers or known != self.known:
             self.known = known
             self._assign_shards(servers)
-        return gone
+        return {pid: lost.keys for pid, lost in gone.items()}
+
+    def _reopen_claims(self, lost: Other) -> None:
+        """Forget all grants for the shards that a supervisor has not granted before it went."""
+        for other in self.others.values():
+            other.keep_only(lost.granted)
 
     def _meet(self, pid: Pid, meeting: object) -> None:
         other = self.others.get(pid)
