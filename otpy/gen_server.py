@@ -551,8 +551,7 @@ def reply(from_: From, value: Any) -> None:
     if not isinstance(from_, From):
         raise BadArgument(f"reply({shown(from_)}): expected the from_ of a handle_call")
     me = current()
-    holds = getattr(me.server, "holds_reply", None)  # a key does until its state is saved
-    if holds is None or not holds(from_, value):
+    if me.server is None or not me.server.holds_reply(from_, value):
         answer_later(me, from_, True, value)
 
 

@@ -7,10 +7,11 @@ from otpy.aio import _functions
 from otpy.aio._run import own_process, process
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._requests import Request, Untyped
-from otpy.horde._horde import Name
-from otpy.horde._key_search import ONCE, Search
+from otpy.horde._children.member import Name
 from otpy.horde._key_values import KeyedChild
-from otpy.horde._keys import TIMEOUT, Timeout, find_and_call, known_process
+from otpy.horde._keys import TIMEOUT, Timeout, find_and_call, known_process, new_request
+from otpy.horde._routing.request import ONCE
+from otpy.horde._storage.turns import LENDABLE_TURN
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
@@ -53,18 +54,28 @@ async def call(
     if me is None or node is not None:
         async with process(node):  # the task is a process now
             return await call(horde, child, request, timeout)
+    if (turn := LENDABLE_TURN.get()) is not None:
+        with turn.lent():
+            return await call(horde, child, request, timeout)
     if timeout is not TIMEOUT:
         timeout = check_timeout(timeout)
-    began, failure = me.node.clock.now(), None
-    pid, left = known_process(me, horde, child), timeout
+    began = me.node.clock.now()
+    failure = None
+    pid = known_process(me, horde, child)
+    left = timeout
     if pid is None:
-        search = Search(me, "call", horde, child, (request,), timeout, began)
+        pending = new_request(me, "call", horde, child, (request,), timeout, began)
+        search = pending.search(start=True)
         with suppress(CallExit):  # ``find_and_call`` asks again
-            for server, question in search.questions(starts=True):
-                search.answer = await _functions.call(server, question, search.left(), ONCE)
-        pid, left = search.found(), search.left()
+            while (server := search.server) is not None:
+                search.answered(
+                    await _functions.call(server, search.question, pending.left(), ONCE)
+                )
+        pid = pending.found(search)
+        left = pending.left()
     if pid is not None:
-        departures, ticket = me.node.own(Departures), None
+        departures = me.node.own(Departures)
+        ticket = None
         try:
             ticket = departures.begin(me.node, pid)
             return await _functions.call(pid, request, left, ONCE)

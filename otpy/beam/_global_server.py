@@ -167,6 +167,9 @@ class Face:
         elif isinstance(item, (Call, System, TracedCall)):
             self.node.delivery.emit([failed_call(item.from_, NOPROC, self.holder)])
 
+    def holds_reply(self, from_: Any, value: Any) -> bool:
+        return False
+
     def ends_in_order(self, sender: Pid) -> bool:
         """Return False: an exit signal ends a face at once."""
         return False

@@ -18,10 +18,9 @@ def answer_later(me: Process, from_: From, ok: bool, value: Any) -> None:
             me.deferred.pop(from_.ref, None)
         return
     server = me.node.procs.get(from_.server)
-    if ok and me.alive and server is not None:
-        relays = getattr(server.server, "relays_reply", None)  # a key saves its state first
-        if relays is not None and relays(from_, value):
-            return
+    loop = None if server is None else server.server
+    if ok and me.alive and loop is not None and loop.holds_reply(from_, value):
+        return
     answer(me, from_, ok, value)
     cancel = CancelCallSignal(from_.pid, from_.server, from_.ref)
     if isinstance(server, GreenProcess):

@@ -318,6 +318,10 @@ class BehaviourLoop:
         """True if it may answer a call that it has put off although no further message comes."""
         return self.is_internal or self.idle_timeout is not None
 
+    def holds_reply(self, from_: From, value: Any) -> bool:
+        """Return whether the loop takes over a later reply, as a key does until its next save."""
+        return False
+
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether ``terminate`` runs on an exit signal of ``sender`` without trap_exit."""
         return self.module._otpy_ends_in_order is True and sender == self.parent

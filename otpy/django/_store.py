@@ -9,9 +9,9 @@ from django.db import DEFAULT_DB_ALIAS
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
-from otpy.horde._key_sql import Dialect, MySQL, Postgres
-from otpy.horde._key_sqlite import Memory, Sqlite
-from otpy.horde._key_table import Table
+from otpy.horde._storage.sql import Dialect, MySQL, Postgres
+from otpy.horde._storage.sqlite import Memory, Sqlite
+from otpy.horde._storage.table import Table
 from otpy.terms.errors import StoreRefused
 
 

@@ -8,20 +8,51 @@ The keys are divided into 1,024 *shards*. The node that owns a shard starts its 
 where the running ones are. Shards change owners when a node joins or leaves, which needs an answer
 from every node. A hidden node must connect to a member before it sends requests.
 
-When a node is lost, its keys restart without a request if their class has ``restart="transient"``,
-``backoff``, ``every`` or ``handle_info``. So do keys whose ``init`` returns ``continue_=``, takes a
-name, makes a link, starts an interval or sends itself a message. After a graceful move, the other
-keys start at their next request, or else in the background, at about 1,000 a second.
+The running keys of a node that stops or is lost start again on other nodes, without a request. With
+``recover_keys=False``, those of a lost node wait for a request or their alarm, and those of a
+stopped node start in the background, at about 1,000 a second. After all nodes were down, only a
+request or an alarm starts a key, even one with ``every=``.
 
-When a split heals, an unsaved key keeps its old state if its second process has had no request,
-unless the key has moved or has a cluster-wide name. A key that only one side has stopped lives on.
+If ``init`` raises in such a start, the key is tried again after pauses, and its requests wait.
 
-Queued requests share a save if the state is sendable; a reply with ``continue_=`` ends the batch.
-A ``load_state`` or ``save_state`` that hangs is the problem ``horde_store_slow``. Waiting for a
-turn to load counts towards the ``timeout`` of the class's own ``start_link``. If ``save_state``
-keeps raising, otpy saves the last good state under a new version, to tell a refusal from an outage.
-If a save raised but its row exists, the caller gets the reply only if all nodes were reachable, and
-otherwise ``MaybeHandled``.
+A process that ends with unsaved changes is restarted to save them. A request that arrives just as
+an idle process stops goes to the next one.
+
+In a long split each side runs all keys, unless the horde has a quorum. When the split heals:
+
+- A saved key goes on with the saved state. A process with an older state is restarted.
+- An unsaved key keeps its old state if its second process has had no request. That does not hold if
+  the key has moved meanwhile, or has a cluster-wide name.
+- A key that only one side has stopped lives on.
+
+Limits of ``store=``:
+
+- A reply with ``continue_=`` ends the batch of requests that share a save.
+- When a key stops, a task's reply is dropped if the task has sent a message that the key has not
+  handled. otpy does not know who has sent the casts and messages that were queued before the stop,
+  so those hold back the replies of all tasks.
+- A task's reply leaves even if a full mailbox has dropped the task's earlier message.
+- A key that is deleted while its node is cut off may restart on the other side, if it is fully
+  replicated or was first saved less than a second before.
+- A reply from ``terminate``, or from an asyncio task during ``terminate``, is dropped if the state
+  has changed since the last save. otpy does not notice if another process changes the state then.
+
+Limits of ``load_state`` and ``save_state``:
+
+- After an error other than ``StoreRefused``, a change is dropped only while ``load_state`` works.
+  That happens when its caller has timed out. For a cast or an answered change, it happens after
+  five minutes in which callbacks have saved other keys of the node. Without a ``save_interval``,
+  the key's further requests wait meanwhile.
+- Callbacks that wait for other keys can deadlock if you have given a ``store_concurrency``, or if
+  they reach a key through its pid or through another process.
+- Unsaved changes can move to another node only if the state can be sent.
+- A callback that hangs is the problem ``horde_store_slow``.
+- The wait for a turn to load counts towards the ``timeout`` of the class's own ``start_link``.
+- In an outage a key keeps up to 200 unsaved changes, fewer if they are large, and one if its state
+  cannot be sent. Further requests wait. Ticks and messages to the pid cannot wait, so beyond twice
+  that number, or with a state that cannot be sent, their changes share a save.
+- If a save raises but has written its row, the caller gets the reply only if all nodes were
+  reachable, and otherwise ``MaybeHandled``.
 """
 
 from otpy.horde import dynamic_supervisor, registry

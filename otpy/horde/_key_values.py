@@ -1,6 +1,6 @@
 """The values of keys that travel between nodes: the identity of a key, and its casts."""
 
-from typing import Any
+from typing import Any, TypeGuard
 from uuid import UUID
 
 from otpy.behaviours._server_loop import Loop
@@ -24,11 +24,13 @@ LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeat
 UNREADABLE = "unreadable_row"  # begins the reason of a start that is not
 IGNORED = "ignore"  # the reason of a start whose ``init`` has returned ``IGNORE``
 DELETED = (SHUTDOWN, "deleted")  # the reason with which ``horde.delete`` stops a process
+NO_ROW = (SHUTDOWN, "no_row")  # the reason of a start that may not create its key
+TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
 MAX_TEXT = 200  # characters of a key in messages
 
 
 class Posted(DataClass, Notice, frozen=True):
-    """A router's encoded cast, or without a ``body`` its greeting (``_machines/routes.py``)."""
+    """A router's encoded cast, or without a ``body`` its greeting."""
 
     router: Pid
     target: int
@@ -68,6 +70,19 @@ def identity(child: object) -> bytes:
         )
     _check_key(key)
     return encode_key((cls, key))
+
+
+def is_identity(key: object) -> TypeGuard[bytes]:
+    """Return whether the id of an entry in a horde's map is that of a key.
+
+    An entry has no other mark that a node without the class could read.
+    """
+    return isinstance(key, bytes)
+
+
+def has_callbacks(cls: type) -> bool:
+    """Return whether a class saves its states itself."""
+    return hasattr(cls, "save_state")
 
 
 def _check_key(key: object) -> None:

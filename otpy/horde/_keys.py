@@ -1,5 +1,6 @@
 """A process for each key: ``horde.call``, ``cast``, ``stop``, ``delete`` and ``stored_keys``."""
 
+from contextlib import suppress
 from math import inf
 from typing import Any, TypeVar, overload
 
@@ -7,13 +8,17 @@ from otpy import gen_server
 from otpy.behaviours._handover import call_once, call_waiting
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import decode, encode
-from otpy.horde._horde import LOCATOR, Name
-from otpy.horde._key_locator import possible_hosts
-from otpy.horde._key_router import router
-from otpy.horde._key_search import ONCE, Search, checked_key
-from otpy.horde._key_targets import Targets, is_of
-from otpy.horde._key_values import DELETED, KeyedChild, identity
-from otpy.horde._saved_key_loop import SavedKeyLoop
+from otpy.horde._children.member import Name
+from otpy.horde._hosting.horde import find
+from otpy.horde._hosting.loop import KeyLoop
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity
+from otpy.horde._routing._machines.routes import Key
+from otpy.horde._routing.addresses import GATEWAY, possible_hosts
+from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
+from otpy.horde._routing.router import router
+from otpy.horde._routing.targets import Targets
+from otpy.horde._storage.turns import LENDABLE_TURN, lending
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.offload import wait_until
@@ -37,6 +42,7 @@ from otpy.terms.values import Seconds, in_seconds, is_whole
 R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
 HOST_PAUSE = 0.2  # seconds between two searches for a node that has the store
+DELETE_ATTEMPTS = 2  # processes that may crash before a row is removed without one
 Timeout = Seconds | None
 
 
@@ -61,9 +67,13 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
     me = THREAD.proc
     if me is None or me.sched is None:
         me = current_for_blocking("horde.call")
+    if (turn := LENDABLE_TURN.get()) is not None:
+        with turn.lent():
+            return call(horde, child, request, timeout)
     if timeout is not TIMEOUT:
         timeout = in_seconds(timeout)
-    began, failure = me.node.clock.now(), None
+    began = me.node.clock.now()
+    failure = None
     if (pid := known_process(me, horde, child)) is not None:
         try:
             if pid.node == me.pid.node:  # only another node can depart
@@ -92,15 +102,17 @@ def find_and_call(
     failure: CallExit | None,
 ) -> Any:
     """Go on with a call whose process is not known, or whose first attempt has failed."""
-    search = Search(me, "call", horde, child, (request,), timeout, began)
+    pending = new_request(me, "call", horde, child, (request,), timeout, began)
     if failure is not None:
-        with_request(failure, search.called)
+        with_request(failure, pending.called)
         if not isinstance(failure, NotHandled):
             raise maybe_handled(failure) from failure.__cause__
         if failure.final:
             raise failure from None
-        search.attempts = 1
-    return call_waiting(gen_server.call, search.find, request, timeout, search.called, began=began)
+        pending.attempts = 1
+    return call_waiting(
+        gen_server.call, pending.find, request, timeout, pending.called, began=began
+    )
 
 
 def cast(horde: Name, child: KeyedChild, request: Any) -> None:
@@ -124,9 +136,13 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     ``Busy`` where a coroutine would have to wait.
     """
     me = current()
-    key, body = checked_key(me, horde, child), encode(request)
+    key = checked_key(me, horde, child)
+    body = encode(request)
     router(me.node)
-    me.node.own(Targets).cast(me, key, child, body)
+    targets = me.node.own(Targets)
+    if not targets.cast(me, key, child, body, _is_process_of(me, key)):
+        with lending():
+            targets.cast_when_room(me, key, child, body)
 
 
 def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
@@ -137,31 +153,48 @@ def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     saved; a new process then keeps trying.
     """
     me = current_for_blocking("horde.stop")
-    request = Search(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
-    request.stop(NORMAL, starts=False)
+    request = new_request(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
+    with lending():
+        request.stop(NORMAL, start=False)
 
 
 def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     """Remove a key with its stored state and its alarm, after the caller's earlier requests.
 
-    Its process does that, and ends with ``("shutdown", "deleted")``; it starts first if necessary.
-    The row of a key that cannot start is removed, too. The next request begins with a new state. A
-    callback may delete its own key, which takes effect when the callback returns.
+    Its process does that, runs ``terminate``, and ends with ``("shutdown", "deleted")``. A key that
+    has a row starts for this, and an unknown one does not. If the key's code raises, the row is
+    removed all the same. The next request begins with a new state. A callback may delete its own
+    key, which takes effect when the callback returns.
 
     Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
     """
     me = current_for_blocking("horde.delete")
-    request = Search(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
+    request = new_request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
     _check_stored("delete", child[0])
-    if isinstance(me.server, SavedKeyLoop) and is_of(me, request.key):
-        if me.server.is_ending:
+    if isinstance(me.server, SavedKeyLoop) and _is_process_of(me, request.key):
+        if me.server.life.ending is not None:
             raise BadArgument("horde.delete comes too late in terminate: the last save is over")
-        me.server.deletes = True
+        me.server.life.deletes_itself = True
         return
-    try:
-        request.stop(DELETED, starts=True)
-    except (StartError, ChildError):
+    with suppress(StartError, ChildError):
+        for _ in range(DELETE_ATTEMPTS):
+            if _has_deleted(request):
+                return
+    gen_server.call(router(me.node), ("discard", request.key), None)
+    with suppress(BadArgument):  # the horde has no store, so the key has no row
         _ask_table(me, horde, request.left(), "remove", request.key[1])
+    with suppress(StartError, ChildError):
+        _has_deleted(request)  # a process may have loaded the row, or wait for its restart
+
+
+def _has_deleted(request: KeyRequest) -> bool:
+    """Let the process of a key delete it; return False if that crashes first."""
+    try:
+        with lending():
+            request.stop(DELETED, "deletion")
+    except KeyCrashed:
+        return False
+    return True
 
 
 def stored_keys(
@@ -189,16 +222,37 @@ def stored_keys(
     return [*map(decode, _ask_table(me, horde, timeout, "keys", cls, last, limit))]
 
 
-def process_of(horde: str, child: KeyedChild) -> Pid:
-    """Wait for the process of a key, which starts if there is none. Raises as ``call``."""
-    me = current()
-    pid = Search(me, "call", horde, child, (), None, me.node.clock.now()).find()
-    assert pid is not None
-    return pid
+def new_request(
+    me: Process,
+    function: str,
+    horde: Name,
+    child: KeyedChild,
+    arguments: tuple[Any, ...],
+    timeout: float | None,
+    began: float,
+) -> KeyRequest:
+    """Check the arguments of a function that must look for the process of its key."""
+    check_timeout(timeout)
+    called = "horde", function, (horde, child, *arguments, timeout)
+    deadline = None if timeout is None else began + timeout
+    return KeyRequest(me.node, checked_key(me, horde, child), child, called, deadline)
+
+
+def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
+    """Return a key as routers know it. Raises ``BadArgument`` and ``NotRegistered``."""
+    key = local_key(horde), identity(child)
+    if me.node.router is None:
+        find(me.node, horde)  # no other node can run it
+    return key
+
+
+def _is_process_of(me: Process, key: Key) -> bool:
+    loop: object = me.server
+    return isinstance(loop, KeyLoop) and (loop.horde.name, loop.local.identity) == key
 
 
 def _check_stored(function: str, cls: type) -> None:
-    if hasattr(cls, "save_state"):
+    if has_callbacks(cls):
         raise BadArgument(
             f"horde.{function}: {cls.__qualname__} has save_state, so otpy does not know its table"
         )
@@ -206,14 +260,16 @@ def _check_stored(function: str, cls: type) -> None:
 
 def _ask_table(me: Process, horde: Name, timeout: float | None, *query: Any) -> Any:
     """Return the result of a method of the table, from the first node that has the store."""
-    name, now = local_key(horde), me.node.clock.now
-    until, why = now() + (inf if timeout is None else timeout), "no connected node runs it"
+    name = local_key(horde)
+    now = me.node.clock.now
+    until = now() + (inf if timeout is None else timeout)
+    why = "no connected node runs it"
     while now() < until:
         words: list[str] = []
-        for node in (me.node.name, *possible_hosts(me.node, "all")):
+        for node in (me.node.name, *possible_hosts(me.node)):
             try:
                 left = max(0.0, until - now())
-                word, value = gen_server.call(At(LOCATOR, node), ("table", name, *query), left)
+                word, value = gen_server.call(At(GATEWAY, node), ("table", name, *query), left)
             except CallExit as error:
                 why = why if is_word(error.reason, NOPROC) else str(error)
                 continue

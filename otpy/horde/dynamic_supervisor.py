@@ -37,17 +37,19 @@ from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
-from otpy.horde._choosing import Function as Choose
+from otpy.horde._children._machines.entries import FINAL, claim
+from otpy.horde._children.choosing import Function as Choose
+from otpy.horde._children.member import Name, Options
+from otpy.horde._children.runner import handed_over
+from otpy.horde._children.starting import add_child, started
 from otpy.horde._elixir_options import check_members, check_ported
-from otpy.horde._horde import LOCATOR, STORE_CONCURRENCY, Horde, Name, Options, find
-from otpy.horde._key_alarms import Waker
-from otpy.horde._key_listing import keys_everywhere
-from otpy.horde._key_locator import Locator, start_on_demand
-from otpy.horde._key_table import table_at
-from otpy.horde._machines.entries import FINAL, Entry, claim
-from otpy.horde._runner import handed_over
-from otpy.horde._starting import add_child, started
-from otpy.horde._supervisor_server import HordeServer
+from otpy.horde._hosting.gateway import Gateway
+from otpy.horde._hosting.horde import Horde, KeyOptions, find
+from otpy.horde._hosting.listing import keys_everywhere
+from otpy.horde._hosting.server import HordeServer
+from otpy.horde._routing.addresses import GATEWAY, start_on_demand
+from otpy.horde._storage.table import table_at
+from otpy.horde._storage.turns import STORE_CONCURRENCY
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
@@ -96,6 +98,8 @@ class HordeOptions(TypedDict, total=False):
     store: Store | None
     store_concurrency: int
     max_running_keys: int | None
+    recover_keys: bool
+    share_saves: bool
 
 
 class DynamicSupervisor:
@@ -132,6 +136,8 @@ def start_link(
     store: ByName[Store | None] = None,
     store_concurrency: int = STORE_CONCURRENCY,
     max_running_keys: int | None = None,
+    recover_keys: bool = True,
+    share_saves: bool = False,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -162,14 +168,21 @@ def start_link(
     ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss. That side
     keeps their state in case the majority returns.
 
-    Five options apply to the processes of keys (``horde.call``):
+    These options apply to the processes of keys (``horde.call``):
 
     - ``store`` is the URL of an SQLite, PostgreSQL or MySQL database, or a function that returns
       it. Its table ``otpy_keys`` has the state of each key whose class has no ``save_state``.
     - With ``save_interval`` a changed state is saved within that time instead of before each reply;
       with ``float("inf")`` only when the process stops.
     - At most ``store_concurrency`` calls of ``load_state`` and ``save_state`` run at a time on this
-      node. The ``store`` needs at most two connections.
+      node. A number that you give is exact. By default, a callback does not count while it is in
+      ``horde.call``, and more run if a stop would not finish in time. The ``store`` needs at most
+      two connections.
+    - With ``share_saves=True``, queued requests share one call of ``save_state``, which then does
+      not see each change. The ``store`` always does that.
+    - With ``recover_keys=False``, the keys of a lost node wait for their next request or alarm,
+      unless their class has ``every=``, ``backoff=`` or ``restart="transient"``. Other nodes then
+      need not know of a key, which makes it cheaper.
     - A process stops when it has had no request for ``idle_timeout``, and has no timer pending.
     - If this node runs more than ``max_running_keys``, the least recently used ones stop as if they
       were idle. Keys without a saved state count, but do not stop.
@@ -202,11 +215,14 @@ def start_link(
     if not is_seconds(net_ticktime):
         raise BadArgument(f"net_ticktime={shown(net_ticktime)}; expected seconds")
     backoff_of(backoff)
-    idle, interval = in_seconds(idle_timeout), in_seconds(save_interval)
+    idle = in_seconds(idle_timeout)
+    interval = in_seconds(save_interval)
     if idle is not None and not (is_seconds(idle) and idle > 0):
         raise BadArgument(f"idle_timeout={shown(idle_timeout)}; expected seconds above 0, or None")
     if interval is not None and not is_seconds(interval):
         raise BadArgument(f"save_interval={shown(save_interval)}; expected seconds, or None")
+    check_flag("recover_keys", recover_keys)
+    check_flag("share_saves", share_saves)
     check_flag("limit_moves", limit_moves)
     check_flag("distribute_moves", distribute_moves)
     hand_off = in_seconds(hand_off_timeout)
@@ -219,30 +235,31 @@ def start_link(
     if max_running_keys is not None and not is_whole(max_running_keys, 1):
         raise BadArgument(f"max_running_keys={shown(max_running_keys)}; expected an int above 0")
     options = Options(
-        name,
-        max_restarts,
-        max_seconds,
-        max_children,
-        takeover_after,
-        process_redistribution,
-        distribution,
-        None if quorum is None else tuple(quorum),
-        net_ticktime,
-        backoff,
-        idle,
-        interval,
-        limit_moves,
-        distribute_moves,
-        hand_off,
-        None if store is None else table_at(store, local_key(name)),
-        store_concurrency,
-        max_running_keys,
+        name=name,
+        max_restarts=max_restarts,
+        max_seconds=max_seconds,
+        max_children=max_children,
+        takeover_after=takeover_after,
+        redistribution=process_redistribution,
+        distribution=distribution,
+        quorum=None if quorum is None else tuple(quorum),
+        net_ticktime=net_ticktime,
+        backoff=backoff,
+        limit_moves=limit_moves,
+        distribute_moves=distribute_moves,
+        hand_off_timeout=hand_off,
     )
-    start_on_demand(me.node, LOCATOR, Locator)
-    pid = gen_server.start_link(HordeServer, options, name=name)
-    if store is not None:
-        Waker(find(me.node, name)).start()
-    return pid
+    key_options = KeyOptions(
+        idle_timeout=idle,
+        save_interval=interval,
+        share_saves=share_saves,
+        table=None if store is None else table_at(store, local_key(name)),
+        store_concurrency=store_concurrency,
+        max_running_keys=max_running_keys,
+        recover_keys=recover_keys,
+    )
+    start_on_demand(me.node, GATEWAY, Gateway)
+    return gen_server.start_link(HordeServer, (options, key_options), name=name)
 
 
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
@@ -294,7 +311,7 @@ def start_child(
 def _running(node: Node, horde: Name) -> Horde:
     """Return a supervisor that can answer. Raises ``ChildError`` if it is about to stop."""
     found = find(node, horde)
-    if found.pid in found.children.leaving:
+    if found.is_leaving:
         raise ChildError("shutting_down")
     return found
 
@@ -352,8 +369,7 @@ def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None
         if key is not None:
             return key
         for server in found.members() if found.has_keys else ():
-            has_shards = server == found.pid or server in found.directory.others
-            if has_shards and isinstance(child, Pid) and server.node == child.node:
+            if isinstance(child, Pid) and server.node == child.node:
                 gen_server.call(server, ("enter", child), timeout)  # a key may have no entry yet
         gen_server.call(found.pid, ("sync",), timeout)  # the server may not have read its entry yet
     raise ChildError("not_found")
@@ -415,7 +431,7 @@ def _with_entries(found: Horde) -> list[ChildInfo]:
         if entry.state in ("ending", "ended"):
             continue
         pid = entry.pid
-        if entry.state == "assigned" and entry.facts.failure is None and _was_lost(entry):
+        if entry.state == "assigned" and entry.facts.failure is None and entry.was_lost:
             pid = found.children.last_pid.get(key)
         try:
             spec: ChildSpec = decode(found.children.spec(key, entry))
@@ -424,10 +440,6 @@ def _with_entries(found: Horde) -> list[ChildInfo]:
         else:
             rows.append(ChildInfo("undefined", pid, spec.type, spec.code))
     return rows
-
-
-def _was_lost(entry: Entry) -> bool:
-    return entry.facts.moved is not None and entry.facts.moved[1] == "node_lost"
 
 
 def count_children(horde: Name) -> ChildCount:
@@ -439,7 +451,8 @@ def count_children(horde: Name) -> ChildCount:
     found = find(node, horde)
     counts = [(x.type, x.total, x.running) for x in keys_everywhere(node, found, with_pids=False)]
     counts += [(row.type, 1, row.pid is not None) for row in _with_entries(found)]
-    total, active = sum(one[1] for one in counts), sum(one[2] for one in counts)
+    total = sum(one[1] for one in counts)
+    active = sum(one[2] for one in counts)
     supervisors = sum(one[1] for one in counts if one[0] == "supervisor")
     return ChildCount(total, active, supervisors, total - supervisors)
 
@@ -455,7 +468,8 @@ def member_status(horde: Name) -> dict[str, Status]:
     "dead" are nodes of ``set_members`` that are out of reach, or have never been up.
     """
     found = find(current().node, horde)
-    leaving, listed = found.children.leaving, found.children.listed
+    leaving = found.children.leaving
+    listed = found.children.listed
     status: dict[str, Status] = {
         one.node: "shutting_down" if one in leaving else "alive" for one in found.members()
     }

@@ -20,7 +20,7 @@ from otpy.election.store import (
     pid_of,
 )
 from otpy.horde import registry
-from otpy.horde._registry_server import ELECTION
+from otpy.horde._registry.server import ELECTION
 from otpy.runtime._current import current
 from otpy.terms.errors import NotRegistered, StoreRefused
 from otpy.terms.names import pid_to_stored

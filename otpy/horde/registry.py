@@ -34,9 +34,10 @@ from otpy import gen_server, process
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.crdt.values import loaded, stored, stored_key
 from otpy.distribution.codec import DecodeError
+from otpy.horde._children._machines.entries import claim
+from otpy.horde._children.local_child import ChildName, local_child_of
 from otpy.horde._elixir_options import check_members, check_ported
-from otpy.horde._machines.entries import claim
-from otpy.horde._registry_server import (
+from otpy.horde._registry.server import (
     Name,
     Registries,
     RegistryServer,
@@ -44,8 +45,7 @@ from otpy.horde._registry_server import (
     find,
     is_election,
 )
-from otpy.horde._registry_server import Registry as _Table
-from otpy.horde._tenure import ChildName, tenure_of
+from otpy.horde._registry.server import Registry as _Table
 from otpy.registry._server import options as checked_options
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function
@@ -211,21 +211,22 @@ def _register(
     The keys that a child of a horde takes while it starts are its names. No other child gets them
     while it is away.
     """
-    made, kept = stored_key(key), stored(value)
-    tenure = tenure_of(current())
-    if tenure is None or not tenure.starting or is_election(key):
+    made = stored_key(key)
+    kept = stored(value)
+    local = local_child_of(current())
+    if local is None or not local.starting or is_election(key):
         return _put(node, registries, found, made, kept, pid, 0)
     registry = local_key(found.name)
     name = ChildName(registry, made, claim(registry, made), via)
     holder: Pid | None
-    if tenure.table.is_reserved(name.claim, tenure.key):
-        holder = registries.whereis(node, registry, made) or tenure.table.me
+    if local.table.is_reserved(name.claim, local.key):
+        holder = registries.whereis(node, registry, made) or local.table.me
     else:
-        holder = _put(node, registries, found, made, kept, pid, tenure.name_epoch)
+        holder = _put(node, registries, found, made, kept, pid, local.name_epoch)
     if holder is not None:
-        tenure.refused = name
-    elif name not in tenure.names:
-        tenure.names += (name,)
+        local.refused = name
+    elif name not in local.names:
+        local.names += (name,)
     return holder
 
 
@@ -406,7 +407,8 @@ def put_meta(registry: Name, key: Any, value: Any) -> None:
     """
     node = current().node
     _, found = find(node, registry)
-    made, kept = stored_key(key), stored(value)
+    made = stored_key(key)
+    kept = stored(value)
     with found.replica.lock:
         found.names.put_meta(made, kept, node.clock.wall())
     found.changed(node)

@@ -350,6 +350,8 @@ class Delivery:
         elif proc.limit is not None and setter is not None and (periodic or setter != pid):
             proc.limit.offer_timed(message, periodic)
         else:
+            if proc.limit is not None and proc.limit.on_arrival is not None:
+                proc.limit.on_arrival(message, None)
             proc.put(message)
 
     # Signals to other nodes.

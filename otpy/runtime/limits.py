@@ -116,6 +116,8 @@ class Limit:
         self.overflow: Overflow = "refuse"
         self.on_lost: Callable[[Any], None] | None = None  # gets each refused or dropped message
         self.seal: Callable[[Any], Any] | None = None  # copies an item in its sender; may raise
+        # This gets each message with its sender, if that is a process of this node.
+        self.on_arrival: Callable[[Any, Process | None], None] | None = None
         self.own_items: list[Any] | None = None  # collects what the process sends to itself
         self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else threading.RLock()
         self.is_holding = False  # True if the process calls ``settle_held`` after each item
@@ -166,7 +168,7 @@ class Limit:
             if not me.alive:
                 lost = None
             elif counts:
-                lost = self._enter(item)
+                lost = self._enter(item, me)
             else:
                 self.proc.put(item)
                 return
@@ -232,8 +234,10 @@ class Limit:
         with self.lock:
             return self.waiters.pop(key, None) is None
 
-    def _enter(self, item: Any) -> list[Any]:
+    def _enter(self, item: Any, sender: Process | None = None) -> list[Any]:
         """Deliver an item that has a place, from any thread; return the items that are lost."""
+        if self.on_arrival is not None:
+            self.on_arrival(item, sender)
         proc = self.proc
         sched = proc.sched
         if isinstance(proc, LockedProcess):

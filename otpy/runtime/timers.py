@@ -119,12 +119,6 @@ class Timers:
             timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
         return any(one and one.setter is not None and one.period is None for one in timers)
 
-    def has_any(self, pid: Pid) -> bool:
-        """Return whether user code has set a timer to a process, periodic or not."""
-        with self.lock:
-            timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
-        return any(one and one.setter is not None for one in timers)
-
     def has_one_for_call(self, server: "Process", until: float) -> bool:
         """Return whether a server has set a timer in a call that is still open, due by then."""
         with self.lock:

@@ -27,7 +27,7 @@ from otpy import (
     sys,
     task,
 )
-from otpy.horde._key_targets import ROUTER
+from otpy.horde._routing.addresses import ROUTER
 from otpy.runtime._current import current
 from otpy.testing import eventually
 

@@ -5,7 +5,7 @@ import time
 from otpy import GenServer, NotRegistered, Ok, Pid, Via, gen_server, node, process, supervisor
 from otpy.distribution.outbox import Outbox
 from otpy.horde import dynamic_supervisor, registry
-from otpy.horde._registry_server import find
+from otpy.horde._registry.server import find
 from otpy.runtime._current import current
 from tests.benchmarks.scale_ends import rss
 

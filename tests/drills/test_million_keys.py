@@ -14,9 +14,9 @@ import psycopg
 import pytest
 
 from otpy.distribution.codec import decode, encode_stored
-from otpy.horde._key_sql import Postgres
-from otpy.horde._key_table import Table
 from otpy.horde._key_values import identity
+from otpy.horde._storage.sql import Postgres
+from otpy.horde._storage.table import Table
 from tests.drills.many_keys import PATIENT, Green
 from tests.drills.programs import answer, otpy_run
 from tests.election.servers import postgres

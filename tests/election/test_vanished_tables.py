@@ -12,7 +12,7 @@ from otpy import Cron, MySQL, Postgres, cron
 from otpy._stores.tables import TABLES
 from otpy.cron._migrations import ADDED_TABLES
 from otpy.cron.urls import _database_at
-from otpy.horde._key_table import COMPARE_INTERVAL, table_at
+from otpy.horde._storage.table import COMPARE_INTERVAL, table_at
 from otpy.testing import eventually
 from tests.forking import Forked
 

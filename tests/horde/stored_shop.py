@@ -4,10 +4,21 @@ import asyncio
 
 import pytest
 
-from otpy import GenServer, NoReply, Reply, Stop, StoreError, gen_server, horde, process, task
+from otpy import (
+    GenServer,
+    NoReply,
+    Reply,
+    Stop,
+    StoreError,
+    StoreRefused,
+    gen_server,
+    horde,
+    process,
+    task,
+)
 from otpy.distribution.codec import decode
-from otpy.horde._key_sqlite import twin_of
-from otpy.horde._key_table import Table
+from otpy.horde._storage.sqlite import twin_of
+from otpy.horde._storage.table import Table
 from tests.horde.carts import Cart, Store
 
 URL = "postgresql://shop"  # a simulation has a table in memory instead
@@ -34,7 +45,7 @@ def batches(monkeypatch):
 
         return request
 
-    for name in ("load", "write", "due", "keys"):
+    for name in ("load", "write", "due", "failing", "keys"):
         monkeypatch.setattr(Table, name, faulty(name, getattr(Table, name)))
     return sizes
 
@@ -105,7 +116,7 @@ class Callbacks(Store):
     def save_state(self, key, items, version):
         process.sleep(0.02)
         if any(type(item) is bytes for item in items):
-            raise ValueError("no bytes, please")
+            raise StoreRefused("no bytes, please")
         return super().save_state(key, items, version)
 
 

@@ -4,8 +4,9 @@ import pytest
 
 from otpy import process
 from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
-from otpy.horde import _registry_server, registry
-from otpy.horde._machines.table import REMEMBERED_TIME
+from otpy.horde import registry
+from otpy.horde._children._machines.table import REMEMBERED_TIME
+from otpy.horde._registry import server as registry_server
 from tests.horde.shop import A, B, C, running
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
@@ -47,7 +48,7 @@ def test_a_dead_node_leaves_nothing_behind_even_on_nodes_that_never_met_it(shop)
     sim.stop(B)
     sim.let_pass(ABSENCE_TIMEOUT + 2 * REMEMBERED_TIME)
     children = sim.children_of(C)
-    names = _registry_server.find(sim.nodes[C], "users")[1].names
+    names = registry_server.find(sim.nodes[C], "users")[1].names
     assert not children.entries
     assert not names.rows
     assert {pid.node for pid in (*children.joined, *children.map.vector, *names.map.vector)} == {C}

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from otpy import MaybeHandled, Ok, Reply, horde, process, timer
-from otpy.horde._horde import find
+from otpy.horde._hosting.horde import find
 from tests.horde.carts import Cart, Store, processes, start
 from tests.horde.key_shop import NODES, A, errors
 from tests.horde.key_shop import shop as shop
@@ -89,7 +89,8 @@ def test_alarms_go_on_after_the_helper_processes_of_the_store_were_killed(shop):
     s = shop(Lot, store=URL, idle_timeout=0.1, hosts="a")
     s.call(A, ("alarm", 6.0))
     found = find(s.sim.nodes[A], "carts")
-    for pid in (found.waker.pid, *found.store.workers):
+    waker = s.sim.nodes[A].procs[found.pid].server.state.waker
+    for pid in (waker.pid, *found.storage.queue.workers):
         s.sim.call(A, process.exit, pid, "kill")
     s.sim.let_pass(7.0)
     assert stored(s) == {"ann": ["rung"]}
@@ -110,7 +111,9 @@ def test_an_unsaved_alarm_travels(shop):
     due = s.call(other, ("alarm", 4.0))
     Store.is_away = True
     s.stop_node(home)
-    s.sim.let_pass(5.0)
+    s.sim.let_pass(3.0)
+    Store.is_away = False
+    s.sim.let_pass(2.0)
     assert [pytest.approx(due, abs=0.1)] == RUNG
 
 
@@ -150,6 +153,54 @@ def test_an_alarm_may_delete_its_key(shop, outage):
     Store.is_away = False
     s.sim.let_pass(5.0)
     assert (stored(s), processes(s.sim)) == ({}, [])
+
+
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_an_alarm_waits_for_the_save_of_its_attempt(shop, is_cleared):
+    s = shop(Lot, store=URL, hosts="a")
+    s.call(A, ("alarm", 0.5))
+    Store.is_away = True
+    s.sim.let_pass(5.0)
+    s.begin(A, ("alarm", None) if is_cleared else 1)
+    s.sim.let_pass(0.1)
+    assert RUNG == []
+    Store.is_away = False
+    s.sim.let_pass(5.0)
+    assert stored(s) == {"ann": [] if is_cleared else [1, "rung"]}
+
+
+def test_an_alarm_does_not_ring_on_a_replaced_state(shop, caplog):
+    s = shop(Lot, store=URL, hosts="a")
+    s.call(A, ("alarm", 1.0))
+    sql(s, "UPDATE otpy_keys SET tag = 'f0', alarm = NULL")
+    s.sim.let_pass(3.0)
+    assert (RUNG, errors(caplog)) == ([], [])
+
+
+def test_an_alarm_that_kills_its_node_gets_growing_pauses_and_is_a_problem(shop):
+    s = shop(Lot, store=URL, hosts="a")
+    PLAN.extend([("slow", 9.0, 1)] * 6)
+    s.call(A, ("alarm", 0.1))
+    for count in range(1, 7):
+        s.sim.wait(lambda count=count: len(RUNG) == count)
+        s.sim.kill(A)
+        s.sim.restart(A)
+    assert RUNG[5] - RUNG[4] >= 16
+    s.sim.let_pass(1.0)
+    assert s.problems() == ["horde_alarms"]
+
+
+def test_an_alarm_that_keeps_raising_is_a_problem_until_it_succeeds(shop, caplog):
+    s = shop(Lot, store=URL, hosts="a")
+    PLAN.extend(["half"] * 5)
+    s.call(A, ("alarm", 0.1))
+    s.sim.let_pass(12.0)
+    while len(RUNG) < 6:
+        assert s.problems() == ["horde_alarms"]
+        s.sim.let_pass(1.0)
+    s.sim.let_pass(2.0)
+    assert s.problems() == []
+    assert "keeps failing: tests.horde.test_key_alarms.Lot ann" in caplog.text
 
 
 class Slow(Lot):
@@ -233,6 +284,20 @@ def test_a_timer_keeps_a_key_from_the_idle_stop_unless_it_is_periodic(shop, how,
     s.call(A, how)
     s.sim.let_pass(4.0)
     assert (len(RUNG), processes(s.sim)) == (count, [])
+
+
+class Refreshing(Timed):
+    def handle_info(self, message, items):
+        process.send_after(process.self_pid(), "due", 2.0)
+
+
+@pytest.mark.parametrize(("cls", "count"), [(Timed, 0), (Refreshing, 1)])
+def test_timers_that_keep_keys_running_for_long_get_one_warning(shop, caplog, cls, count):
+    s = shop(cls, idle_timeout=1.0, hosts="a")
+    for key in range(3):
+        s.call(A, "send_after", key)
+    s.sim.let_pass(12.0)
+    assert (caplog.text.count("every="), len(processes(s.sim))) == (count, 3 * count)
 
 
 def test_a_handler_that_raises_because_its_callee_shuts_down_is_undone(shop, caplog):

@@ -1,7 +1,7 @@
 """The process of a key that is stopped for good."""
 
 from otpy import gen_server
-from otpy.horde._machines.supervisor import Children
+from otpy.horde._children._machines.supervisor import Children
 from tests.horde.carts import Cart
 from tests.horde.key_shop import shop as shop
 

@@ -5,7 +5,8 @@ import asyncio
 import pytest
 
 from otpy import Busy, CallTimeout, NotHandled, aio, gen_server, horde, process, task
-from otpy.horde._key_targets import ROUTER, Targets
+from otpy.horde._routing.addresses import ROUTER
+from otpy.horde._routing.targets import Targets
 from otpy.runtime.limits import REPORT_INTERVAL
 from otpy.runtime.mailbox import queue_length
 from tests.horde.carts import Cart, ThreadCart, processes

@@ -4,6 +4,7 @@ import logging
 import threading
 from dataclasses import dataclass
 from itertools import chain, cycle
+from uuid import uuid4
 
 import pytest
 
@@ -59,15 +60,16 @@ def after(s, seconds, work):
 
 @every_kind
 def test_requests_that_wait_share_a_save_and_each_reply_has_its_own_state(shop, batches, cls):
-    s = shop(cls, store=URL)
+    s = shop(cls, store=URL, share_saves=True)
     assert together(s, 1, 2, 3) == [[1], [1, 2], [1, 2, 3]]
     assert stored(s) == {"ann": [1, 2, 3]}
     assert (Store.rows["ann"][1] if Store.rows else len(batches)) == 1
 
 
 @every_kind
-def test_a_crash_undoes_only_its_own_request(shop, cls):
-    s = shop(cls, store=URL)
+@pytest.mark.parametrize("share", [False, True])
+def test_a_crash_undoes_only_its_own_request(shop, cls, share):
+    s = shop(cls, store=URL, share_saves=share)
     first, crash, last = together(s, 1, "half", 2)
     assert (first, type(crash), last) == ([1], MaybeHandled, [1, 2])
 
@@ -114,7 +116,7 @@ class Thanking(SavedBasket):
 
 
 def test_a_constant_keeps_its_identity_in_a_shared_save_unless_it_changes(shop):
-    thanks, latest, _ = together(shop(Thanking), "thanks", "latest", 3)
+    thanks, latest, _ = together(shop(Thanking, share_saves=True), "thanks", "latest", 3)
     assert thanks is THANKS
     assert latest.number == 2
 
@@ -153,7 +155,7 @@ def test_many_keys_share_a_transaction(shop, batches):
 
 @every_kind
 def test_a_refused_state_fails_its_request_with_the_cause_and_spares_earlier_ones(shop, cls):
-    s = shop(cls, store=URL)
+    s = shop(cls, store=URL, share_saves=True)
     first, refused = together(s, 1, "huge")
     assert isinstance(refused, MaybeHandled)
     assert "'ann'" in str(refused)
@@ -215,15 +217,6 @@ def test_the_first_save_after_an_outage_does_not_end_other_new_keys(shop, monkey
         s.sim.let_pass(15.0)
     s.sim.let_pass(8.0)
     assert len(stored(s)) == 12
-
-
-def test_a_key_whose_first_state_is_refused_gives_up_a_cast_while_others_save(shop, caplog):
-    s = shop(Unstorable, hosts="a")
-    s.cast(A, 1)
-    s.sim.let_pass(11.0)
-    s.call(A, 1, "bob")
-    s.sim.let_pass(6.0)
-    assert "cannot be saved" in caplog.text
 
 
 @pytest.mark.parametrize("failures", [".x", ".xx", ".x.x.x.x.xx", "after a success"])
@@ -454,6 +447,45 @@ def test_a_saved_part_that_init_does_not_take_back_gets_one_warning(shop, caplog
     for key in range(3):
         s.call(A, 1, key)
     assert caplog.text.count("does not call horde.handed_over") == count
+
+
+class Greeting(Cart):
+    def init(self, key):
+        self.is_new = horde.handed_over() is None
+        return Ok([])
+
+
+class Copying(Cart):
+    def init(self, key):
+        return Ok(list(horde.handed_over([])))
+
+
+class Stamping(Cart):
+    def init(self, key):
+        items = horde.handed_over([])
+        if len(items) == 1:
+            items.append(uuid4())
+        return Ok(items)
+
+
+def restarted(s, key="ann"):
+    s.call(A, 1, key)
+    s.sim.call(A, horde.stop, "carts", (s.cls, key))
+    return s.call(A, "items", key)
+
+
+@pytest.mark.parametrize("cls", [Greeting, Copying, Stamping, Unlocked])
+def test_an_init_that_drops_the_state_that_it_has_read_gets_one_warning(shop, caplog, cls):
+    s = shop(cls, hosts="a", store=URL)
+    for key in range(3):
+        restarted(s, key)
+    assert caplog.text.count("handed_over() and returned another") == (cls is Greeting)
+
+
+@pytest.mark.parametrize(("cls", "writes"), [(Stamping, 2), (Copying, 1), (Unlocked, 1)])
+def test_what_init_changes_in_a_loaded_state_is_saved_before_a_reply(shop, batches, cls, writes):
+    s = shop(cls, hosts="a", store=URL)
+    assert (restarted(s), len(batches)) == (stored(s)["ann"], writes)
 
 
 def test_save_state_on_a_server_that_is_no_key_gets_one_warning(start_supervised, caplog):

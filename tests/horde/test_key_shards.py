@@ -1,4 +1,4 @@
-"""Where keys start and how they move, although only their own node knows them."""
+"""Where keys start and how they move, although they have no entries."""
 
 import gc
 import weakref
@@ -16,26 +16,21 @@ from otpy import (
     Ok,
     Stop,
     aio,
-    gen_server,
     horde,
     process,
     self_pid,
     task,
-    timer,
 )
 from otpy.distribution.codec import DecodeError
-from otpy.horde import (
-    _key_finder,
-    _key_host,
-    _key_start,
-    _supervisor_server,
-    dynamic_supervisor,
-)
-from otpy.horde._horde import find
-from otpy.horde._key_eviction import Eviction
-from otpy.horde._key_targets import MAX_KNOWN, Targets
+from otpy.horde import dynamic_supervisor
+from otpy.horde._children import supervision
+from otpy.horde._hosting import answers, host
+from otpy.horde._hosting import start as key_start
+from otpy.horde._hosting.eviction import Eviction
+from otpy.horde._hosting.horde import find
 from otpy.horde._key_values import identity
-from otpy.horde._machines.shards import owners_among, shard_of
+from otpy.horde._routing._machines.directory import owners_among, shard_of
+from otpy.horde._routing.targets import MAX_KNOWN, Targets
 from otpy.runtime._term import ChildTerm
 from otpy.terms.pid import Pid
 from otpy.testing import ClusterSimulation, eventually
@@ -56,32 +51,9 @@ class Listening(Cart):
         items.append(message)
 
 
-class Continuing(Cart):
-    def init(self, key):
-        return Ok([], continue_=None)
-
-    def handle_continue(self, arg, items):
-        pass
-
-
 class Ticking(Cart, every=100.0):
     def handle_tick(self, items):
         pass
-
-
-class Timed(Cart):
-    def init(self, key):
-        timer.apply_interval(100.0, gen_server.cast, self_pid(), 0)
-        return Ok([])
-
-
-class Casting(Cart):
-    def init(self, key):
-        gen_server.cast(self_pid(), None)
-        return Ok([])
-
-    def handle_cast(self, request, items):
-        items += [request] if request else []
 
 
 class OwnSpec(Cart):
@@ -114,10 +86,12 @@ def test_all_releases_agree_on_the_owner_of_a_key():
 
 
 @pytest.mark.parametrize("count", [8, pytest.param(30, marks=pytest.mark.long)])
-def test_a_new_key_costs_as_much_traffic_on_many_nodes_as_on_three(count):
+def test_a_key_that_is_not_recovered_costs_as_much_traffic_on_many_nodes_as_on_three(count):
     def bytes_sent(count):
         names = [f"h{number:02}@sim" for number in range(count)]
-        sim = ClusterSimulation(1, ["web@sim", *names], start=partial(start, hosts="h"))
+        sim = ClusterSimulation(
+            1, ["web@sim", *names], start=partial(start, hosts="h", recover_keys=False)
+        )
 
         def use(keys):
             before = sent()
@@ -263,16 +237,17 @@ def test_a_slow_key_holds_up_no_other_of_its_shard_even_in_a_move(shop, cls):
     assert s.call(other, "pid", key).node != home
 
 
-@pytest.mark.parametrize("cls", [Cart, Listening, Continuing, Ticking, OwnSpec, Timed, Casting])
-def test_the_keys_of_a_killed_node_start_unasked_if_they_may_have_work(shop, cls, caplog):
-    s = shop(cls)
+@pytest.mark.parametrize("cls", [Cart, OwnInit, Listening, Ticking, OwnSpec])
+@pytest.mark.parametrize("options", [{}, {"recover_keys": False}])
+def test_the_keys_of_a_killed_node_start_unasked_unless_they_may_wait(shop, cls, options, caplog):
+    s = shop(cls, **options)
     stopped, *lost = [key for key, pid in fill(s).items() if pid.node == B]
     s.sim.call(A, horde.stop, "carts", (cls, stopped))
     s.sim.let_pass(0.1)
     s.sim.kill(B)
     s.sim.let_pass(8.0)
     missing = {*KEYS} - {key for key, node in processes(s.sim) if node != B}
-    assert missing == ({stopped, *lost} if cls is Cart else {stopped})
+    assert missing == ({stopped, *lost} if options and cls not in (Ticking, OwnSpec) else {stopped})
     assert "unsaved state is lost" in caplog.text
 
 
@@ -490,7 +465,7 @@ def test_a_node_that_lacks_the_class_passes_new_and_moved_keys_on(shop, monkeypa
             raise DecodeError("the class is not loaded")
         return decode(data)
 
-    for module in (_key_finder, _key_host, _key_start, _supervisor_server):
+    for module in (answers, host, key_start, supervision):
         for name in {"decode", "decode_exact"} & {*vars(module)}:
             monkeypatch.setattr(module, name, partial(lacking, getattr(module, name)))
     s = shop(Ticking, **options)
@@ -615,5 +590,5 @@ def test_a_node_remembers_a_bounded_number_of_processes():
 def test_a_slow_search_for_keys_to_stop_is_not_repeated_at_once():
     seconds = iter(range(10))
     node = SimpleNamespace(clock=SimpleNamespace(now=seconds.__next__))
-    Eviction(node, {key: SimpleNamespace(started_as=None) for key in KEYS}, 1).check()
+    Eviction(node, {key: SimpleNamespace(saving=None) for key in KEYS}, 1).check()
     assert list(seconds)

@@ -13,9 +13,9 @@ from uuid import UUID
 import pytest
 
 from otpy import GenServer, formerly
-from otpy.horde._key_sql import MySQL, Postgres
-from otpy.horde._key_table import MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.horde._key_values import identity
+from otpy.horde._storage.sql import MySQL, Postgres
+from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import module_of
@@ -192,6 +192,12 @@ def test_alarms_come_in_pages_in_order_and_never_early(db, table):
     assert [row.alarm for row in table.load([one.identity for one in found])] == times
     assert (len(set(found)), found[0].text) == (8, f"{__name__}.Cart 0")
     assert [len(table.due(until, None, 9)) for until in (4.9, 5.0, 6.0000009)] == [1, 5, 5]
+
+
+def test_an_alarm_with_many_attempts_is_found(table):
+    table.write([put(n)._replace(row=Row(b"state", "1", 100.0 * n, n)) for n in range(4)])
+    assert table.failing(300.0, 3) == f"{__name__}.Cart 3, with 3 attempts"
+    assert table.failing(299.0, 3) is table.failing(999.0, 4) is None
 
 
 def test_a_row_that_a_trigger_or_a_constraint_refuses_fails_alone(db, table):

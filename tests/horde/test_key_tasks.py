@@ -27,6 +27,9 @@ class Errands(Basket):
             horde.set_alarm(3600)
         elif errand == "delete":
             await aio.horde.delete("carts", (Errands, self.key))
+        elif errand == "crash":
+            gen_server.cast(process.self_pid(), "crash")
+            gen_server.reply(from_, "done")
         else:
             items.append(errand)
             gen_server.reply(from_, "done")
@@ -64,3 +67,8 @@ def test_a_task_does_not_confirm_a_change_that_misses_the_last_save(shop):
     Store.is_away = False
     assert s.call(A, "items") == [1, 2]
     assert isinstance(s.outcome(errand), MaybeHandled)
+
+
+def test_a_task_does_not_confirm_a_message_whose_handler_has_crashed(shop):
+    with pytest.raises(MaybeHandled):
+        shop(Errands, store=URL).call(A, ("crash",))

@@ -29,8 +29,8 @@ from otpy import (
     task,
 )
 from otpy.horde import dynamic_supervisor, registry
-from otpy.horde._key_targets import Targets
 from otpy.horde._key_values import identity
+from otpy.horde._routing.targets import Targets
 from tests.distribution.releases import release
 from tests.horde.carts import (
     AsyncCart,
@@ -424,13 +424,14 @@ class RestartedSaved(SavedCart, restart="transient"):
 
 
 @pytest.mark.parametrize("cls", [Cart, SavedCart, Restarted, RestartedSaved])
-def test_a_long_split_loses_no_state_of_keys_that_only_their_own_side_has_used(shop, cls):
-    s = shop(cls)
+@pytest.mark.parametrize("recover", [True, False])
+def test_a_long_split_loses_no_state_of_keys_that_only_their_own_side_has_used(shop, cls, recover):
+    s = shop(cls, recover_keys=recover)
     homes = {key: s.places(key)[0] for key in range(12)}
     s.sim.let_pass(0.1)
     s.sim.partition([A], [B, C])
     s.sim.let_pass(20.0)
-    assert len(processes(s.sim)) == (12 if cls in (Cart, SavedCart) else 24)
+    assert len(processes(s.sim)) == (12 if cls in (Cart, SavedCart) and not recover else 24)
     for key, home in homes.items():
         s.call(home, 1, key)
     s.sim.heal()

@@ -4,10 +4,10 @@ import pytest
 
 from otpy import Exit, process
 from otpy.crdt._machines.replicated_map import ReplicatedMap
-from otpy.horde import _moves
-from otpy.horde._key_host import KeyHost
-from otpy.horde._machines.key_rows import KeyRows, Moved
-from otpy.horde._machines.shards import shard_of
+from otpy.horde._children import moves
+from otpy.horde._hosting._machines.key_rows import KeyRows, Moved
+from otpy.horde._hosting.host import KeyHost
+from otpy.horde._routing._machines.directory import shard_of
 from tests.horde.carts import Cart, processes
 from tests.horde.key_shop import A, errors
 from tests.horde.key_shop import shop as shop
@@ -30,14 +30,14 @@ def test_no_further_keys_stop_while_many_are_slow_to_send_their_exits(
 ):
     """Threads that end compete for locks and the GIL, so more of them would slow all down."""
     s, late = shop(hosts=hosts), []
-    for key in range(3 * _moves.AT_ONCE * len(hosts)):
+    for key in range(3 * moves.AT_ONCE * len(hosts)):
         s.call(A, 1, key)
     before = keys_on(s.sim, A)
     with monkeypatch.context() as patch:
         patch.setattr(KeyHost, "exited", lambda host, *exit: late.append((host.me, Exit(*exit))))
         s.stop_node(A)
         s.sim.let_pass(2.0)
-    assert _moves.AT_ONCE <= before - keys_on(s.sim, A) <= 2 * _moves.AT_ONCE < before
+    assert moves.AT_ONCE <= before - keys_on(s.sim, A) <= 2 * moves.AT_ONCE < before
     for server, message in late:
         server.put(message)
     s.sim.let_pass(1.0)
@@ -46,8 +46,8 @@ def test_no_further_keys_stop_while_many_are_slow_to_send_their_exits(
 
 @pytest.mark.second_tier
 def test_keys_that_stop_one_after_another_are_passed_on_in_batches(shop, monkeypatch):
-    s, batches, take_over = shop(Staggered, hosts="a"), [], _moves.Moves.take_over
-    for key in range(3 * _moves.AT_ONCE):
+    s, batches, take_over = shop(Staggered, hosts="a"), [], moves.Moves.take_over
+    for key in range(3 * moves.AT_ONCE):
         s.call(A, key + 1, key)
 
     def recorded(moves):
@@ -55,7 +55,7 @@ def test_keys_that_stop_one_after_another_are_passed_on_in_batches(shop, monkeyp
             batches.append(len(moves.over))
         return take_over(moves)
 
-    monkeypatch.setattr(_moves.Moves, "take_over", recorded)
+    monkeypatch.setattr(moves.Moves, "take_over", recorded)
     s.stop_node(A)
     s.sim.let_pass(1.0)
     assert keys_on(s.sim, A) == 0

@@ -2,19 +2,19 @@
 
 import pytest
 
-from otpy.horde import _moves
+from otpy.horde._children import moves
 from tests.horde.shop import A, B, C
 
 
 @pytest.mark.second_tier
 def test_children_move_in_groups_and_slow_ones_do_not_hold_up_the_next(shop):
     sim = shop(open_on=(A, B))
-    for user in range(_moves.AT_ONCE + 1):
+    for user in range(moves.AT_ONCE + 1):
         sim.cart(user, A)
     sim.on(A).terminate_takes = 2.0
-    assert 2.0 + _moves.SLOW / 2 < sim.stop(A) < 4.0
+    assert 2.0 + moves.SLOW / 2 < sim.stop(A) < 4.0
     sim.let_pass(1.0)
-    assert sim.places() == {B: _moves.AT_ONCE + 1}
+    assert sim.places() == {B: moves.AT_ONCE + 1}
 
 
 def test_a_node_whose_last_place_two_others_fill_at_once_gives_one_child_back(shop):

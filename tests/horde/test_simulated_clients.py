@@ -13,11 +13,12 @@ from random import Random
 import pytest
 
 from otpy import CallExit, ChildError, NotRegistered, StartError, gen_server, process
-from otpy.horde import _registry_server, dynamic_supervisor
-from otpy.horde._machines.liveness import Liveness
-from otpy.horde._machines.registry import Names
-from otpy.horde._machines.supervisor import Children
-from otpy.horde._machines.table import Table
+from otpy.horde import dynamic_supervisor
+from otpy.horde._children._machines.supervisor import Children
+from otpy.horde._children._machines.table import Table
+from otpy.horde._members._machines.liveness import Liveness
+from otpy.horde._registry import server as registry_server
+from otpy.horde._registry._machines.names import Names
 from otpy.node import list_ as list_nodes
 from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
 from tests.horde.shop import add, close_shop, logged, name, open_shop, running
@@ -192,7 +193,7 @@ def a_name_is_freed_by_anybody(monkeypatch):
 
 
 def a_lost_name_is_no_reason_to_end(monkeypatch):
-    monkeypatch.setattr(_registry_server, "_end", lambda pid, reason: None)
+    monkeypatch.setattr(registry_server, "_end", lambda pid, reason: None)
 
 
 @pytest.mark.long

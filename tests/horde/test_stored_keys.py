@@ -6,7 +6,7 @@ import pytest
 
 from otpy import BadArgument, MaybeHandled, StartError, StoreError, StoreRefused, horde, process
 from otpy.horde import dynamic_supervisor
-from otpy.horde._key_table import Table
+from otpy.horde._storage.table import Table
 from tests.distribution.releases import release
 from tests.horde.carts import Cart, Locked, SavedCart, Store, Unlocked, processes, start
 from tests.horde.key_shop import NODES, A, B, C, errors
@@ -109,6 +109,20 @@ def test_after_a_rollback_a_stored_field_is_not_dropped(shop):
     release("@dataclass\nclass Item:\n    price: int")
     with pytest.raises(StartError, match="color"):
         s.call(A, 1)
+
+
+@pytest.mark.parametrize(("factory", "writes"), [("str", 1), ("uuid4", 2)])
+def test_a_new_field_is_saved_before_it_is_shown_if_its_default_varies(
+    shop, batches, factory, writes
+):
+    item = (
+        "from dataclasses import field\nfrom uuid import uuid4\n@dataclass\nclass Item:\n    n: int"
+    )
+    s = shop(store=URL)
+    s.call(A, release(item).Item(3))
+    s.sim.call(A, horde.stop, "carts", (Cart, "ann"))
+    release(f"{item}\n    token: object = field(default_factory={factory})")
+    assert (s.call(A, "items"), len(batches)) == (stored(s)["ann"], writes)
 
 
 def test_a_missing_right_fails_calls_with_the_cause_and_keeps_casts(shop, monkeypatch):

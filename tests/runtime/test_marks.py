@@ -465,15 +465,15 @@ OWN_WORK = {
     *("behaviours._departure._announce", "cluster.ready._wait", "cron.peers.Peers.check"),
     *("election._calls.KnownLeader.refresh", "election._elector.start"),
     "gen_stage._outdated.cancel_if_outdated",
-    *("horde._runner.Runner.terminate", "inspection.cluster.Cluster.trace"),
+    *("horde._children.runner.Runner.terminate", "inspection.cluster.Cluster.trace"),
     *(f"peer._controller.Controller.{name}" for name in ("handle_call", "handle_cast")),
     *("observer.tracing.Trace.__init__", "ra._health.check", "ra._peers.connect"),
     *("ra._system.SystemState.join", "ra._system.SystemState.start"),
     "ra._system.System.handle_info",
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
-    *("horde._key_alarms.Waker.start", "horde._key_queue.StoreQueue._employ"),
-    *("horde._key_locator.Locator.handle_call", "horde._moves.Moves._child_ended"),
-    *("horde._key_host.KeyHost.start", "horde._key_listing.keys_everywhere"),
+    *("horde._hosting.waker.Waker.start", "horde._storage.queue.TableQueue._employ"),
+    *("horde._hosting.gateway.Gateway.handle_call", "horde._children.moves.Moves._child_ended"),
+    *("horde._hosting.host.KeyHost._prepare_for_keys", "horde._hosting.listing.keys_everywhere"),
     *("testing._cluster_node._serve", "testing._drill_node.start"),
 }
 # The functions that have a thread of the pool work for a process. That is never interrupted.
@@ -481,7 +481,7 @@ POOL_WORK = {
     *("aio._run.offloaded.awaitable", "cluster._dynamic.start", "cluster._dynamic.stop"),
     *(f"global_._lease_server.LeaseServerState.{name}" for name in ("disk", "load")),
     *(
-        "horde._key_stores.CallbackSaving._run.run",
+        "horde._storage.callback_store.CallbackStore._call",
         "peer._program.Program.ask",
         "peer._server.seal",
     ),

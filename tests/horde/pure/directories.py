@@ -1,7 +1,7 @@
 """Directories of keys in a network with delays and faults, under a seed.
 
 Each supervisor has the real machines of a horde without a quorum, and drives them as
-``otpy/horde/_key_shards.py`` does. But it does not wait for the map of a new peer, so that only the
+``_hosting/shards.py`` does. But it does not wait for the map of a new peer, so that only the
 directory protects its keys.
 
 The cluster is *split* from the moment at which a supervisor gives up a living one, or an end may
@@ -22,10 +22,9 @@ from random import Random
 
 from otpy.crdt._machines.exchange import Discover, Exchange, Send, SendChanges
 from otpy.crdt._machines.messages import packed, read
-from otpy.horde._machines.key_rows import KeyRows, Moved
-from otpy.horde._machines.liveness import Liveness
-from otpy.horde._machines.shards import REPEAT_TIME, Claim, Directory, Grant, Release
-from otpy.horde._machines.table import LEAVING
+from otpy.horde._hosting._machines.key_rows import KeyRows, Moved
+from otpy.horde._members._machines.liveness import LEAVING, Liveness
+from otpy.horde._routing._machines.directory import REPEAT_TIME, Claim, Directory, Grant, Release
 from otpy.terms.pid import Pid
 
 SHARDS = 16  # replaces the real number, so that a change of the view is cheap

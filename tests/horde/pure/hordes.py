@@ -8,10 +8,10 @@ starts and stops nothing.
 from collections import Counter
 
 from otpy.crdt._machines.messages import read
-from otpy.horde._machines.entries import FINAL, place
-from otpy.horde._machines.liveness import Liveness
-from otpy.horde._machines.supervisor import Children, Start, Stop
-from otpy.horde._machines.table import REMEMBERED_TIME
+from otpy.horde._children._machines.entries import FINAL, place
+from otpy.horde._children._machines.supervisor import Children, Start, Stop
+from otpy.horde._children._machines.table import REMEMBERED_TIME
+from otpy.horde._members._machines.liveness import Liveness
 from tests.crdt.pure.replicas import Network
 
 GRACE = 5.0

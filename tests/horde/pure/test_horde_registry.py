@@ -3,7 +3,7 @@
 import pytest
 
 from otpy.crdt._machines.replicated_map import ReplicatedMap
-from otpy.horde._machines.registry import Names
+from otpy.horde._registry._machines.names import Names
 from otpy.terms.pid import Pid
 from tests.work import CountedPid, counted
 

@@ -5,9 +5,9 @@ from collections import Counter
 
 import pytest
 
-from otpy.horde._machines import table
-from otpy.horde._machines.entries import place, read
-from otpy.horde._machines.supervisor import Children
+from otpy.horde._children._machines import table
+from otpy.horde._children._machines.entries import place, read
+from otpy.horde._children._machines.supervisor import Children
 from otpy.terms.pid import Pid
 from tests.horde.pure.hordes import Horde
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy.horde._machines.liveness import CHILDREN_TIMEOUT, Liveness
+from otpy.horde._members._machines.liveness import CHILDREN_TIMEOUT, Liveness
 from tests.crdt.pure.replicas import Network
 
 TAKEOVER, TICKTIME, LOST_AT = 3.0, 20.0, 100.0

@@ -4,9 +4,9 @@ import pytest
 
 from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.crdt._machines.replicated_map import ReplicatedMap
-from otpy.horde._machines.entries import Entry, Facts, name_epoch, place, read, written
-from otpy.horde._machines.supervisor import Children, Choose, Dropped, Start, Stop
-from otpy.horde._machines.table import REMEMBERED_TIME, TOMBSTONE_TIME
+from otpy.horde._children._machines.entries import Entry, Facts, name_epoch, place, read, written
+from otpy.horde._children._machines.supervisor import Children, Choose, Dropped, Start, Stop
+from otpy.horde._children._machines.table import REMEMBERED_TIME, TOMBSTONE_TIME
 from otpy.terms.pid import Pid
 
 A, B, C = ALL = [Pid(1, node, 0, 1) for node in "abc"]  # the oldest first

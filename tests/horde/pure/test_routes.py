@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy.horde._machines.routes import (
+from otpy.horde._routing._machines.routes import (
     CAST_TIMEOUT,
     MAX_IDLE_ROUTES,
     NO_LIMIT,

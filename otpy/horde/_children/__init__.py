@@ -1,0 +1,1 @@
+"""The children of ``horde.dynamic_supervisor``: their places, restarts and moves."""

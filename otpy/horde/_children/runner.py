@@ -1,0 +1,405 @@
+"""The supervisor of one child of a horde.
+
+Each child has a runner of its own. So a slow or hanging start delays no other child, and a child
+that keeps failing pauses alone. The runner reports to the horde's server, its parent, what becomes
+of the child.
+
+| the child | the runner |
+|---|---|
+| fails in its first start | reports that, for the caller of ``start_child`` |
+| fails in a later start | tries again after a pause, with the same hand-off |
+| crashes | restarts it; after ``max_restarts`` only with pauses |
+| ends and leaves a hand-off behind | restarts it with that |
+| needs a name that is kept for a child that is away | waits |
+| needs a name that another child holds | lets the server end one of the two, and waits |
+| is to move | asks it whether it may, if it has a choice; ``moves.py`` does the rest |
+"""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from otpy import process, sys
+from otpy.behaviours._children import (
+    ended_badly,
+    failure_reason,
+    note_end,
+    report,
+    start,
+    stop_children,
+)
+from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours._machines.supervision import Child, admit, is_demotion
+from otpy.behaviours.results import Ok, Stop
+from otpy.crdt.values import loaded_or_cause
+from otpy.distribution.codec import decode_exact
+from otpy.dynamic_supervisor import ID
+from otpy.horde._children.local_child import (
+    LOCAL_CHILD,
+    ChildLoop,
+    ChildName,
+    LocalChild,
+    Outcome,
+    Report,
+    callback,
+    is_standby,
+    local_child_of,
+)
+from otpy.horde._registry.server import Registries
+from otpy.runtime._current import current
+from otpy.runtime._term import TermPerChild
+from otpy.runtime.logger import logger
+from otpy.runtime.reports import shown_reason
+from otpy.terms.backoff import Backoff, backoff_of
+from otpy.terms.errors import CallExit, CallTimeout, ReceiveTimeout
+from otpy.terms.messages import Down, Exit
+from otpy.terms.names import local_key
+from otpy.terms.pid import Pid
+from otpy.terms.plain import reason_text
+from otpy.terms.reasons import KILL, NORMAL
+from otpy.terms.texts import shown
+from otpy.terms.values import is_hashable, is_tuple
+
+LOG = logger("otpy.supervisor")
+DEFAULT_BACKOFF = Backoff(0.25, 5.0, reset_after=10.0)
+NAME_PAUSES = Backoff(0.01, 0.5)  # seconds between the checks of a child that waits for its name
+MAX_QUIET_CHECKS = 7  # checks of a name, in about a second; then the wait counts as a failure
+VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
+ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
+AGAIN = ("$again",)
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """The rules by which the runners of a horde restart. ``backoff`` is the horde's option."""
+
+    max_restarts: int
+    max_seconds: float
+    backoff: Any
+    longest_stop: float | None  # seconds for a child to stop when the server has been killed
+    horde: str  # its name
+
+
+@dataclass(slots=True)
+class Running:
+    """The state of a runner. ``has_run`` is True for a child that ran before, on any node."""
+
+    parent: Pid
+    local: LocalChild
+    child: Child
+    has_run: bool
+    rules: Rules
+    pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
+    checks: int = 0  # checks of a name that it waits for
+    watched: Pid | None = None  # the holder of that name
+    recent: deque[float] = field(default_factory=deque[float])
+
+    @property
+    def key(self) -> Any:
+        """The child's key in the horde's map."""
+        return self.local.key
+
+    def report(self, outcome: Outcome, value: Any = None) -> None:
+        """Report to the parent what has become of the child."""
+        process.send(self.parent, Report(self.local, outcome, value))
+
+
+class Runner(InternalServer[Running]):
+    """A runner. Its name in reports is that of the horde."""
+
+    _otpy_kind = "pooled"
+    supervises = True
+    log = LOG
+    title = "Horde.DynamicSupervisor"
+
+    def children(self, state: Running) -> list[Child]:
+        return [state.child]
+
+    def init(self, arg: tuple[Pid, LocalChild, bool, Rules, tuple[Any, ...]]) -> Any:
+        process.flag(trap_exit=True)
+        parent, local, has_run, rules, ended = arg
+        self._otpy_reports_as = rules.horde
+        spec = local.spec
+        process.put(LOCAL_CHILD, local)
+        me = current()
+        me.term = TermPerChild(me, rules.horde)
+        option = rules.backoff if spec.backoff is None else spec.backoff
+        child = Child(spec.id if is_hashable(spec.id) else ID, spec.restart, spec=spec)
+        child.backoff = backoff_of(option, DEFAULT_BACKOFF)
+        state = Running(parent, local, child, has_run, rules, option is not None)
+        return Ok(state, continue_=ended)
+
+    def handle_continue(self, continue_arg: Any, state: Running) -> Any:
+        if not continue_arg:
+            return self._idle(state, self._start(state))
+        clock = current().node.clock
+        child = state.child  # it has ended without a runner
+        child.pid = state.local.pid
+        child.starts = 1
+        child.since = clock.now() - (clock.wall() - state.local.born)
+        return self._idle(state, self._exited(state, *continue_arg))
+
+    def handle_info(self, message: Any, state: Running) -> Any:
+        return self._idle(state, self._handle(message, state)) if state.local.enter() else None
+
+    def _idle(self, state: Running, result: Any) -> Any:
+        if result is None:
+            state.local.leave(state.child.pid)
+        return result
+
+    def _handle(self, message: Any, state: Running) -> Any:
+        match message:
+            case (str("$again"),):
+                return self._again(state) if state.child.pid is None else None
+            case (str("$offer"),):
+                state.report("may_move", self._may_move(state))
+                return None
+            case (str("$finish"),):
+                return self._end(state, "finished")
+            case Exit(Pid() as pid, reason) if pid == state.child.pid:
+                return self._exited(state, reason)
+            case Exit() | Down():
+                return None
+            case _:
+                return super().handle_info(message, state)
+
+    def terminate(self, reason: Any, state: Running) -> None:
+        is_taken = not state.local.enter()
+        pid = state.child.pid
+        longest = state.rules.longest_stop
+        if state.local.data is not None and not is_taken:
+            state.local.report_left_behind()
+        if pid is None or (is_taken and pid not in current().node.procs):
+            return  # the child does not run, or has moved
+        if longest is not None and not process.alive(state.parent):
+            process.spawn(_kill_after, pid, longest)
+        for child, why in stop_children([state.child]):
+            report(child, "shutdown_error", why, "shut down abnormally")
+            state.local.report_left_behind()
+
+    def _end(self, state: Running, outcome: Outcome, value: Any = None) -> Any:
+        state.report(outcome, value)
+        return Stop(NORMAL)
+
+    # Starting.
+
+    def _start(self, state: Running) -> Any:
+        local = state.local
+        local.starting = True
+        local.names = ()
+        local.refused = None
+        ok, value = start(state.child)
+        local.starting = False
+        if ok and value[0] is not None:
+            return self._started(state, value[0])
+        reason = None if ok else failure_reason(value)
+        name: ChildName | None = local.refused
+        taken = is_tuple(reason) and reason[:1] == ("already_started",)
+        if state.has_run and (name is not None or taken):
+            return self._wait_for_name(state)
+        if name is not None and (holder := _holder(name)) is None:
+            return self._wait_for_name(state)  # the child that has the name is away
+        if ok:
+            return self._end(state, "finished")
+        if not state.has_run:
+            return self._end(
+                state, "failed", ("already_started", holder) if name and taken else reason
+            )
+        action = local.after_failed_restart(reason)
+        if action == "finish":
+            return self._end(state, "finished")
+        if action == "report" and state.child.failures == 0:
+            report(state.child, "start_error", reason, "failed to start")
+        return self._failed(state, reason, None)
+
+    def _started(self, state: Running, pid: Pid) -> None:
+        local = state.local
+        state.child.pid = pid
+        state.has_run = True
+        state.checks = 0
+        local.refused = None
+        if not is_standby(_loop(pid)):  # a standby runs its ``init`` later
+            local.data = local.handed_over = None
+        state.report("started", (pid, local.names))
+
+    def _again(self, state: Running) -> Any:
+        local = state.local
+        if (name := local.refused) is not None:
+            if _holder(name) is None:
+                if local.table.is_reserved(name.claim, local.key):
+                    return self._wait_for_name(state)
+            elif state.has_run:
+                return self._wait_for_name(state)
+        if local.data is not None:
+            local.handed_over = decode_exact(local.data)  # the failed start may have changed it
+        return self._start(state)
+
+    def _wait_for_name(self, state: Running, holder: Pid | None = None) -> None:
+        local = state.local
+        name = state.local.refused
+        state.checks += 1
+        if state.has_run and name is not None and (holder := holder or _holder(name)) is not None:
+            if holder != state.watched:  # its registry may have stopped, and not report its end
+                state.watched = holder
+                process.monitor(holder)
+            other = local.table.holder_of(name.claim, holder)
+            if other is not None and other != local.key:
+                state.report("contests", other)
+        if state.has_run and state.checks == MAX_QUIET_CHECKS:
+            which = "its name" if name is None else f"the name {shown(loaded_or_cause(name.key))}"
+            state.report("waits", f"{holder or 'another process'} has {which}")
+        pause = NAME_PAUSES.pause(state.checks, current().node.entropy.random())
+        process.send_after(process.self_pid(), AGAIN, pause)
+
+    # Failing.
+
+    def _exited(self, state: Running, reason: Any) -> Any:
+        child = state.child
+        local = state.local
+        self._note_exit(state, reason)
+        if not is_demotion(reason):
+            local.data = local.left_behind()
+            local.handed_over = None
+            if local.data is None and not local.wants_restart(reason):
+                return self._end(state, "finished")
+            if local.has_asked_for_restart:
+                process.send(process.self_pid(), AGAIN)
+                return None
+            return self._failed(state, reason, current().node.clock.now() - child.since)
+        local.refused = _lost_name(local, reason)
+        if child.restart == "temporary":
+            # If the winner is a copy of this child, an end in the entry would end that, too.
+            process.send_after(process.self_pid(), ("$finish",), VERDICT_TIMEOUT)
+            if local.refused is not None:
+                other = local.table.holder_of(local.refused.claim, reason[3])
+                if other is not None and other != local.key:
+                    state.report("contests", other)
+            return None
+        return self._wait_for_name(state, None if local.refused is None else reason[3])
+
+    def _note_exit(self, state: Running, reason: Any) -> None:
+        note_end(state.child, reason)
+        if ended_badly(state.child, reason):
+            report(state.child, "child_terminated", reason, "terminated")
+        state.child.pid = None
+
+    def _failed(self, state: Running, reason: Any, ran: float | None) -> Any:
+        """Start again after a failed start, or a crash that ended a run of ``ran`` seconds."""
+        child = state.child
+        rules = state.rules
+        node = current().node
+        now = node.clock.now()
+        backoff = child.backoff
+        if backoff is not None and ran is not None and ran >= backoff.reset_after:
+            child.failures = 0
+        if backoff is None or not (state.pauses_at_once or child.failures or ran is None):
+            if admit(state.recent, rules.max_restarts, rules.max_seconds, now):
+                process.send(process.self_pid(), AGAIN)
+                return None
+            what = "was given up" if backoff is None else "was given up until after a pause"
+            report(child, "shutdown", "reached_max_restart_intensity", what)
+            if backoff is None:
+                return self._end(state, "gave_up", reason)
+            state.report("paused", reason)
+            child.failures = len(state.recent) - 1
+        until = child.pause(now, ran or 0.0, node.entropy.random()).until
+        child.restarting = False  # only supervisors with a strategy need it
+        state.report("waits", reason_text(reason))
+        process.send_after(process.self_pid(), AGAIN, until, abs=True)
+        return None
+
+    # Moving.
+
+    def _may_move(self, state: Running) -> bool:
+        """Return whether the child agrees to a redistribution. One that is busy for long stays."""
+        pid = state.child.pid
+        function = None if pid is None else callback(_loop(pid), "may_move")
+        if pid is None or function is None:
+            return True
+        try:
+            sys.suspend(pid, ANSWER_TIMEOUT)
+            answer = _within(ANSWER_TIMEOUT, function, sys.get_state(pid, ANSWER_TIMEOUT))
+        except (CallExit, CallTimeout):
+            return False  # it has ended, or hangs
+        finally:
+            try:
+                sys.resume(pid, ANSWER_TIMEOUT)
+            except (CallExit, CallTimeout):
+                pass
+        match answer:
+            case (str("returned"), value):
+                return bool(value)
+            case _:
+                LOG.error("%r.may_move failed: %s", pid, shown_reason(answer))
+                return False
+
+
+class GreenRunner(Runner):
+    """A runner that needs no thread while its child starts."""
+
+    _otpy_kind = "green"
+
+    def _otpy_callback_class(self) -> type:
+        return Runner
+
+
+def _loop(pid: Pid) -> Any:
+    proc = current().node.procs.get(pid)
+    return None if proc is None else proc.server
+
+
+def _holder(name: ChildName) -> Pid | None:
+    return current().node.own(Registries).whereis(current().node, name.registry, name.key)
+
+
+def _lost_name(local: LocalChild, reason: Any) -> ChildName | None:
+    """Return the name under which the child was started, if it has lost that in a conflict."""
+    match reason:
+        case (_, (key, _), str() | type() as registry, Pid()):
+            for name in local.names:
+                same = name.registry == local_key(registry) and loaded_or_cause(name.key) == key
+                if same and name.via:
+                    return name
+            return None
+        case _:
+            return None
+
+
+def _kill_after(pid: Pid, seconds: float) -> None:
+    process.monitor(pid)
+    try:
+        process.receive(Down, timeout=seconds)
+    except ReceiveTimeout:
+        process.exit(pid, KILL)
+
+
+def _within(seconds: float, function: Callable[[Any], Any], state: Any) -> Any:
+    """Call a user's function in a process of its own; return the exit reason of that process.
+
+    That is ``("returned", value)`` if the function returned in time.
+    """
+    pid, ref = process.spawn_monitor(_return, function, state)
+    try:
+        return process.receive(Down, where=lambda down: down.ref == ref, timeout=seconds).reason
+    except ReceiveTimeout:
+        process.demonitor(ref, flush=True)
+        process.exit(pid, KILL)
+        return f"no result in {seconds:g} s"
+
+
+def _return(function: Callable[[Any], Any], state: Any) -> None:
+    process.exit(("returned", function(state)))
+
+
+def handed_over(default: Any = None) -> Any:
+    """Return what the predecessor of the current process handed over, or ``default``.
+
+    In the ``init`` of a key, that is its moved or saved state. After this call, the key begins with
+    whatever ``init`` returns, so return this state or one that is made from it.
+    """
+    me = current()
+    if isinstance(me.server, ChildLoop):
+        return me.server.handed_over(default)
+    local = local_child_of(me)
+    return default if local is None or local.handed_over is None else local.handed_over

@@ -1,0 +1,376 @@
+"""The life of one process of a key, like an activation in Orleans.
+
+| phase    | the process                         | event                       | next phase |
+|----------|-------------------------------------|-----------------------------|------------|
+| loading  | reads its row                       | loaded                      | starting   |
+|          |                                     | missing: see rule 1         | absent     |
+| starting | runs ``init``                       | started                     | running    |
+|          |                                     | missing: see rule 1         | absent     |
+| running  | handles messages, and saves         | saved                       | running    |
+|          |                                     | failed                      | retrying   |
+|          |                                     | stop                        | stopping   |
+| retrying | handles messages, and saves later   | saved                       | running    |
+|          |                                     | failed                      | retrying   |
+|          |                                     | stop                        | stopping   |
+| stopping | saves for the last time, or deletes | saved, failed               | stopping   |
+|          |                                     | kept: the store has it all  | saved      |
+|          |                                     | removed                     | deleted    |
+|          |                                     | lost: a crash, or no save   | unsaved    |
+
+``terminate`` runs in the phases "saved", "deleted" and "unsaved". Rules:
+
+1. Only a request creates a key. A start for an alarm or a deletion needs a row. So does any other
+   start without a request, if the key has had a row. An alarm of ``init`` proves that it has.
+2. A reply leaves when the changes so far are saved, and replies leave in order. With a
+   ``save_interval`` they wait only for a snapshot.
+3. The changes of a callback that crashes are not saved, and its replies do not leave.
+4. An alarm rings only when its attempt is saved: a later alarm, whose pause grows with each
+   attempt. That one stays if the handler does not finish. A new alarm cancels the attempt.
+5. Unless saves are shared, the store gets each change. Requests wait while too many are unsaved.
+6. A change that the store refuses is dropped with those after it, and the earlier ones are saved.
+7. After other errors a change is dropped only while the store can be read: when all callers have
+   timed out, or after ``PATIENCE`` in which the store has saved other keys.
+8. A process that ends because its row has changed is started again.
+9. After such an end or the loss of a node, the start is a *recovery*. The process checks its row
+   before its first request, because another one may have gone on with the key.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any, Literal
+
+from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Gate, Snapshot, Waiters
+from otpy.terms._doubling import Doubling
+from otpy.terms.backoff import Backoff
+
+Phase = Literal[
+    "loading",
+    "starting",
+    "running",
+    "retrying",
+    "stopping",
+    "saved",
+    "deleted",
+    "unsaved",
+    "absent",
+]
+Reason = Literal["request", "alarm", "deletion", "move", "recovery", "restart"]
+Saves = Literal["each", "shared", "interval"]
+Ending = Literal["graceful", "deletion", "crash", "outdated"]
+
+TRANSITIONS: dict[Phase, dict[str, Phase]] = {
+    "loading": {"loaded": "starting", "missing": "absent"},
+    "starting": {"started": "running", "missing": "absent"},
+    "running": {"saved": "running", "failed": "retrying", "stop": "stopping"},
+    "retrying": {"saved": "running", "failed": "retrying", "stop": "stopping"},
+    "stopping": {
+        "saved": "stopping",
+        "failed": "stopping",
+        "kept": "saved",
+        "removed": "deleted",
+        "lost": "unsaved",
+    },
+}
+LAST_REQUESTS_TIME = 0.5  # seconds for which a process that is to move still takes requests
+BATCH_TIME = 0.1  # seconds after which no further message joins those that share a save
+SAVE_PAUSES = Doubling(0.1, 2.0)  # seconds between a failed save and the next attempt
+ALARM_PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of two attempts of an alarm
+PATIENCE = 300.0  # seconds
+MAX_SNAPSHOTS = 200
+MAX_SNAPSHOT_BYTES = 2**24
+
+
+class Life:
+    """The life of a key that has no store. Its process calls the methods, except ``hurry``."""
+
+    __slots__ = ("ending", "has_had_request", "phase", "reason", "refuses_from")
+
+    def __init__(self, reason: Reason) -> None:
+        self.reason: Reason = reason
+        self.phase: Phase = "starting"
+        self.ending: Ending | None = None
+        self.has_had_request = False
+        self.refuses_from = inf  # when it begins to leave requests to its successor
+
+    def _on(self, event: str) -> None:
+        self.phase = TRANSITIONS[self.phase][event]
+
+    @property
+    def is_moving(self) -> bool:
+        """True from ``hurry`` on."""
+        return self.refuses_from < inf
+
+    @property
+    def has_ended(self) -> bool:
+        """True once nothing more will be saved."""
+        return self.phase not in TRANSITIONS
+
+    @property
+    def must_restart(self) -> bool:
+        """True if a new process must follow, whatever the options of the class are."""
+        return self.ending == "outdated"
+
+    def started(self) -> None:
+        """Note that ``init`` has succeeded."""
+        self._on("started")
+
+    def hurry(self, now: float) -> None:
+        """Leave requests to a successor soon. A long queue would use up the time to stop."""
+        self.refuses_from = now + LAST_REQUESTS_TIME
+
+    def takes_requests(self, now: float) -> bool:
+        """Return whether a call or a router's cast is handled now. Otherwise it is held back."""
+        return now < self.refuses_from
+
+    def stop(self, ending: Ending) -> None:
+        """Note that the process has handled its last message."""
+        self._on("stop")
+        self.ending = ending
+
+    def stopped(self, has_succeeded: bool) -> None:
+        """Note the outcome of the last save, or of the deletion."""
+        if not has_succeeded or self.ending in ("crash", "outdated"):
+            self._on("lost")
+        else:
+            self._on("removed" if self.ending == "deletion" else "kept")
+
+
+@dataclass(slots=True, eq=False)
+class Attempt:
+    """An alarm that waits at the gate. ``due`` is the time for which it was set."""
+
+    due: float | None
+
+
+@dataclass(slots=True)
+class Rejection:
+    """A time in which the store could be read, but has saved no change of this key."""
+
+    since: float
+    others_saved_since: float = inf
+
+
+class SavedLife(Life):
+    """The life of a key that has a store. Methods that return waiters let those pass."""
+
+    __slots__ = (
+        "alarm",
+        "attempt",
+        "batch_ends",
+        "batch_left",
+        "deletes_itself",
+        "gate",
+        "is_new",
+        "must_check_row",
+        "pause",
+        "rejection",
+        "replies",
+        "saves",
+        "saves_oldest_first",
+    )
+
+    def __init__(self, reason: Reason, saves: Saves) -> None:
+        Life.__init__(self, reason)
+        self.phase = "loading"
+        self.saves: Saves = saves
+        self.gate = Gate()
+        self.replies: Waiters = []  # they enter the gate with the next snapshot
+        self.is_new = True
+        self.must_check_row = reason == "recovery"
+        self.deletes_itself = False
+        self.alarm = NO_ALARM
+        self.attempt: Attempt | None = None
+        self.batch_left = 0  # messages that may still share the next save
+        self.batch_ends = 0.0
+        self.pause = 0.0  # seconds after the latest failed save; 0 while saves succeed
+        self.saves_oldest_first = False  # to find the change that the store does not take
+        self.rejection: Rejection | None = None
+
+    # The start.
+
+    def found_row(self, alarm: Alarm) -> None:
+        """Begin with a row, or with what a predecessor knew of it."""
+        self._on("loaded")
+        self.is_new = False
+        self.alarm = self.gate.saved_alarm = alarm
+
+    def found_no_row(self, has_had_row: bool) -> bool:
+        """Return whether the key starts as a new one."""
+        is_unwanted = self.reason in ("alarm", "deletion")
+        is_deleted = has_had_row and self.reason != "request"
+        self._on("missing" if is_unwanted or is_deleted else "loaded")
+        return self.phase == "starting"
+
+    def started(self) -> None:
+        is_deleted = self.is_new and self.reason == "recovery" and self.alarm.at is not None
+        self._on("missing" if is_deleted else "started")
+
+    # Messages.
+
+    def takes_requests(self, now: float) -> bool:
+        unsaved = self.gate.unsaved
+        if unsaved and self.saves != "interval":
+            if self.rejection is not None:  # they would be dropped with the rejected change
+                return False
+            data = unsaved[-1].data
+            if self.saves == "each" and (data is None or len(unsaved) >= _room_for(data)):
+                return False
+        return now < self.refuses_from
+
+    def begin_message(self, queued: int, now: float) -> None:
+        """Note that a message is handled. Only those that are queued already share its save."""
+        if self.gate.unsaved:
+            self.batch_left -= 1
+        elif self.saves == "shared":
+            self.batch_left = min(queued, MAX_SNAPSHOTS - 1)
+            self.batch_ends = now + BATCH_TIME
+
+    def end_batch(self) -> None:
+        """Let no further message share the next save."""
+        self.batch_left = 0
+
+    def is_batch_open(self, queued: int, now: float) -> bool:
+        """Return whether the save may wait for the next message."""
+        return self.batch_left > 0 and queued > 0 and now < self.batch_ends
+
+    def hold(self, reply: Any) -> None:
+        """Keep a reply until the present state is saved."""
+        self.replies.append(reply)
+
+    def record(self, data: bytes | None, digest: bytes | None) -> Waiters:
+        """Take a snapshot after a callback."""
+        replies, self.replies = self.replies, []
+        if self.saves == "interval":
+            self.gate.add(Snapshot(data, digest, self.alarm, False), 2)
+            return replies
+        self.gate.add(Snapshot(data, digest, self.alarm, bool(replies)), self._room(data))
+        return self.gate.enter(replies)
+
+    def _room(self, data: bytes | None) -> int:
+        # The second half is for the messages that cannot be held back.
+        return _room_for(data) * (2 if self.saves == "each" else 1)
+
+    def is_out_of_room(self, data: bytes | None) -> bool:
+        """Return whether a new snapshot would replace the latest one."""
+        return len(self.gate.unsaved) >= self._room(data)
+
+    # The alarm.
+
+    @property
+    def alarm_time(self) -> float | None:
+        """The time for which the user has set the alarm."""
+        return self.alarm.at if self.attempt is None else self.attempt.due
+
+    def set_alarm(self, at: float | None) -> None:
+        """Replace the alarm. As with the state, what ``init`` sets counts only for a new key."""
+        if self.phase != "starting" or self.is_new:
+            self.alarm = Alarm(at)
+            self.attempt = None
+
+    def is_alarm_due(self, wall: float) -> bool:
+        """Return whether an attempt must begin. A process that moves leaves it to its successor."""
+        is_time = self.alarm.at is not None and self.alarm.at <= wall
+        return is_time and self.attempt is None and not self.is_moving
+
+    def begin_attempt(
+        self, data: bytes | None, digest: bytes | None, wall: float, draw: float
+    ) -> Waiters:
+        """Take a snapshot with the alarm's next attempt. ``draw`` is random, from 0 to 1."""
+        attempts = self.alarm.failures + 1
+        self.attempt = Attempt(self.alarm.at)
+        self.alarm = Alarm(wall + ALARM_PAUSES.pause(attempts, draw), attempts)
+        return self.record(data, digest) + self.gate.enter([self.attempt])
+
+    def ring(self, attempt: Attempt) -> bool:
+        """Return whether the handler runs for an attempt that has passed the gate."""
+        if attempt is not self.attempt:
+            return False
+        self.set_alarm(None)
+        return True
+
+    # Saving.
+
+    def next_save(self) -> Snapshot:
+        """Return the snapshot to write. There must be one."""
+        return self.gate.unsaved[0 if self.saves == "each" or self.saves_oldest_first else -1]
+
+    def saved(self, snapshot: Snapshot) -> Waiters:
+        """Note a successful save."""
+        self._on("saved")
+        passing = self.gate.open_up_to(snapshot)
+        self.pause = 0.0
+        self.rejection = None
+        self.must_check_row = False
+        self.saves_oldest_first &= bool(self.gate.unsaved)
+        return passing
+
+    def failed(self) -> None:
+        """Note that the store is away. The save is repeated after ``pause``."""
+        self._on("failed")
+        self.pause = SAVE_PAUSES.after(self.pause)
+        self.rejection = None
+
+    def rejected(
+        self, now: float, others_saved_at: float, is_waiting: Callable[[Any], bool]
+    ) -> bool:
+        """Note that a save has failed while the store can be read; return whether to give up.
+
+        ``others_saved_at`` is when another key was last saved before this save began.
+        """
+        rejection = self.rejection or Rejection(now)
+        self.failed()
+        self.rejection = rejection
+        self.saves_oldest_first |= self.saves == "shared"
+        if others_saved_at > rejection.since:
+            rejection.others_saved_since = min(rejection.others_saved_since, others_saved_at)
+        if others_saved_at >= rejection.others_saved_since + PATIENCE:
+            return True
+        return self.are_all_awaited and not any(map(is_waiting, self.gate.waiters()))
+
+    @property
+    def are_all_awaited(self) -> bool:
+        """True if no unsaved change has been answered, or comes from a cast."""
+        return all(one.is_awaited for one in self.gate.unsaved)
+
+    def refused(self, snapshot: Snapshot) -> bool:
+        """Note that a snapshot will never be saved; return whether an earlier one may be."""
+        self.saves_oldest_first = True
+        if snapshot is self.gate.unsaved[0]:
+            self.drop_changes()
+        return bool(self.gate.unsaved)
+
+    def drop_changes(self) -> bool:
+        """Give up the snapshots; return whether they had more than the attempt of an alarm."""
+        gate = self.gate
+        dropped, gate.unsaved = gate.unsaved, []
+        return any(one.digest != gate.saved_digest or not one.alarm.failures for one in dropped)
+
+    # The end.
+
+    def stop(self, ending: Ending) -> None:
+        Life.stop(self, "deletion" if ending == "graceful" and self.deletes_itself else ending)
+        self.attempt = None
+        if not self.keeps_last_changes:
+            self.replies = []
+
+    @property
+    def keeps_last_changes(self) -> bool:
+        """True if the state with which the process stops is saved."""
+        return self.ending in ("graceful", "deletion")
+
+    def take_waiters(self) -> Waiters:
+        """Remove all that waits, and return it."""
+        replies, self.replies = self.replies, []
+        return self.gate.take_waiters() + replies
+
+    def removed(self) -> Waiters:
+        """Note that the row is deleted."""
+        waiters = self.take_waiters()
+        self.drop_changes()
+        return waiters
+
+
+def _room_for(data: bytes | None) -> int:
+    """Return how many snapshots of this size are kept."""
+    return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))

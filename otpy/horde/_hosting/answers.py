@@ -1,0 +1,219 @@
+"""A server's answers to searches: where a key runs, who knows that, or why its asker must wait.
+
+The server starts a missing key of its own shards. ``_routing/_machines/search.py`` lists the
+answers.
+"""
+
+from contextlib import suppress
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.distribution.codec import DecodeError, decode
+from otpy.horde._children._machines.entries import Entry
+from otpy.horde._children.starting import add_child, add_encoded
+from otpy.horde._hosting._machines.life import Reason
+from otpy.horde._hosting.askers import ENDED, Asker, failed_start
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.host import KeyHost
+from otpy.horde._hosting.start import encoded_spec, key_spec
+from otpy.horde._key_values import IGNORED
+from otpy.horde._routing._machines.search import (
+    ABSENT,
+    CRASHED,
+    NO_ANSWER,
+    STARTING,
+    Answer,
+    Start,
+    tick_interval,
+)
+from otpy.runtime.process_state import From
+from otpy.terms.errors import CallExit, ChildError, StartError, StoreError
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import SHUTDOWN
+from otpy.terms.values import is_tuple
+
+ANSWER_TIME = 1.0  # seconds after which an asker is told why it waits
+LASTING_REFUSALS = ("max_children", "not_a_member")  # callers do not wait for these to pass
+TICK = ("$askers",)
+
+
+class Answers:
+    """The questions to one server, whose process calls all methods."""
+
+    def __init__(self, host: KeyHost) -> None:
+        self.host = host
+        self.horde = host.horde
+        self.node = host.node
+        self.askers = host.askers
+        self.adders: dict[Ref, bytes] = {}  # the processes that add keys with entries
+        self.adding: set[bytes] = set()
+        self.is_ticking = False
+
+    def ask(self, from_: From, identity: bytes, dead: Pid | None, start: Start) -> None:
+        """Handle a question."""
+        asker = Asker(from_, dead, start, self.node.clock.now())
+        self.askers.setdefault(identity, []).append(asker)
+        self.check(identity)
+        self._arm()
+
+    def tick(self) -> None:
+        """Check all keys again, and tell those who have waited for long why they do."""
+        self.is_ticking = False
+        long_ago = self.node.clock.now() - ANSWER_TIME
+        for identity in list(self.askers):
+            why = self.check(identity)
+            self.askers.answer(identity, ("pending", why), lambda one: one.since <= long_ago)
+        self._arm()
+
+    def _arm(self) -> None:
+        if self.askers and not self.is_ticking:
+            self.is_ticking = True
+            process.send_after(self.horde.pid, TICK, tick_interval(len(self.askers)))
+
+    def close(self) -> None:
+        """Answer all, because the server ends."""
+        for identity in list(self.askers):
+            self.askers.answer(identity, NO_ANSWER)
+
+    def check(self, identity: bytes) -> str:
+        """Answer those who wait for a key as far as possible; return why the others wait."""
+        children = self.horde.children
+        if identity not in self.askers:
+            return STARTING
+        if children.is_listed(identity):
+            return self._check_entry(identity, children.entries[identity][1])
+        if any(one.has_seen_failure for one in self.askers[identity]):
+            # The key was stopped in its pause. A caller that has given up must not start it again.
+            self.askers.answer(identity, ("pending", STARTING), lambda one: one.has_seen_failure)
+            return self.check(identity)
+        local = self.host.local_keys.get(identity)
+        if local is None:
+            return self._check_shard(identity)
+        if local.started_as in self.node.procs and not local.is_dismissed:
+            self.askers.found(identity, local.started_as)
+        return STARTING
+
+    def _check_entry(self, identity: bytes, entry: Entry) -> str:
+        if entry.facts.failure is not None:
+            self._end_pause(identity)
+        if entry.state == "given_up" and identity in self.askers:
+            return self._check_shard(identity)
+        if entry.owner is None:
+            return "no node has taken it over" + (", or can read it" if entry.declined else "")
+        if entry.owner not in self.horde.members():
+            return f"its node {entry.owner.node} is out of reach"
+        if entry.state == "running":
+            self.askers.found(identity, entry.pid)
+            return "its process has ended, and is not back yet"
+        if entry.facts.failure is not None:
+            for one in self.askers.get(identity, ()):
+                one.has_seen_failure = one.start != "deletion"
+            return f"its process fails on {entry.owner.node}: {entry.facts.failure}"
+        return f"its process is starting on {entry.owner.node}"
+
+    def _end_pause(self, identity: bytes) -> None:
+        """End a failing key for ``horde.stop``. ``horde.delete`` starts it anew, but only once."""
+        starts = {one.start for one in self.askers[identity]}
+        if "deletion" in starts or starts == {False}:
+            gen_server.cast(self.horde.pid, ("abandon", identity))
+        crashed = "failed", ENDED, CRASHED
+        self.askers.answer(identity, crashed, lambda x: x.start == "deletion" and x.has_had_start)
+
+    def _check_shard(self, identity: bytes) -> str:
+        """Handle a key that has no process here, and no entry that names another node."""
+        horde = self.horde
+        directory = horde.directory
+        is_resting = identity in horde.resting
+        hosts = directory.hosts(identity)
+        server = hosts[0] if hosts else horde.pid if is_resting else directory.owner(identity)
+        if server is None or (server == horde.pid and self.host.server.may != "start"):
+            if not horde.liveness.has_quorum():
+                return "the horde refuses it: quorum_not_met"
+            return "no node takes keys at present"
+        if server != horde.pid:
+            if server not in horde.members():
+                return f"the node {server.node}, which may have it, is out of reach"
+            self.askers.answer(identity, ("ask", server, [*directory.servers]))
+        elif is_resting:
+            self.host.wake(identity)
+        elif not directory.is_ready(identity, self.node.clock.now()):
+            nodes = ", ".join(sorted(one.node for one in directory.awaited(identity)))
+            return f"{nodes} must first say whether the key runs there" if nodes else STARTING
+        elif identity not in self.adding:
+            self._start(identity)
+        return STARTING
+
+    # Keys that have no process anywhere.
+
+    def _reason(self, askers: list[Asker]) -> Reason | None:
+        """Return why a key starts, or None if it does not."""
+        starts = [one.start for one in askers]
+        if True in starts:
+            return "request"
+        if self.horde.storage.queue is None:  # no key has a row
+            return None
+        return "deletion" if "deletion" in starts else "alarm" if "alarm" in starts else None
+
+    def _start(self, identity: bytes) -> None:
+        askers = self.askers[identity]
+        reason = self._reason(askers)
+        if reason is None:
+            self.askers.answer(identity, ABSENT)
+            return
+        if any(one.has_had_start for one in askers):
+            self.askers.ended_at_once(identity)
+            return
+        for one in askers:
+            one.has_had_start = bool(one.start)
+        if not (self.horde.needs_entries or self.horde.children.is_listed(identity)):
+            with suppress(DecodeError):
+                child = decode(identity)
+                if not self.host.class_of(child).needs_entry:
+                    self.host.start(identity, child, reason)
+                    return
+        _, ref = process.spawn_monitor(_add, self.horde, identity, reason, green=True)
+        self.adders[ref] = identity
+        self.adding.add(identity)
+
+    def added(self, ref: Ref, reason: Any) -> None:
+        """Handle the end of a process that has added a key."""
+        identity = self.adders.pop(ref)
+        self.adding.discard(identity)
+        has_answer = is_tuple(reason) and reason[:1] == (SHUTDOWN,)
+        answer = reason[1] if has_answer else failed_start(reason)
+        if answer == ABSENT:
+            self.askers.has_no_row(identity)
+        elif answer is not None:
+            self.askers.answer(identity, answer)
+        elif not self.horde.children.is_listed(identity):
+            self.askers.ended_at_once(identity)
+        self.check(identity)
+
+
+def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
+    """Add a key with an entry. The exit reason has the answer, or None if the key has started."""
+    answer: Answer | None = None
+    try:
+        # An entry does not say why its key starts, so the process cannot check this itself.
+        if reason != "request" and not horde.storage.has_row(identity):
+            answer = ABSENT
+        elif _add_entry(horde, identity) is None:
+            answer = failed_start(IGNORED)
+    except StoreError as error:
+        answer = "failed", str(error), None
+    except StartError as error:
+        answer = failed_start(error.reason)
+    except ChildError as error:
+        lasts = error.reason in LASTING_REFUSALS
+        answer = "failed", f"the horde refuses it: {error}", error.reason if lasts else None
+    except CallExit:
+        pass  # the server has stopped
+    process.exit((SHUTDOWN, answer))
+
+
+def _add_entry(horde: Horde, identity: bytes) -> Pid | None:
+    try:
+        child = decode(identity)
+    except DecodeError:  # this node declines the entry, and another one takes it
+        return add_encoded(horde, identity, encoded_spec(horde.name, identity)[0])
+    return add_child(horde, key_spec(horde.name, child, child), None, None, identity)

@@ -1,0 +1,68 @@
+"""The option ``max_running_keys``: the saved keys that were used least recently stop.
+
+A request only notes its time in the process. So the server sorts the keys now and then, and skips
+those of its list that have had a request since.
+"""
+
+from collections.abc import Iterator
+from math import inf
+
+from otpy.crdt._machines.replicated_map import Key
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._hosting.loop import KeyLoop, loop_of
+from otpy.runtime.node import Node
+
+SORT_PAUSE_PER_KEY = 1e-5  # seconds between two sorts, so that they take a small share of the time
+
+
+class Eviction:
+    """The limit of one server, whose process calls all methods."""
+
+    def __init__(self, node: Node, keys: dict[Key, LocalKey], limit: int | None) -> None:
+        self.node = node
+        self.keys = keys
+        self.limit = inf if limit is None else limit
+        self.stopping: set[Key] = set()  # keys that were asked to stop since the last tick
+        self.oldest: list[tuple[float, Key]] = []  # the oldest one is last
+        self.sorts_at = 0.0
+
+    @property
+    def excess(self) -> float:
+        """The number of keys above the limit."""
+        return len(self.keys) - len(self.stopping) - self.limit
+
+    @property
+    def is_full(self) -> bool:
+        """True if one more key would exceed the limit."""
+        return self.excess >= 0
+
+    def tick(self) -> None:
+        """Ask again, because keys that had work may have none now."""
+        self.stopping.clear()
+        self.check()
+
+    def check(self) -> None:
+        """Ask keys to stop until the others are within the limit."""
+        now = self.node.clock.now()  # read once, so that even a slow pass is not repeated
+        while self.excess > 0:
+            if not self.oldest:
+                if now < self.sorts_at:
+                    return
+                self.sorts_at = now + len(self.keys) * SORT_PAUSE_PER_KEY
+                self.oldest = sorted(self._uses(), reverse=True)
+                continue
+            used, key = self.oldest.pop()
+            loop = self._loop(key)
+            if loop is not None and loop.last_request == used and loop.evict():
+                self.stopping.add(key)
+
+    def _uses(self) -> Iterator[tuple[float, Key]]:
+        for key in self.keys:
+            if key not in self.stopping and (loop := self._loop(key)) is not None:
+                yield loop.last_request, key
+
+    def _loop(self, key: Key) -> KeyLoop | None:
+        local = self.keys.get(key)
+        return (
+            None if local is None or local.saving is None else loop_of(self.node, local.started_as)
+        )

@@ -1,0 +1,113 @@
+"""The gateway of a node that runs hordes: the address at which any node asks about their keys.
+
+It runs searches for routers, lists keys, and queries the table for nodes that lack it. If this node
+does not run the horde, it answers ``("elsewhere", None)``.
+"""
+
+from collections.abc import Callable
+from operator import methodcaller
+from typing import Any, NamedTuple
+
+from otpy import gen_server, process
+from otpy.behaviours._departure import Departures
+from otpy.behaviours._internal_server import InternalServer, as_request
+from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.distribution._outdated import refusal
+from otpy.gen_server import reply
+from otpy.horde._hosting.horde import Horde, Hordes
+from otpy.horde._hosting.listing import keys_here
+from otpy.horde._hosting.loop import loop_of
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._routing._machines.search import NO_ANSWER, Search
+from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.table import Table
+from otpy.runtime._current import current
+from otpy.runtime.process_state import From
+from otpy.terms.errors import StoreError
+from otpy.terms.messages import Response
+from otpy.terms.pid import Pid, Ref
+
+ELSEWHERE = ("elsewhere", None)
+
+
+class Errand(NamedTuple):
+    """A search for a router."""
+
+    router: From
+    search: Search
+    owners: list[Pid] | None  # the owners of shards, if the router wants to learn them
+
+
+Errands = dict[Ref, Errand]  # by the request to a server
+
+
+class Gateway(InternalServer[Errands]):
+    """The gateway."""
+
+    log = LOG
+    title = "Horde.Gateway"
+
+    def init(self, arg: None) -> Any:
+        node = current().node
+        node.own(Departures).hook(node)  # so that all routers learn of the ends of its processes
+        return Ok(Errands())
+
+    def handle_call(self, request: Any, from_: From, state: Errands) -> Any:
+        match as_request(request):
+            case (str("locate"), str() as name, bytes() as identity, dead, start, learns, *_):
+                if (horde := _hosted(name)) is None:
+                    return Reply(ELSEWHERE)
+                owners = [*horde.directory.servers] if learns else None
+                _go_on(state, Errand(from_, Search(horde.pid, identity, dead, start), owners))
+            case (str("locate"), *_):  # from an outdated node, which shows this cause
+                return Reply(("elsewhere", refusal(from_.pid.node, "a horde")))
+            case (str("keys"), str() as name, bool() as with_pids, *_):
+                return Reply(keys_here(current().node, name, with_pids))
+            case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
+                if (horde := _hosted(name)) is None:
+                    return Reply(ELSEWHERE)
+                if (queue := horde.storage.queue) is None:
+                    return Reply(("no_store", None))
+                process.spawn(_query, queue, methodcaller(method, *arguments), from_, green=True)
+            case _:
+                return super().handle_call(request, from_, state)
+        return NoReply()
+
+    def handle_cast(self, request: Any, state: Errands) -> Any:
+        match as_request(request):
+            case (str("overflow"), Pid() as pid, *_):
+                if (loop := loop_of(current().node, pid)) is not None:
+                    loop.overflow()
+                return None
+            case _:
+                return super().handle_cast(request, state)
+
+    def handle_info(self, message: Any, state: Errands) -> Any:
+        if not (isinstance(message, Response) and message.ref in state):
+            return super().handle_info(message, state)
+        errand = state.pop(message.ref)
+        errand.search.answered(message.value if message.ok else NO_ANSWER)
+        _go_on(state, errand)
+        return None
+
+
+def _hosted(name: str) -> Horde | None:
+    horde = current().node.own(Hordes).table.get(name)
+    return horde if horde is not None and horde.takes_questions else None
+
+
+def _go_on(errands: Errands, errand: Errand) -> None:
+    search = errand.search
+    if search.server is not None:
+        errands[gen_server.send_request(search.server, search.question).ref] = errand
+    elif search.answer[0] == "found" and errand.owners is not None:
+        reply(errand.router, (*search.answer, errand.owners))
+    else:
+        reply(errand.router, search.answer)
+
+
+def _query(queue: TableQueue, query: Callable[[Table], Any], from_: From) -> None:
+    try:
+        reply(from_, ("done", queue.query(query)))
+    except StoreError as error:
+        reply(from_, ("failed", str(error)))

@@ -1,0 +1,60 @@
+"""A reply that waits for a save. It may be part of the state, so later messages need a copy."""
+
+from copy import deepcopy
+from typing import Any
+
+from otpy.behaviours._later_replies import answer_later
+from otpy.distribution.codec import encode
+from otpy.runtime.process_state import From, Process
+from otpy.terms.errors import NotSendable
+from otpy.terms.values import is_hashable
+
+IMMUTABLE = (type(None), bool, int, float, str, bytes)
+
+
+class HeldReply:
+    """The reply to one call."""
+
+    __slots__ = ("_constant", "_value", "from_", "is_detached")
+
+    def __init__(self, from_: From, value: Any) -> None:
+        self.from_ = from_
+        self.is_detached = type(value) in IMMUTABLE
+        self._value = value
+        # A hashable original and its bytes. Its caller may compare it by identity.
+        self._constant: tuple[Any, bytes] | None = None
+
+    def detach(self) -> bool:
+        """Copy the value if it can be sent; return whether the state can no longer change it."""
+        if self.is_detached:
+            return True
+        original = self._value
+        try:
+            data = encode(original)
+            self._value = deepcopy(original)
+        except Exception:  # noqa: BLE001 - copying may run user code
+            return False
+        if self._value is not original and is_hashable(original):
+            self._constant = original, data
+        self.is_detached = True
+        return True
+
+    def value(self) -> Any:
+        """Return what the caller gets. A constant keeps its identity unless it has changed."""
+        if self._constant is None:
+            return self._value
+        original, data = self._constant
+        try:
+            return original if encode(original) == data else self._value
+        except NotSendable:
+            return self._value
+
+    def send(self, me: Process) -> None:
+        """Answer the call."""
+        answer_later(me, self.from_, True, self.value())
+
+    def is_wanted(self, me: Process) -> bool:
+        """Return whether the caller has not given up on its call to ``me``."""
+        ref = self.from_.ref
+        is_open = me.handling == self.from_ or ref in (me.deferred or ())
+        return is_open and ref not in (me.cancelled or ())

@@ -1,0 +1,86 @@
+"""A horde with its keys on one node: the data that all processes of the node may read."""
+
+import threading
+from collections import OrderedDict, deque
+from dataclasses import dataclass, field
+from weakref import WeakValueDictionary
+
+from otpy.horde._children.member import Member, Name, Options
+from otpy.horde._hosting._machines.key_rows import KeyRows, Moved
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._key_values import is_identity
+from otpy.horde._routing._machines.directory import Directory
+from otpy.horde._storage.shared import Storage
+from otpy.horde._storage.table import Table
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import NotRegistered
+from otpy.terms.names import local_key
+from otpy.terms.pid import Pid
+from otpy.terms.texts import shown
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyOptions:
+    """The checked options of a dynamic supervisor that apply only to keys."""
+
+    idle_timeout: float | None
+    save_interval: float | None
+    share_saves: bool
+    table: Table | None = field(repr=False)
+    store_concurrency: int
+    max_running_keys: int | None
+    recover_keys: bool
+
+
+class Horde(Member):
+    """The shared data of one server."""
+
+    def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
+        super().__init__(options, me, is_identity)
+        self.key_options = key_options
+        # The keys on this node that have no entry: see ``host.py``.
+        self.keys = keys = dict[bytes, LocalKey]()
+        self.resting = resting = OrderedDict[bytes, Moved]()
+        self.directory = Directory(
+            me.pid, self.replica.map, lambda: [*keys, *resting], self.liveness.timeout
+        )
+        self.rows = KeyRows(self.replica.map)
+        self.has_keys = False  # True once any node may have such a key
+        self.places_each_key = options.distribution != "hash" or options.max_children is not None
+        self.is_stranded = False  # True while no node that ``set_members`` names is within reach
+        self.storage = Storage(me, self.liveness, key_options.table, key_options.store_concurrency)
+        self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
+        self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
+        self.task_replies_lock = threading.RLock()
+
+    @property
+    def needs_entries(self) -> bool:
+        """True if each key must have an entry."""
+        return self.places_each_key or self.is_stranded
+
+    @property
+    def takes_questions(self) -> bool:
+        """True until the server begins to stop."""
+        return not self.is_leaving and self.pid in self.node.procs
+
+    def server_for(self, identity: bytes) -> Pid:
+        """Return the server at which the search for a key begins."""
+        self.has_keys = True  # for a listing right after this request
+        is_known_here = identity in self.keys or self.children.is_listed(identity)
+        return self.pid if is_known_here else self.directory.owner(identity) or self.pid
+
+
+class Hordes:
+    """The dynamic supervisors of hordes on one node."""
+
+    def __init__(self) -> None:
+        self.table: WeakValueDictionary[str, Horde] = WeakValueDictionary()
+
+
+def find(node: Node, name: Name) -> Horde:
+    """Return the supervisor with this name. Raises ``NotRegistered``."""
+    found = node.own(Hordes).table.get(name if type(name) is str else local_key(name))
+    if found is None or found.pid not in node.procs:
+        raise NotRegistered(f"unknown horde.dynamic_supervisor: {shown(name)}")
+    return found

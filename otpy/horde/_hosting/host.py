@@ -1,0 +1,422 @@
+"""The keys that a horde's server has on its own node: their starts, their ends and their moves.
+
+A key is a child like those of ``start_child``, but it gets their costly parts only when it needs
+them. Until then it is one process, linked to the server.
+
+| part | when a key gets it |
+|---|---|
+| a runner | its class has a name or code for its start; it is to be restarted |
+| an entry on all nodes | it keeps failing, holds a name of a registry, or is slow to stop |
+| both, from its start | the horde places or counts each child |
+| an entry, until it moves | no node takes keys, so that its shard has no owner |
+
+A key that has moved here *rests* until a request needs it or its turn to start comes.
+"""
+
+import logging
+from collections import OrderedDict
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from otpy import process
+from otpy.behaviours._children import ended_badly, note_end, note_start, report
+from otpy.behaviours._machines.supervision import Child, is_demotion
+from otpy.crdt._machines.replicated_map import Key
+from otpy.distribution.codec import DecodeError, decode, decode_exact
+from otpy.horde._children import events
+from otpy.horde._children._machines.entries import name_epoch
+from otpy.horde._children.move import Move
+from otpy.horde._children.supervision import Supervision
+from otpy.horde._hosting._machines.key_rows import Moved
+from otpy.horde._hosting._machines.life import Reason
+from otpy.horde._hosting.askers import Askers
+from otpy.horde._hosting.eviction import Eviction
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._hosting.start import KeyClass, encoded_spec, start_directly
+from otpy.horde._key_values import LOAD_FAILED, KeyedChild
+from otpy.horde._routing.router import router
+from otpy.runtime._current import current
+from otpy.terms.errors import ReceiveTimeout, StartError
+from otpy.terms.messages import Down
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL, SHUTDOWN
+from otpy.terms.values import same
+
+AT_ONCE = 50  # keys that are started or entered before the server reads its mailbox again
+WAKE_INTERVAL = 0.05  # seconds between two such batches of resting keys that are not urgent
+OUTAGE_PAUSE = 1.0  # seconds between them while the store fails
+WAKE = ("$wake",)
+TOO_LATE = "it had been taken over before its hand-off arrived"
+
+
+class KeyHost:
+    """The keys of one server, whose process calls all methods."""
+
+    def __init__(self, server: Supervision, horde: Horde) -> None:
+        self.server = server
+        self.horde = horde
+        self.me = current()
+        self.node = horde.node
+        self.keys = horde.keys
+        self.resting = horde.resting
+        self.rows = horde.rows
+        self.local_keys: dict[Key, LocalKey] = {}  # with and without an entry
+        self.without_runner: dict[Pid, LocalKey] = {}
+        self.askers = Askers()
+        self.classes: dict[type, KeyClass] = {}
+        self.urgent: OrderedDict[bytes, None] = OrderedDict()  # resting keys that must not wait
+        self.wakes_at = 0.0  # when the next of the other ones may start
+        self.failed_loads = 0  # since the last batch of those
+        self.eviction = Eviction(self.node, self.local_keys, horde.key_options.max_running_keys)
+        self.has_had_keys = False
+
+    def has(self, identity: bytes) -> bool:
+        """Return whether a key runs or rests here, or has an entry on any node."""
+        is_here = identity in self.local_keys or identity in self.resting
+        return is_here or self.horde.children.is_listed(identity)
+
+    def class_of(self, child: KeyedChild) -> KeyClass:
+        """Return what the keys of a class have in common."""
+        known = self.classes.get(child[0])
+        if known is None:
+            known = self.classes[child[0]] = KeyClass.of(self.horde.name, child[0])
+        return known
+
+    def inspected(self) -> Iterator[Child]:
+        """Return the keys without a runner, for the inspection of the tree."""
+        return (_as_child(one) for one in list(self.without_runner.values()) if not one.starting)
+
+    # Starting.
+
+    def start(
+        self, identity: bytes, child: KeyedChild, reason: Reason, moved: Moved | None = None
+    ) -> None:
+        """Start a key. Raises ``DecodeError`` for a hand-off that this node cannot read."""
+        of_class = self.class_of(child)
+        data = None if moved is None else moved.data
+        born = self.node.clock.wall()
+        local = LocalKey(
+            key=identity,
+            identity=identity,
+            spec=of_class.spec_of(child),
+            table=self.horde.children,
+            name_epoch=name_epoch(identity, self.me.pid.node, born),
+            data=data,
+            handed_over=None if data is None else decode_exact(data),
+            born=born,
+            reason=reason,
+            starts_on_thread=of_class.starts_on_thread,
+            has_had_row=self.rows.active.get(identity, False),
+        )
+        self.keys[identity] = local
+        self.local_keys[identity] = local
+        self.server.local_children[identity] = local
+        if not self.has_had_keys:
+            self._prepare_for_keys()
+        if moved is not None and moved.origin is not None:
+            events.taken_over(self.horde, local.spec, *moved.origin)
+        try:
+            if of_class.needs_runner:
+                self.server.start_runner(local, self._must_start(local))
+            else:
+                local.pid = start_directly(self.me, self.horde, local)
+                self.without_runner[local.pid] = local
+        except (StartError, TypeError) as error:  # there is no thread, or the class is abstract
+            if moved is None:
+                self.not_started(local, getattr(error, "reason", str(error)))
+            else:
+                self.server.forget(identity)
+                self._leave_to_horde(moved)
+
+    def _prepare_for_keys(self) -> None:
+        self.has_had_keys = True
+        arguments = self.horde.pid, self.without_runner, self.server.rules.longest_stop
+        self.node.make("kernel", _kill_orphans, arguments).start()
+        router(self.node)  # so that a stop of the node waits for casts from ``terminate``
+
+    def _must_start(self, local: LocalKey) -> bool:
+        """Return whether a failed start is repeated, because giving up would lose something."""
+        return local.data is not None or local.identity in self.rows.active
+
+    def started(self, local: LocalKey, pid: Pid) -> bool:
+        """Handle the start of a key; return whether other nodes must learn of it."""
+        local.started_as = pid
+        if local.runner is None:
+            move = self.server.moves.all.get(local.key)
+            if move is None or not move.killed:  # else the hand-off moves on
+                local.data = None
+            if self.node.events.handlers.get("child_started"):
+                child = _as_child(local, starts=0)
+                note_start(self.me, child, pid, child.since)
+        self.eviction.check()
+        if local.names:
+            self.enter(local)  # an entry keeps its names reserved while it moves
+        return local.identity not in self.keys or self.update_row(local)
+
+    def update_row(self, local: LocalKey) -> bool:
+        """Say in the map whether a key outlives this node; return whether that is a change."""
+        if self.horde.key_options.recover_keys or local.spec.restart != "temporary":
+            return self.rows.set_active(local.identity, local.has_had_row)
+        return self.rows.clear_active(local.identity)
+
+    def tick(self) -> None:
+        """Do what is due once a second."""
+        self.eviction.tick()
+        while self.horde.newly_stored:
+            local = self.keys.get(self.horde.newly_stored.popleft())
+            if local is not None and local.identity in self.rows.active:
+                self.update_row(local)
+
+    def _start_failed(self, local: LocalKey, exit_reason: Any) -> None:
+        """Handle a key without a runner that has ended before the end of its ``init``."""
+        error = exit_reason if local.start_error is None else local.start_error
+        is_hopeless = local.after_failed_restart(error) == "finish"
+        if local.is_dismissed or is_hopeless or not self._must_start(local):
+            self.not_started(local, error)
+        elif local.data is None and same(exit_reason, (SHUTDOWN, LOAD_FAILED)):
+            self._wait_for_store(local, error)
+        else:
+            local.pid = None
+            local.handed_over = local.data and decode_exact(local.data)
+            self.server.start_runner(local, True)
+
+    def _wait_for_store(self, local: LocalKey, error: Any) -> None:
+        """Let a key rest again. In an outage, runners and entries for all would be too many."""
+        identity = local.identity
+        is_stopped = any(not one.start for one in self.askers.get(identity, ()))
+        if is_stopped or identity not in self.keys:
+            self.not_started(local, error)
+            return
+        del self.keys[identity]  # first, so that the directory keeps it here
+        self.server.forget(identity)
+        self.resting[identity] = Moved(identity, None, False, None)
+        self.failed_loads += 1
+        self.askers.start_failed(identity, error)
+
+    def enter(self, local: LocalKey) -> None:
+        """Give a key its entry, unless it has one. It keeps that until it ends or moves."""
+        children = self.horde.children
+        identity = local.identity
+        if identity not in self.keys or local.is_dismissed or children.is_listed(identity):
+            return
+        children.adopt(identity, *encoded_spec(self.horde.name, identity), local.born, local.data)
+        children.local[identity] = identity in self.server.moves.all
+        if local.started_as is not None:
+            children.started(identity, local.started_as, tuple(x.claim for x in local.names))
+        self.rows.clear_active(identity)
+        self._release(identity)
+
+    def enter_some(self) -> bool:
+        """Give some keys their entries, because all need one; return whether more are left."""
+        keys = (x for x in self.keys.values() if x.started_as is not None and not x.is_dismissed)
+        batch = list(islice(keys, AT_ONCE))
+        for local in batch:
+            self.enter(local)
+        return len(batch) == AT_ONCE
+
+    # Ending.
+
+    def exited(self, pid: Pid, reason: Any) -> None:
+        """Handle the end of a key that has no runner."""
+        local = self.without_runner.pop(pid)
+        if self.server.moves.ended_without_runner(local.key, reason):
+            return
+        if local.started_as is None:
+            self._start_failed(local, reason)
+            return
+        restarts = local.wants_restart(reason) or is_demotion(reason)
+        if not local.is_dismissed and (restarts or local.left_behind() is not None):
+            self.server.start_runner(local, True, (reason,))
+            return
+        child = _as_child(local)
+        note_end(child, reason)
+        if ended_badly(child, reason):
+            report(child, "child_terminated", reason, "terminated")
+        self.finished(local)
+
+    def finished(self, local: LocalKey) -> None:
+        """Forget a key that has ended and is not restarted."""
+        if local.identity not in self.keys:
+            self.horde.children.finished(local.key)
+        self.server.forget(local.key)
+        if not local.is_dismissed:  # else the key goes on elsewhere
+            self.rows.clear_active(local.identity)
+
+    def not_started(self, local: LocalKey, error: Any) -> None:
+        """Forget a key that did not start, and tell its askers."""
+        self.finished(local)
+        if local.is_dismissed:
+            return
+        if local.is_absent:
+            self.askers.has_no_row(local.identity)
+        else:
+            self.askers.start_failed(local.identity, error)
+
+    def forgotten(self, key: Key) -> None:
+        """Forget a child that the server has forgotten, if it is a key."""
+        local = self.local_keys.pop(key, None)
+        self.eviction.stopping.discard(key)
+        if local is not None and local.identity in self.keys:
+            self._release(local.identity)
+
+    def _release(self, identity: bytes) -> None:
+        """Note that a key is no longer among those that run or rest here without an entry."""
+        self.keys.pop(identity, None)
+        self.resting.pop(identity, None)
+        self.horde.directory.left.append(identity)
+        if identity in self.askers or identity in self.horde.children.entries:
+            self.server.changed[identity] = None
+
+    def give_way(self, identity: bytes, node: str, winner: Pid | None) -> None:
+        """Drop this node's copy of a key, because the one on ``node`` counts."""
+        local = self.keys.get(identity)
+        if (moved := self.resting.get(identity)) is not None:
+            self.drop(moved)
+            self._release(identity)
+        elif local is not None and not local.is_dismissed and identity not in self.server.moves.all:
+            local.winner = winner
+            self.server.dismiss_copy(local, node)
+
+    def drop(self, moved: Moved) -> None:
+        """Report a key that has moved here in vain."""
+        if moved.data is not None:
+            self.server.reports.lost(moved.identity, TOO_LATE, logging.WARNING)
+
+    # Moving.
+
+    def moved(self, local: LocalKey, move: Move) -> bool:
+        """Put a key that has stopped for a move into a parcel, unless it needs an entry."""
+        if self.horde.needs_entries:
+            self.enter(local)
+        if local.identity not in self.keys:
+            if not self._may_drop_entry(move):
+                return False
+            self.horde.children.finished(local.key)
+            self.update_row(local)
+        if move.finished:
+            self.finished(local)
+            return True
+        data = move.data
+        why = "stopped" if self.horde.is_leaving else "redistributed"
+        is_unsaved = data is not None and local.saving is not None
+        held_by = self.node.name if move.why == "no_quorum" else None
+        origin = None if held_by else (self.node.name, why)
+        self.rows.pack(Moved(local.identity, data, is_unsaved, origin, held_by))
+        self.server.forget(local.key)
+        return True
+
+    def _may_drop_entry(self, move: Move) -> bool:
+        if self.horde.needs_entries or move.local.names or move.why == "no_quorum":
+            return False
+        entry = self.horde.children.entry(move.local.key)
+        runs_here = entry is not None and entry.owner == self.me.pid and entry.state == "running"
+        # The end of the entry would win against a takeover on the other side of a split.
+        return runs_here and not self.horde.replica.exchange.away
+
+    def pass_on_resting(self) -> None:
+        """Put the resting keys back into parcels, because no key may run here."""
+        held_by = self.node.name if self.server.may == "stop" else None
+        for moved in list(self.resting.values()):
+            self.rows.pack(replace(moved, held_by=held_by))
+            self._release(moved.identity)
+
+    def receive(self, moved: Moved) -> None:
+        """Let a key of a ready shard rest here."""
+        identity = moved.identity
+        directory = self.horde.directory
+        if self.has(identity):
+            self.drop(moved)
+            return
+        self.resting[identity] = moved
+        if moved.is_unsaved or (identity in self.rows.active and self._has_room()):
+            self.urgent[identity] = None
+        if directory.hosts(identity):  # usually its last node, whose release is on the way
+            directory.contested[identity] = None
+
+    def _has_room(self) -> bool:
+        """Return whether one more urgent key stays within ``max_running_keys``."""
+        return self.eviction.excess + len(self.urgent) < 0
+
+    def wake(self, identity: bytes) -> None:
+        """Start a resting key. If that is not for this node to do, leave it to the horde."""
+        moved = self.resting[identity]
+        has_stopped = moved.origin is not None and moved.origin[1] != "node_lost"
+        if not self.horde.needs_entries:
+            with suppress(DecodeError):
+                child = decode(identity)
+                if not self.class_of(child).needs_entry:
+                    self.start(identity, child, "move" if has_stopped else "recovery", moved)
+                    self.resting.pop(identity, None)
+                    return
+        self._leave_to_horde(moved)
+
+    def _leave_to_horde(self, moved: Moved) -> None:
+        identity = moved.identity
+        spec, named = encoded_spec(self.horde.name, identity)
+        origin = moved.origin or (self.node.name, "node_lost")
+        self.horde.children.adopt(identity, spec, named, self.node.clock.wall(), moved.data, origin)
+        self.rows.clear_active(identity)
+        self._release(identity)
+
+    def wake_some(self) -> bool:
+        """Start the next resting keys; return whether more must follow at once."""
+        now = self.node.clock.now()
+        hurries = self.horde.needs_entries
+        batch = [self.urgent.popitem(last=False)[0] for _ in range(min(AT_ONCE, len(self.urgent)))]
+        if self.resting and now >= self.wakes_at:
+            store_fails = 2 * self.failed_loads >= min(AT_ONCE, len(self.resting))
+            self.failed_loads = 0
+            self.wakes_at = now + (OUTAGE_PAUSE if store_fails else WAKE_INTERVAL)
+            process.send_after(self.me.pid, WAKE, self.wakes_at, abs=True)
+            batch += islice(self.resting, AT_ONCE)
+        elif hurries:
+            batch += islice(self.resting, AT_ONCE)
+        count = len(self.resting)
+        for identity in batch:
+            moved = self.resting.get(identity)
+            if moved is None:
+                continue
+            if self.horde.directory.hosts(identity):
+                self.resting.move_to_end(identity)
+            elif self.eviction.is_full and moved.data is None and identity not in self.rows.active:
+                self._release(identity)
+            else:
+                self.wake(identity)
+        return bool(self.urgent) or (hurries and 0 < len(self.resting) < count)
+
+
+def _as_child(local: LocalKey, starts: int = 1) -> Child:
+    spec = local.spec
+    clock = current().node.clock
+    child = Child(spec.id, spec.restart, pid=local.pid, spec=spec, is_one_of_many=True)
+    child.starts = starts
+    child.since = clock.now() - (clock.wall() - local.born)
+    return child
+
+
+def _kill_orphans(server: Pid, keys: dict[Pid, LocalKey], longest: float | None) -> None:
+    """Wait for the end of a server. If it has left keys, kill those that do not stop in time."""
+    now = current().node.clock.now
+    process.monitor(server)
+    process.receive(Down)
+    began = now()
+    limits: list[tuple[float, Pid]] = []
+    for pid, local in list(keys.items()):
+        given = [one for one in (local.spec.shutdown_timeout, longest) if one is not None]
+        if given:
+            limits.append((min(given), pid))
+    for seconds, pid in sorted(limits):
+        ref = process.monitor(pid)
+        try:
+            process.receive(Down, timeout=max(0.0, began + seconds - now()))
+        except ReceiveTimeout:
+            process.demonitor(ref, flush=True)
+            process.exit(pid, KILL)
+            keys[pid].report_loss(
+                "has not stopped in time after its horde, so its unsaved changes are lost"
+            )

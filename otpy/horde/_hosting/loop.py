@@ -1,0 +1,366 @@
+"""The message loop of a key's process: that of a GenServer, with what a key adds to it.
+
+- It acknowledges the casts of routers.
+- It begins with the state that its predecessor handed over.
+- It ends when it has been idle for long enough.
+- When its supervisor stops it, it encodes the state for a successor, in ``handed_off``.
+
+``_machines/life.py`` has its phases, and ``saved_loop.py`` the subclass for keys with a store.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any, NoReturn
+
+from otpy import process
+from otpy.behaviours._server_loop import Loop
+from otpy.behaviours.results import Ignore, Ok, Stop
+from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
+from otpy.horde._children.local_child import ChildLoop, Report, callback
+from otpy.horde._hosting import state_warnings
+from otpy.horde._hosting._machines.life import Ending, Life
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._key_values import DELETED, HAND_OFF, IGNORED, TAKEN, Displaced, Posted, key_text
+from otpy.runtime._mistakes import warn_once
+from otpy.runtime.mailbox import hold, queue_length
+from otpy.runtime.marks import handles_message
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Call, Cast
+from otpy.terms.awaitables import is_awaitable, is_coroutine
+from otpy.terms.errors import NotSendable
+from otpy.terms.messages import Exit, Notice
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name
+from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
+from otpy.terms.values import same, type_of
+
+IDLE = (SHUTDOWN, "idle")
+LONG_IDLE = 5  # multiples of ``idle_timeout`` after which timers that keep a key get a warning
+
+
+class Step(Notice):
+    """A message of the loop to itself."""
+
+    __slots__ = ("step",)
+
+    def __init__(self, step: Callable[[], Any]) -> None:
+        self.step = step
+
+
+class KeyLoop(ChildLoop):
+    """The loop of one key."""
+
+    __slots__ = (
+        "child",
+        "handed_off",
+        "horde",
+        "inherited",
+        "init_reads_state",
+        "is_blank",
+        "is_quick",
+        "last_request",
+        "life",
+        "local",
+        "now",
+        "taken",
+    )
+
+    def __init__(
+        self, horde: Horde, local: LocalKey, life: Life, inherited: tuple[Any, ...], *arguments: Any
+    ) -> None:
+        self.horde = horde
+        self.local = local
+        self.life = life
+        self.child = local.child
+        self.now = horde.storage.now
+        self.last_request = self.now()
+        self.inherited = inherited  # the state to begin with, if there is one
+        self.init_reads_state = False  # True once ``init`` has called ``handed_over``
+        self.is_blank = True  # True while a second process of the key would be no worse
+        self.is_quick = False  # True while a call needs nothing but its callback
+        self.taken: dict[Pid, int] = {}  # the latest cast of each router
+        self.handed_off: bytes | None = None  # empty if a successor needs nothing
+        Loop.__init__(self, *arguments)
+
+    @property
+    def key_text(self) -> str:
+        """The key, which tools and reports show as the name of the process."""
+        return key_text(self.child[1])
+
+    @property
+    def has_hand_off(self) -> bool:
+        """True if the class chooses the part of its state that moves and is saved."""
+        return callback(self, "hand_off") is not None
+
+    def local_child(self) -> LocalKey:
+        return self.local
+
+    def ends_in_order(self, sender: Pid) -> bool:
+        return sender == self.parent
+
+    # The start.
+
+    def handed_over(self, default: Any) -> Any:
+        self.init_reads_state = True
+        return self.inherited[0] if self.inherited else default
+
+    def init_done(self, result: Any) -> Any:
+        inherited, self.inherited = self.inherited, ()
+        given: Ok[Any] = result
+        self.local.has_refused_start = isinstance(result, Stop)
+        if not issubclass(type_of(result), Ok):
+            return Loop.init_done(self, result)
+        self.is_blank = not inherited
+        self.state = inherited[0] if inherited and not self.init_reads_state else given.state
+        if inherited and self.init_reads_state and not self.has_hand_off:
+            state_warnings.check_taken_over(self.horde, self.child[0], inherited[0], self.state)
+        if (timeout := self.horde.key_options.idle_timeout) is not None:
+            self.arm(timeout, self._stop_if_idle)
+        rest = partial(Loop.init_done, self, Ok(self.state, given.timeout, given.continue_))
+        return self._then(self._waiting(self._begin), rest)
+
+    def _begin(self) -> None:
+        """Do what must be done with the first state before the start has succeeded."""
+        self.life.started()
+        self.local.reason = "restart"
+        self._check_state()
+
+    def answer_starter(self, ok: bool, value: Any) -> None:
+        if self.parent != self.horde.pid:
+            return Loop.answer_starter(self, ok, value)
+        self.starter = self.proc.handling = None
+        self.local.starting = False
+        process.send(self.horde.pid, Report(self.local, "started", (value, self.local.names)))
+
+    def quit(self, reason: Any, start_error: Any) -> NoReturn:
+        self.local.start_error = IGNORED if isinstance(start_error, Ignore) else start_error
+        Loop.quit(self, reason, start_error)
+
+    def _is_checked(self) -> bool:
+        # ``hand_off`` may expect to be called only at the end.
+        return state_warnings.is_checked(self.horde, self.child[0]) or self.has_hand_off
+
+    def _check_state(self) -> None:
+        if not self._is_checked():
+            state_warnings.check_movable(self.horde, self.local, self.state)
+
+    # Messages.
+
+    @handles_message
+    def handle(self, item: Any) -> Any:
+        kind = type_of(item)
+        if kind is Call and self.is_quick and not self.special:
+            self.last_request = self.now()
+            return self._call(item)
+        if self.suspended and (kind is Posted or kind is Step or kind is Displaced):
+            return self._hold(item)
+        if kind is Step:
+            return item.step()
+        if kind is Displaced:
+            return self._meet_rival(item)
+        if kind is Exit and self.of_parent(item):  # the server may have been killed
+            return Loop.handle(self, Exit(item.pid, SHUTDOWN))
+        if kind is not Posted and not issubclass(kind, (Call, Cast)):
+            return Loop.handle(self, item)
+        self.last_request = self.now()
+        if not self.life.takes_requests(self.last_request) and self._can_wait(item):
+            return self._hold(item)
+        if kind is Posted and (item := self._take(item)) is None:
+            return None
+        if not self.is_quick:
+            self.life.has_had_request = True
+            self.is_blank = False
+            if not self._is_checked():
+                return self._then(Loop.handle(self, item), self._check_state)
+            self.is_quick = not self.life.is_moving
+        return Loop.handle(self, item)
+
+    def _can_wait(self, request: Any) -> bool:
+        """Return whether a request may be held back, perhaps until the process has ended."""
+        if isinstance(request, Call):
+            # A plain call may be followed by casts of its sender, which would overtake it.
+            return request.from_.tag < 0 or self.life.is_moving
+        return isinstance(request, Posted)  # nobody would send a cast to the pid again
+
+    def _hold(self, item: Any) -> None:
+        hold(self.proc, item)
+        if self.proc.limit is not None:
+            self.proc.limit.settle_held()
+
+    def _take(self, post: Posted) -> Cast | None:
+        """Acknowledge a post; return its cast if that is the next one."""
+        router = post.router
+        taken = self.taken.get(router, 0)
+        limit = self.proc.limit
+        stated = None if limit is None else (limit.size, limit.overflow)
+        if post.body is None:
+            process.send(router, (TAKEN, post.target, taken, True, stated))
+        if post.body is None or post.previous != taken:
+            return None
+        self.taken[router] = post.number
+        process.send(router, (TAKEN, post.target, post.number, False, stated))
+        try:
+            return Cast(decode(post.body))
+        except DecodeError as error:
+            LOG.error("a cast of %s to %s is dropped: %s", router.node, self.local.title, error)
+            return None
+
+    def kept_state(self) -> Any:
+        """Return the part of the state that moves and is saved. This may wait."""
+        hand_off = getattr(self.module, "hand_off", None)
+        if hand_off is None:
+            return self.state
+        kept = hand_off(self.state)
+        return process.await_coroutine(kept) if is_coroutine(kept) else kept
+
+    # The option ``idle_timeout``.
+
+    def _stop_if_idle(self) -> Any:
+        timeout = self.horde.key_options.idle_timeout
+        assert timeout is not None
+        left = self.last_request + timeout - self.now()
+        # Any message restarts the ``timeout=`` of a result, so the next check comes after that.
+        self.arm((left if left > 0 else timeout) + (self.idle_timeout or 0), self._stop_if_idle)
+        if self.now() - self.last_request >= LONG_IDLE * timeout and self._has_timer():
+            warn_once(
+                self.proc.node,
+                f"Timers keep a key of {class_name(self.child[0])} running long past the "
+                f"idle_timeout of the horde {self.horde.name}. For periodic work, give the class "
+                "every= and handle_tick, which let an idle key stop; for a deadline, use "
+                "horde.set_alarm",
+            )
+        return None if left > 0 or self._has_work() else self._stop_idle()
+
+    def _has_timer(self) -> bool:
+        return self.idle_timeout is not None or self.proc.node.timers.has_pending(self.proc.pid)
+
+    def _has_work(self) -> bool:
+        """Return whether the process has a message, owes a reply, or waits for a timer."""
+        return self._has_timer() or bool(queue_length(self.proc) or self.proc.deferred)
+
+    def _stop_idle(self) -> Any:
+        if not self._has_work():
+            self.stop(IDLE, None)
+
+    # Other processes call these.
+
+    def evict(self) -> bool:
+        """Let the process stop as an idle one, unless that loses something; return whether."""
+        return False
+
+    def hurry(self) -> None:
+        """Leave the requests to a successor soon, because the process is about to be stopped."""
+        self.life.hurry(self.now())
+        self.is_quick = False
+
+    def overflow(self) -> None:
+        """End the process because a node has too many casts for it, unless it is about to move."""
+        limit = self.proc.limit
+        if limit is not None and limit.overflow == "exit" and not self.life.is_moving:
+            limit.end()
+
+    # The end.
+
+    def stop(
+        self,
+        reason: Any,
+        item: Any,
+        then: Callable[[], None] | None = None,
+        error: BaseException | None = None,
+    ) -> NoReturn:
+        if self.standby is None:
+            self.life.stop(self._ending(reason, error, has_reply=then is not None))
+        Loop.stop(self, reason, item, then, error)
+
+    def _ending(self, reason: Any, error: BaseException | None, has_reply: bool) -> Ending:
+        if same(reason, DELETED):
+            return "deletion"
+        return "graceful" if has_reply or is_shutdown(reason) else "crash"
+
+    def run_terminate(self, reason: Any) -> Any:
+        if self.proc.term is not None and (reason is IDLE or same(reason, DELETED)):
+            self.proc.term.is_done = True
+        terminate = partial(Loop.run_terminate, self, reason)
+        return self._then(self._waiting(partial(self._finish, reason)), terminate)
+
+    def _finish(self, reason: Any) -> None:
+        """Encode the state if the process ends for a move."""
+        if self.life.is_moving and is_word(reason, SHUTDOWN):
+            self._encode()
+        elif is_shutdown(reason):
+            self._tell_winner()
+        self.life.stopped(has_succeeded=self.life.ending == "deletion")
+
+    def _encode(self) -> None:
+        try:
+            self.handed_off = encode_stored((HAND_OFF, self.kept_state(), None))
+        except NotSendable as error:
+            LOG.error(state_warnings.CANNOT_MOVE, self.local.title, "loses its state", error)
+
+    def _terminate_failed(self, error: BaseException) -> tuple[Any, BaseException]:
+        failure = Loop._terminate_failed(self, error)
+        caller = self.proc.handling
+        if self.life.phase == "deleted" and caller is not None and caller.tag > 0:
+            self.refuse_request(caller, DELETED)  # ``horde.delete`` has succeeded all the same
+        return failure
+
+    # Two processes of one key, after a long split. The horde stops one, whatever their states are.
+
+    def _winner(self) -> Pid | None:
+        entry = self.horde.children.entry(self.local.identity)
+        winner = (None if entry is None else entry.pid) or self.local.winner
+        return None if winner is None or self.proc.node.is_here(winner) else winner
+
+    def _tell_winner(self) -> None:
+        if self.is_blank or self.init_reads_state:
+            return
+        if (winner := self._winner()) is not None:
+            with suppress(NotSendable):  # the horde logs that it has stopped this process
+                process.send(winner, Displaced(0, encode_stored(self.state)))
+
+    def _meet_rival(self, loser: Displaced) -> Any:
+        """Take the loser's state if this process has none."""
+        if loser.state is not None and self.is_blank and not self.init_reads_state:
+            with suppress(DecodeError):
+                self.state = decode_exact(loser.state)
+                self.is_blank = False
+
+    # Helpers.
+
+    def arm(self, seconds: float, step: Callable[[], Any]) -> Ref:
+        """Set a timer for a step of the loop."""
+        ref = self.proc.node.new_ref()
+        if seconds < inf:
+            self.proc.node.timers.arm(self.now() + seconds, ref, self.proc.pid, Step(step))
+        return ref
+
+    def _waiting(self, work: Callable[[], None]) -> Any:
+        """Do work that may wait. In an async process, return the awaitable that does it."""
+        if not self.is_async:
+            return work()
+        from otpy.runtime.tasks import run_sync
+
+        return run_sync(work)
+
+    def _then(self, outcome: Any, step: Callable[[], Any]) -> Any:
+        """Take a step after another one, whose ``outcome`` may have to be awaited."""
+        if not (self.is_async and is_awaitable(outcome)):
+            return step()
+
+        async def both() -> None:
+            await outcome
+            last = step()
+            if is_awaitable(last):
+                await last
+
+        return both()
+
+
+def loop_of(node: Node, pid: Pid | None) -> KeyLoop | None:
+    """Return the loop of a key's process on this node, if that is alive."""
+    proc = None if pid is None else node.procs.get(pid)
+    return proc.server if proc is not None and isinstance(proc.server, KeyLoop) else None

@@ -1,0 +1,577 @@
+"""The message loop of a key whose state is saved, in the horde's table or through callbacks.
+
+It carries out the rules of ``_machines/life.py``: it loads the state, takes a snapshot after each
+callback, saves, and sends the replies and rings the alarms that have passed the gate.
+"""
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from math import inf
+from typing import Any
+
+from otpy import process
+from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._later_replies import answer_later
+from otpy.behaviours._loop import OwnItem
+from otpy.behaviours._methods import MethodCall, call_method
+from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
+from otpy.distribution.codec import decode_exact
+from otpy.horde._children.local_child import callback
+from otpy.horde._hosting import state_warnings
+from otpy.horde._hosting._machines.life import Attempt, Ending, SavedLife
+from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._hosting.loop import KeyLoop, Step
+from otpy.horde._hosting.overload import Overload
+from otpy.horde._hosting.saving import LOG, Release, Saving
+from otpy.horde._hosting.task_replies import TaskReplies
+from otpy.horde._key_values import DELETED, LOAD_FAILED, NO_ROW, UNREADABLE, Displaced, Posted
+from otpy.horde._storage._machines.gate import Waiters
+from otpy.horde._storage.store import Loaded, Maybe, Refused, Rejected, Superseded, digest_of
+from otpy.runtime._current import current, running_task
+from otpy.runtime.mailbox import put_back, unread
+from otpy.runtime.marks import handles_message
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import Call, From, Process, is_task
+from otpy.terms.awaitables import is_awaitable, is_coroutine_function
+from otpy.terms.errors import CallExit, StoreError, StoreRefused
+from otpy.terms.pid import Ref
+from otpy.terms.reasons import SHUTDOWN, is_word
+from otpy.terms.texts import text_of
+from otpy.terms.values import type_of
+
+OUTDATED = (SHUTDOWN, "outdated")  # the row has changed
+SUPERSEDED = (SHUTDOWN, "superseded")  # the same, and the process had changes of its own
+LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to move, repeats its save
+LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
+FIRST_REQUEST_TIME = 1.0  # seconds for which ``max_running_keys`` spares a process without one
+ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
+ROW_CHECK_PAUSE = 1.0  # seconds after which a failed check of the row is due again
+REFUSAL_HINT = "If this state can never be saved, raise otpy.StoreRefused"
+
+
+class Ringing(OwnItem):
+    """The last message that reports show if ``handle_alarm`` ended the process."""
+
+    __slots__ = ()
+    callback = "handle_alarm"
+
+    def __repr__(self) -> str:
+        return "alarm"
+
+
+class SavedKeyLoop(KeyLoop):
+    """The loop of one key with a saved state."""
+
+    __slots__ = ("alarm_timer", "loaded", "overload", "save_timer", "saving", "task_replies")
+    life: SavedLife
+
+    def __init__(
+        self,
+        horde: Horde,
+        local: LocalKey,
+        saving: Saving,
+        inherited: tuple[Any, ...],
+        *arguments: Any,
+    ) -> None:
+        self.saving = saving
+        self.loaded: Loaded | None = None  # during ``init``, if it begins with the row's state
+        self.save_timer: Ref | None = None
+        self.alarm_timer: Ref | None = None
+        self.task_replies: TaskReplies | None = None
+        self.overload: Overload | None = None
+        KeyLoop.__init__(self, horde, local, saving.life, inherited, *arguments)
+        if self.has_table and is_coroutine_function(callback(self, "handle_alarm")):
+            self.is_async = True
+
+    @property
+    def has_table(self) -> bool:
+        """True unless the class has ``save_state``."""
+        return self.saving.store.is_table
+
+    def run(self, module: CallbackModule) -> None:
+        KeyLoop.run(self, module)
+        self.saving.store.use(module)
+        if self.saving.records_each_message:
+            self.handle_call = partial(self._holding_reply, self.handle_call)
+
+    def attach(self, proc: Process) -> None:
+        KeyLoop.attach(self, proc)
+        if not self.has_table and self.life.saves != "interval":
+            self.overload = Overload(proc, self.child[0])
+
+    # The start.
+
+    def run_init(self) -> Any:
+        self.begin_work()
+        loading = self._waiting(self._load) if self.life.phase == "loading" else None
+        return self._then(loading, partial(KeyLoop.run_init, self))
+
+    def _load(self) -> None:
+        try:
+            loaded = self.saving.store.load()
+        except Refused as error:
+            text = f"{self.local.title}: {error}"
+            LOG.error("%s", text)
+            self.quit((SHUTDOWN, UNREADABLE), (UNREADABLE, text))
+        except StoreError as error:
+            word = "store_refused" if isinstance(error, StoreRefused) else LOAD_FAILED
+            self.quit((SHUTDOWN, LOAD_FAILED), (word, self._report(error)))
+        except TypeError as error:
+            self._init_failed(error)
+        self._problem().clear()
+        if loaded is None:
+            if not self.life.found_no_row(self.local.has_had_row and not self.inherited):
+                self.quit(NO_ROW, NO_ROW)
+            return
+        self.life.found_row(loaded.alarm)
+        if self.inherited and self.has_table:
+            self.local.report_loss(
+                "keeps its stored state, and drops that of a node without the store"
+            )
+        if self.has_table or not self.inherited:
+            self.loaded = loaded
+            self.inherited = (loaded.state,)
+
+    def init_done(self, result: Any) -> Any:
+        def save() -> Any:
+            if self.life.gate.unsaved:
+                return self._save()
+            return None if result.continue_ is UNSET and not self.life.replies else self._changed()
+
+        return self._then(KeyLoop.init_done(self, result), save)
+
+    def _begin(self) -> None:
+        life = self.life
+        loaded, self.loaded = self.loaded, None
+        has_moved_unsaved = loaded is None and not self.is_blank
+        if has_moved_unsaved:
+            life.reason = "move"
+        KeyLoop._begin(self)
+        if life.phase == "absent":
+            self.quit(NO_ROW, NO_ROW)
+        try:
+            kept = self.kept_state()
+            if has_moved_unsaved or life.alarm != life.gate.saved_alarm:
+                self.saving.record(kept)
+            else:
+                life.gate.saved_digest = self._digest_of_row(loaded, kept)
+        except Refused as error:
+            self._init_failed(StoreRefused(f"{self.local.title} cannot be saved: {error}"))
+        except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
+            self._init_failed(error)
+        if type(kept) is not type(self.state) and not self.init_reads_state:
+            state_warnings.warn_of_unread_part(self.horde, self.child[0])
+        self.is_blank |= life.reason == "recovery"
+        self.local.has_had_row = self._has_row()
+        if life.reason != "deletion":  # if its caller is gone, the waker asks for the alarm
+            self._arm_alarm()
+
+    def _digest_of_row(self, loaded: Loaded | None, kept: Any) -> bytes | None:
+        """Return the digest of the state that needs no saving, given the one after ``init``.
+
+        A row may have other bytes for the same state, as after a new field with a default. So a
+        second copy of it shows what ``init`` or a ``default_factory`` has changed.
+        """
+        data = self.saving.store.encoded(kept)
+        is_comparable = self.init_reads_state or not self.has_hand_off
+        if loaded is None or loaded.data is None or loaded.data == data or not is_comparable:
+            return digest_of(data)
+        return self.saving.digest(decode_exact(loaded.data))
+
+    def _has_row(self) -> bool:
+        return self.has_table and self.saving.store.known.version is not None
+
+    def _is_checked(self) -> bool:
+        return self.has_table or KeyLoop._is_checked(self)
+
+    # Messages.
+
+    @handles_message
+    def handle(self, item: Any) -> Any:
+        life = self.life
+        kind = type_of(item)
+        if life.must_check_row and issubclass(kind, (Call, Posted)) and not self.suspended:
+            self._hold(item)  # for the next process, if this one is outdated
+            return self._then(self._check_row(None), self._resume_requests)
+        if self.overload is not None:
+            self.is_quick &= not life.gate.unsaved
+            if life.saves == "each" and issubclass(kind, Call) and self.overload.sheds(item):
+                return None
+        life.begin_message(unread(self.proc), self.now())
+        outcome = KeyLoop.handle(self, item)
+        is_own = kind is Step or kind is Displaced or (kind is Posted and item.body is None)
+        return outcome if is_own and not life.gate.unsaved else self._then(outcome, self._changed)
+
+    def _resume_requests(self) -> None:
+        is_holding = self.suspended or self.lost_lease is not None
+        if not is_holding and self.life.takes_requests(self.now()):
+            put_back(self.proc)
+
+    def go_on(self, arg: Any) -> Any:
+        if not self.answers_are_held:
+            return KeyLoop.go_on(self, arg)
+        self.life.end_batch()  # a reply does not wait for ``handle_continue``
+        return self._then(self._changed(), partial(KeyLoop.go_on, self, arg))
+
+    # Replies, on their way to the gate.
+
+    @property
+    def answers_are_held(self) -> bool:
+        """True while anything waits for a save."""
+        return bool(self.life.replies) or any(one.waiters for one in self.life.gate.unsaved)
+
+    @property
+    def answers_by_itself(self) -> bool:
+        return self.answers_are_held or super().answers_by_itself
+
+    @property
+    def holds_later_replies(self) -> bool:
+        """True if the replies of ``gen_server.reply`` wait for the save, too."""
+        return self.has_table and self.life.saves != "interval"
+
+    def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
+        if self.saving.records_each_message:
+            return self._holding_reply(partial(call_method, self), request, from_, state)
+        return call_method(self, request, from_, state)
+
+    def _holding_reply(
+        self, handler: Callable[..., Any], request: Any, from_: From, state: Any
+    ) -> Any:
+        """Call ``handle_call``, and take the reply out of its result."""
+
+        def held(result: Any) -> Any:
+            if issubclass(type_of(result), Reply):
+                self.life.hold(HeldReply(from_, result.reply))
+                return NoReply(result.state, result.timeout, result.continue_)
+            has_reply = type_of(result) is Stop and result.reply is not UNSET
+            if self.holds_later_replies and not has_reply:
+                self._task_replies()
+            return result
+
+        async def later(result: Any) -> Any:
+            return held(await result)
+
+        result = handler(request, from_, state)
+        return later(result) if self.is_async and is_awaitable(result) else held(result)
+
+    def holds_reply(self, from_: From, value: Any) -> bool:
+        """Take a reply that this process gives, or that another one gives to a call of this one.
+
+        The sender calls this. If the reply never leaves, the end of the key fails the call.
+        """
+        if not self.holds_later_replies:
+            return False
+        me = current()
+        reply = HeldReply(from_, value)
+        reply.detach()
+        is_from_callback = me is self.proc and not self._is_beside_callbacks()
+        if is_from_callback and self.life.ending is None:
+            self.life.hold(reply)
+        else:
+            self._task_replies().add(reply, me, is_from_terminate=is_from_callback)
+        return True
+
+    def _is_beside_callbacks(self) -> bool:
+        """Return whether the caller is a task or thread that may have outlived its callback."""
+        return is_task(self.proc) and running_task() is not self.proc.task
+
+    def _task_replies(self) -> TaskReplies:
+        with self.horde.task_replies_lock:
+            if self.task_replies is None:
+                self.task_replies = TaskReplies(self, self.saving, self._changed)
+                if self.life.is_moving:
+                    self.task_replies.unhandled.record_senders()
+            return self.task_replies
+
+    def _release(self, waiters: Waiters) -> None:
+        """Act on what has passed the gate."""
+        for waiter in waiters:
+            if isinstance(waiter, Attempt):
+                self.proc.put_first([Step(partial(self._ring, waiter))])
+            else:
+                waiter.send(self.proc)
+
+    # Saving.
+
+    def _changed(self) -> Any:
+        """Save the state, now or later, because a callback may have changed it."""
+        interval = self.horde.key_options.save_interval
+        if interval is None or self.life.deletes_itself:
+            return self._save(at_once=False)
+        if self.save_timer is None:
+            self._save_in(interval)
+        return self._or_stop(self._record) if self.saving.records_each_message else None
+
+    def _save_in(self, seconds: float) -> None:
+        if self.save_timer is not None:
+            self.proc.node.timers.cancel(self.save_timer, 0.0)
+        self.save_timer = self.arm(seconds, self._save_when_due)
+
+    def _save_when_due(self) -> Any:
+        self.save_timer = None
+        return self._save()
+
+    def _save(self, at_once: bool = True) -> Any:
+        if self.life.deletes_itself:
+            self.stop(DELETED, None)
+        return self._or_stop(self._commit, at_once)
+
+    def _record(self) -> Maybe:
+        kept = self.kept_state()
+        self._release(self.saving.record(kept))
+        return (kept,)
+
+    def _commit(self, at_once: bool) -> None:
+        live = self._record()
+        if self.life.gate.unsaved and (at_once or not self._may_save_later()):
+            self._flush(live)
+        if self.proc.held:
+            self._resume_requests()
+        if self.overload is not None and not self.life.gate.unsaved:
+            self.overload.forget_if_idle()
+
+    def _may_save_later(self) -> bool:
+        queued = unread(self.proc)
+        is_retrying = self.life.phase == "retrying"
+        # The next message must not change a reply, even if that has just left for a local caller.
+        is_detached = (queued > 0 or is_retrying) and self.saving.detach()
+        return is_retrying or (is_detached and self.life.is_batch_open(queued, self.now()))
+
+    def _flush(self, live: Maybe) -> None:
+        if self._write(partial(self.saving.flush, live)) is not None:
+            self.saving.detach()
+            self._save_in(self.life.pause)
+        else:
+            self.local.superseded = 0
+        if not self.local.has_had_row and self._has_row():
+            self.local.has_had_row = True
+            self.horde.newly_stored.append(self.local.identity)
+
+    def _write(self, write: Callable[[Release], None]) -> StoreError | None:
+        """Write to the store; report and return its error."""
+        had_failed = self.life.pause > 0
+        try:
+            write(self._release)
+        except StoreError as error:
+            if not self.saving.store.has_given_up:
+                self._report(error)
+            return error
+        if had_failed:
+            self._problem().clear()
+        return None
+
+    def _or_stop(self, work: Callable[..., Any], *arguments: Any) -> Any:
+        """Do work that may wait, and end the process if its state can never be saved."""
+
+        def guarded() -> None:
+            try:
+                work(*arguments)
+            except (Refused, Superseded) as error:
+                self.stop(self._lose(error), None, error=error.__cause__)
+            except Exception as error:  # noqa: BLE001 - ends this process, with a report
+                self.crash(error, None)
+
+        return self._waiting(guarded) if self.is_async else guarded()
+
+    def _lose(self, error: Exception) -> Any:
+        """Report changes that cannot be saved; return the reason that their callers get."""
+        if self.life.pause:
+            self._problem().clear()
+        if not isinstance(error, Superseded):
+            why = text_of(error)
+            self.local.report_loss(f"ends, and loses a state that cannot be saved: {why}")
+            return "not_saved", f"{self.local.title}: {why}"
+        if not self.life.drop_changes():
+            return OUTDATED
+        why = f"another process has saved the key: {error}"
+        self.local.report_loss(f"ends and loses its unsaved changes, because {why}")
+        return SUPERSEDED
+
+    def _problem(self) -> Problem:
+        return Problem(self.proc.node, LOG, "horde_store", self.horde.name, owner=self.horde.pid)
+
+    def _report(self, error: Exception) -> str:
+        text = f"the store fails for {self.local.title}: {error}"
+        hint = f". {REFUSAL_HINT}" if isinstance(error, Rejected) else ""
+        self._problem().report(text + hint, logging.ERROR, exc_info=error.__cause__)
+        return text
+
+    # A row that another process may have changed.
+
+    def _check_row(self, rival_version: int | None) -> Any:
+        """End the process if the store has a newer state."""
+
+        def check_again() -> None:
+            self.life.must_check_row = True
+
+        def check() -> None:
+            self.life.must_check_row = False
+            try:
+                is_outdated = self.saving.store.is_outdated(rival_version)
+            except (StoreError, Refused):
+                self.arm(ROW_CHECK_PAUSE, check_again)
+                return
+            if is_outdated:
+                if self.save_timer is not None:
+                    self._record()  # so that the loss of unsaved changes is reported
+                raise Superseded("its row was changed")
+
+        return self._or_stop(check)
+
+    def _meet_rival(self, loser: Displaced) -> Any:
+        """Check the row, and that the alarm is not overdue."""
+        return self._then(self._check_row(loser.version), self._arm_alarm)
+
+    def _tell_winner(self) -> None:
+        if (winner := self._winner()) is not None:
+            version = 0 if self.has_table else self.saving.store.known.version
+            process.send(winner, Displaced(version, None))
+
+    # The alarm.
+
+    def set_alarm(self, at: float | None) -> None:
+        """Replace the alarm."""
+        self.life.set_alarm(at)
+        if self.life.phase != "starting":
+            self._arm_alarm()
+            if self._is_beside_callbacks():
+                self.proc.put(Step(self._changed))
+
+    def _until_alarm(self) -> float:
+        at = self.life.alarm_time
+        return inf if at is None else at - self.proc.node.clock.wall()
+
+    def _arm_alarm(self) -> None:
+        if self.alarm_timer is not None:
+            self.proc.node.timers.cancel(self.alarm_timer, 0.0)
+        seconds = self._until_alarm()
+        if seconds <= 0:  # it comes before the request that has started the process
+            self.proc.put(Step(self._check_alarm))
+        elif seconds < inf:
+            self.alarm_timer = self.arm(seconds, self._check_alarm)
+
+    def _check_alarm(self) -> Any:
+        if self._until_alarm() > 0:
+            return self._arm_alarm()
+        is_due = self.life.is_alarm_due(self.proc.node.clock.wall())
+        return self._or_stop(self._save_attempt) if is_due else None
+
+    def _save_attempt(self) -> None:
+        node = self.proc.node
+        data = self.saving.store.encoded(self.kept_state())
+        wall = node.clock.wall()
+        self._release(self.life.begin_attempt(data, digest_of(data), wall, node.entropy.random()))
+        self._flush(())
+
+    def _ring(self, attempt: Attempt) -> Any:
+        if not self.life.ring(attempt):
+            return None
+        outcome = self._run(lambda _, state: self.module.handle_alarm(state), None, Ringing())
+        return self._then(outcome, self._save)
+
+    # The end.
+
+    def _has_work(self) -> bool:
+        return self._until_alarm() < ALARM_IS_NEAR or KeyLoop._has_work(self)
+
+    def evict(self) -> bool:
+        is_unused = not self.life.has_had_request  # its first request may be on the way
+        if is_unused and self.now() - self.last_request < FIRST_REQUEST_TIME:
+            return False
+        if self.proc.is_busy or self.suspended or self.life.pause or self._has_work():
+            return False
+        self.proc.put(Step(self._stop_idle))
+        return True
+
+    def _stop_idle(self) -> Any:
+        def stop_if_saved() -> Any:
+            return None if self.life.gate.unsaved else KeyLoop._stop_idle(self)
+
+        return self._then(self._save(), stop_if_saved)
+
+    def hurry(self) -> None:
+        KeyLoop.hurry(self)
+        if self.task_replies is not None:
+            self.task_replies.unhandled.record_senders()
+
+    def _ending(self, reason: Any, error: BaseException | None, has_reply: bool) -> Ending:
+        if error is None and (reason is OUTDATED or reason is SUPERSEDED):
+            self.local.reason = "recovery"
+            self.local.has_had_row = True
+            self.local.superseded += reason is SUPERSEDED
+            return "outdated"
+        ending = KeyLoop._ending(self, reason, error, has_reply)
+        if ending != "crash" and isinstance(error, CallExit):  # only its callee was shut down
+            LOG.error("%s fails in a callback: %s", self.local.title, error)
+            return "crash"
+        return "graceful" if ending == "deletion" and not self.has_table else ending
+
+    def _finish(self, reason: Any) -> None:
+        """Save for the last time, and encode what is still unsaved for a successor."""
+        # The wrapper makes a cycle, which would keep the state in memory until a full collection.
+        self.handle_call = self.module.handle_call
+        if self.task_replies is not None:
+            self.task_replies.unhandled.close_mailbox()
+        failure = self._last_save(reason)
+        if failure is None:
+            self._tell_winner()
+        failure = failure or self.saving.doubt
+        if failure is not None and self.life.keeps_last_changes:
+            self.saving.fail_callers(failure)
+            if self.proc.handling is not None:
+                answer_later(self.proc, self.proc.handling, False, failure)
+        self.life.stopped(has_succeeded=failure is None)
+        self._send_last_replies()
+
+    def run_terminate(self, reason: Any) -> Any:
+        rest = partial(self._waiting, self._send_last_replies)
+        return self._then(KeyLoop.run_terminate(self, reason), rest)
+
+    def _send_last_replies(self) -> None:
+        if self.task_replies is not None:
+            self.task_replies.send_last()
+
+    def _last_save(self, reason: Any) -> Any:
+        """Return why callers cannot be told that all is saved, or None."""
+        live: Maybe = ()
+        failure = outage = None
+        deletes = self.life.ending == "deletion"
+        try:
+            # If a deletion from outside fails, the changes before it are still saved.
+            if self.life.keeps_last_changes and not self.life.deletes_itself:
+                live = self._record()
+        except Exception as error:  # noqa: BLE001 - the earlier changes are still saved
+            failure = None if deletes else self._lose(error)
+        try:
+            outage = self._repeat(
+                self.saving.delete if deletes else partial(self.saving.flush, live)
+            )
+        except Exception as error:  # noqa: BLE001 - ``terminate`` still runs
+            failure = self._lose(error)
+        self.handed_off = self.saving.hand_off() or b""
+        if outage is None:
+            return failure
+        self._report_unsaved(reason, outage)
+        return "not_saved", str(outage)
+
+    def _repeat(self, write: Callable[[Release], None]) -> StoreError | None:
+        """Repeat the last write while there is time. In a move, the horde decides about that."""
+        until = self.now() + (LAST_SAVE_TIME if self.life.keeps_last_changes else 0.0)
+        while (error := self._write(write)) is not None:
+            if self.saving.store.has_given_up or (not self.life.is_moving and self.now() >= until):
+                break
+            self.saving.rest(LAST_SAVE_PAUSE)
+        return error
+
+    def _report_unsaved(self, reason: Any, error: StoreError) -> None:
+        is_dismissed = not self.life.is_moving and is_word(reason, SHUTDOWN)
+        if self.life.ending == "deletion":
+            self.local.report_loss(f"ends, and may not have been deleted: {error}")
+        elif is_dismissed or not self.handed_off or not self.saving.can_travel():
+            self.local.report_loss(f"ends; its unsaved changes are lost: {error}")
+        elif not self.life.is_moving:  # in a move, the horde reports a lack of successors
+            text = "%s ends; its unsaved changes are lost unless its successor saves them: %s"
+            LOG.error(text, self.local.title, error)

@@ -1,0 +1,179 @@
+"""The writes of one process of a key: they take the snapshots of its life to its store.
+
+Whatever ends the process, its snapshots are saved, or else go to a successor in a hand-off.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from otpy.behaviours._later_replies import answer_later
+from otpy.distribution.codec import decode, encode_stored
+from otpy.horde._hosting._machines.life import SavedLife
+from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._key_values import HAND_OFF, KeyedChild, described
+from otpy.horde._storage._machines.gate import Snapshot, Waiters
+from otpy.horde._storage.shared import Storage
+from otpy.horde._storage.store import Maybe, Refused, Rejected, Store, Superseded, digest_of
+from otpy.runtime._current import current
+from otpy.runtime._mistakes import warn_once
+from otpy.runtime.logger import logger
+from otpy.terms.errors import OtpyError, StoreError, StoreRefused
+from otpy.terms.plain import class_name
+
+LOG = logger("otpy.horde")
+Release = Callable[[Waiters], None]  # gets the waiters that have passed the gate
+
+
+class Saving:
+    """The saves of one process, which calls the methods unless they say otherwise."""
+
+    __slots__ = ("child", "doubt", "horde", "life", "since", "storage", "store")
+
+    def __init__(
+        self, horde: str, child: KeyedChild, life: SavedLife, store: Store, storage: Storage
+    ) -> None:
+        self.horde = horde
+        self.child = child
+        self.life = life
+        self.store = store
+        self.storage = storage
+        self.since: float | None = None  # when the save began that is under way
+        self.doubt: Any = None  # why callers cannot be told that the latest snapshot is saved
+
+    @property
+    def records_each_message(self) -> bool:
+        """False for callbacks with a ``save_interval``, whose snapshot waits until the save."""
+        return self.store.is_table or self.life.saves != "interval"
+
+    def resume(self, knowledge: tuple[Any, ...]) -> None:
+        """Go on from the end of a hand-off instead of loading, if that is about this store."""
+        if (resumed := self.store.resume(knowledge)) is not None:
+            self.life.found_row(resumed.alarm)
+            for state in resumed.earlier_states:
+                self.record(state)
+
+    def digest(self, state: Any) -> bytes | None:
+        """Return the digest that a snapshot would have. Raises ``Refused``."""
+        return digest_of(self.store.encoded(state))
+
+    def record(self, state: Any) -> Waiters:
+        """Take a snapshot; return the replies that need not wait. Raises ``Refused``."""
+        self.doubt = None
+        data = self.store.encoded(state)
+        if self.life.saves == "each" and self.life.is_out_of_room(data):
+            warn_once(
+                current().node,
+                f"A key of {class_name(self.child[0])} has too many unsaved changes, so save_state "
+                "will not see each of them. Only horde.call and horde.cast wait for room",
+            )
+        return self.life.record(data, digest_of(data))
+
+    def detach(self) -> bool:
+        """Copy the latest replies; return whether further messages cannot change what waits."""
+        last = self.life.gate.unsaved[-1]
+        shared = [x for x in last.waiters if isinstance(x, HeldReply) and not x.detach()]
+        return last.data is not None and not shared
+
+    def flush(self, live: Maybe, release: Release) -> None:
+        """Save the snapshots. ``live`` is the state of the latest one.
+
+        Raises ``StoreError``, ``Refused`` and ``Superseded``.
+        """
+        life = self.life
+        self.since = self.storage.now()
+        try:
+            while life.gate.unsaved:
+                snapshot = life.next_save()
+                try:
+                    self._save(snapshot, live if snapshot is life.gate.unsaved[-1] else ())
+                except Refused:
+                    if not life.refused(snapshot):
+                        raise
+                else:
+                    release(life.saved(snapshot))
+        finally:
+            self.since = None
+
+    def _save(self, snapshot: Snapshot, live: Maybe) -> None:
+        life = self.life
+        storage = self.storage
+        others_saved_at = storage.callback_saved_at
+        try:
+            self.store.save(snapshot, live)
+        except Rejected as error:
+            me = current()
+            if life.rejected(storage.now(), others_saved_at, lambda reply: reply.is_wanted(me)):
+                raise Refused(f"{error}, again and again") from error.__cause__
+            raise
+        except StoreError as error:
+            # A refusal of all rows, such as a missing right. Other changes wait for the remedy.
+            if isinstance(error, StoreRefused) and life.are_all_awaited:
+                raise Refused(str(error)) from None
+            life.failed()
+            raise
+        except (Refused, Superseded):
+            raise
+        except Exception:  # a mistake in a callback, which a successor would only repeat
+            life.drop_changes()
+            raise
+        finally:
+            if self.store.doubt is not None:
+                self._pass_on_doubt()
+        storage.saved_at = storage.now()
+        if not self.store.is_table:
+            storage.callback_saved_at = storage.saved_at
+
+    def _pass_on_doubt(self) -> None:
+        why, self.store.doubt = self.store.doubt, None
+        LOG.warning("%s may have lost a change: %s", described(self.horde, self.child), why)
+        self.doubt = "maybe_saved", why
+        self.fail_callers(self.doubt)
+
+    def fail_callers(self, reason: Any) -> None:
+        """Fail the calls whose replies wait."""
+        for waiter in self.life.take_waiters():
+            if isinstance(waiter, HeldReply):
+                answer_later(current(), waiter.from_, False, reason)
+
+    def delete(self, release: Release) -> None:
+        """Remove the row. Raises as ``flush``."""
+        try:
+            self.store.delete()
+        except StoreError:
+            self.life.failed()
+            raise
+        release(self.life.removed())
+
+    def rest(self, longest: float) -> None:
+        """Wait for the end of the pause after a failure, or until the store is given up."""
+        until = self.storage.now() + min(self.life.pause, longest)
+        with suppress(StoreError):
+            self.store.new_job(None).wait(lambda: None, until)
+
+    # Other processes call these.
+
+    def flush_after_kill(self) -> None:
+        """Try once to save the latest snapshot of a process that was killed."""
+        for last in self.life.gate.unsaved[-1:]:
+            with suppress(StoreError, Refused, Superseded):  # the horde reports what stays unsaved
+                self.store.save(last, ())
+                self.life.drop_changes()
+
+    def can_travel(self) -> bool:
+        """Return whether a hand-off would have all unsaved changes."""
+        return all(last.data is not None for last in self.life.gate.unsaved[-1:])
+
+    def hand_off(self) -> bytes | None:
+        """Return the unsaved changes for a successor, if there are any that can travel."""
+        known = self.store.known  # first, so that an old state never gets a newer version
+        unsaved = [(one.data, one.alarm) for one in self.life.gate.unsaved[:] if one.data]
+        if not unsaved:
+            return None
+        latest, alarm = unsaved.pop()
+        try:
+            earlier = [decode(data) for data, _ in unsaved if self.life.saves == "each"]
+            knowledge = self.store.knowledge(known, alarm, earlier)
+            return encode_stored((HAND_OFF, decode(latest), *knowledge))
+        except OtpyError:
+            return None

@@ -1,0 +1,295 @@
+"""The server process of a horde on one node: the supervision of children, extended by keys."""
+
+import logging
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import chain, islice
+from math import inf
+from typing import Any
+
+from otpy import process
+from otpy.behaviours._children import Trees
+from otpy.behaviours._internal_server import InternalServer, as_request
+from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours.child_spec import ChildSpec
+from otpy.behaviours.results import NoReply, Ok, Stop
+from otpy.crdt._machines.replicated_map import Key
+from otpy.gen_server import reply
+from otpy.horde._children._machines.entries import Entry
+from otpy.horde._children._machines.supervisor import Gone
+from otpy.horde._children.local_child import LocalChild, Report
+from otpy.horde._children.member import Options
+from otpy.horde._children.move import Move, Why
+from otpy.horde._children.reports import LOG
+from otpy.horde._children.shutdown import Shutdown
+from otpy.horde._children.supervision import LARGE_HAND_OFF, RECONCILED_AT_ONCE, Supervision
+from otpy.horde._hosting.answers import Answers
+from otpy.horde._hosting.horde import Horde, Hordes, KeyOptions
+from otpy.horde._hosting.host import KeyHost
+from otpy.horde._hosting.key_move import KeyMove
+from otpy.horde._hosting.listing import list_hordes
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._hosting.loop import loop_of
+from otpy.horde._hosting.reports import KeyReports, KeyShutdown
+from otpy.horde._hosting.shards import Shards
+from otpy.horde._hosting.start import completed
+from otpy.horde._hosting.waker import Waker
+from otpy.horde._key_values import IGNORED, is_identity
+from otpy.horde._routing._machines.directory import shard_of
+from otpy.horde._routing.targets import Targets
+from otpy.runtime._current import current
+from otpy.runtime.process_state import From
+from otpy.terms.messages import Down, Exit
+from otpy.terms.pid import Pid
+
+
+class KeySupervision(Supervision):
+    """The state of a server. It passes what concerns keys on to their parts."""
+
+    refused_in_stop = (*Supervision.refused_in_stop, "enter")
+    answered_in_stop = ("locate",)
+
+    def __init__(self, horde: Horde) -> None:
+        self.key_reports = KeyReports(horde)
+        super().__init__(horde, self.key_reports)
+        self.horde = horde
+        self.host = KeyHost(self, horde)
+        self.local_keys = self.host.local_keys
+        self.shards = Shards(self.host)
+        self.answers = Answers(self.host)
+        self.waker = Waker(horde)
+
+    def begin(self) -> None:
+        super().begin()
+        self.waker.start()
+
+    def inspected(self) -> Iterator[Child]:
+        return chain(super().inspected(), self.host.inspected())
+
+    # Messages.
+
+    def handle_call(self, request: tuple[Any, ...], from_: From) -> bool:
+        match request:
+            case (str("locate"), bytes() as identity, dead, start):
+                self.answers.ask(from_, identity, dead, start)
+                self.shards.announce_use()
+                if self.changed:
+                    self._reconcile_soon()
+            case (str("enter"), Pid() as pid):
+                loop = loop_of(self.node, pid)
+                if loop is not None and self.local_keys.get(loop.local.key) is loop.local:
+                    self.host.enter(loop.local)
+                    self._reconcile()
+                reply(from_, None)
+            case _:
+                return super().handle_call(request, from_)
+        return True
+
+    def handle_info(self, message: Any) -> bool:
+        match message:
+            case Report(child, "started", (pid, _)) if self.local_keys.get(child.key) is child:
+                local = self.local_keys[child.key]
+                if not self.host.started(local, pid):
+                    self.answers.check(local.identity)
+                    return True
+                self._reported(message)  # its askers are answered after the map is sent
+            case Exit(Pid() as pid, reason) if pid in self.host.without_runner:
+                self.host.exited(pid, reason)
+                if self.moves.is_filling_batch:
+                    return True
+            case Down(ref, _, reason) if ref in self.answers.adders:
+                self.answers.added(ref, reason)
+            case (str("shards"), Pid() as sender, body):
+                self.shards.inbox.append((sender, body))
+            case (str("$askers"),):
+                self.answers.tick()
+            case (str("$wake"),):
+                pass
+            case _:
+                return super().handle_info(message)
+        self._reconcile_soon()
+        return True
+
+    def _reported(self, report: Report) -> None:
+        local = self.local_keys.get(report.local.key)
+        if local is not None and report.outcome in ("waits", "contests", "paused", "gave_up"):
+            self.host.enter(local)  # so that all nodes list it as failing
+        if local is None or local.identity not in self.horde.keys or report.outcome == "may_move":
+            super()._reported(report)
+            return
+        self.changed[local.key] = None
+        if report.outcome not in ("failed", "finished", "gave_up"):
+            return
+        if local.data is not None:
+            self.reports.lost(local.key, "its start was ignored", logging.WARNING)
+        if local.started_as is not None:
+            self.host.finished(local)
+        elif report.outcome == "failed":
+            self.host.not_started(local, report.value)
+        else:
+            self.host.not_started(local, local.start_error or IGNORED)
+
+    def _runner_lost(self, local: LocalChild) -> None:
+        self._enter(local)  # so that it starts again, like any child
+        super()._runner_lost(local)
+
+    def _enter(self, child: LocalChild) -> None:
+        if (local := self.local_keys.get(child.key)) is not None:
+            self.host.enter(local)
+
+    def _replicated(self, message: Any, keys: list[Key]) -> None:
+        super()._replicated(message, self.shards.replicated(keys))
+
+    def _tick(self) -> None:
+        self.shards.contest()
+        self.host.tick()
+        self.waker.start()  # again, if it was killed
+        super()._tick()
+        self.key_reports.check_store(self.node.clock.now())
+
+    # Reconciling.
+
+    def _reconcile(self) -> None:
+        may_have_shards = bool(self.shards.inbox) or self.may != "start"
+        super()._reconcile()
+        if may_have_shards:
+            for identity in list(islice(self.host.askers, RECONCILED_AT_ONCE)):
+                self.answers.check(identity)
+            if self.changed:
+                self._reconcile_later()
+
+    def _follow_members(self, members: list[Pid], gone: Gone, now: float) -> None:
+        super()._follow_members(members, gone, now)
+        if self.shards.advance(gone, now):
+            self._reconcile_later()
+
+    def _reconcile_batch(self, keys: list[Key], members: list[Pid], gone: Gone) -> None:
+        super()._reconcile_batch([key for key in keys if key not in self.horde.keys], members, gone)
+        self.shards.send()
+        for identity in filter(is_identity, keys) if self.host.askers else ():
+            self.answers.check(identity)
+
+    def _flush(self, ask: bool = False) -> None:
+        self.horde.rows.write(process.make_ref)
+        super()._flush(ask)
+
+    # Keys with entries.
+
+    def _objection(self, key: Key) -> Any:
+        if is_identity(key):
+            return None if self.shards.may_add(key) else "already_present"
+        return super()._objection(key)
+
+    def _spec(self, key: Key, entry: Entry) -> ChildSpec:
+        return completed(super()._spec(key, entry))
+
+    def _read(self, key: Key, entry: Entry) -> LocalChild:
+        child = super()._read(key, entry)
+        if not is_identity(key):
+            return child
+        return LocalKey(
+            key=key,
+            identity=key,
+            spec=child.spec,
+            table=child.table,
+            name_epoch=child.name_epoch,
+            data=child.data,
+            handed_over=child.handed_over,
+            reason="request" if entry.is_new else "recovery" if entry.was_lost else "move",
+            starts_on_thread=self.host.class_of(child.spec.start[1][1]).starts_on_thread,
+        )
+
+    def start_runner(self, local: LocalChild, has_run: bool, ended: tuple[Any, ...] = ()) -> None:
+        super().start_runner(local, has_run, ended)
+        if isinstance(local, LocalKey):
+            self.local_keys[local.key] = local
+
+    def forget(self, key: Key) -> None:
+        super().forget(key)
+        self.host.forgotten(key)
+
+    # Moving.
+
+    def _stop_without_quorum(self) -> None:
+        super()._stop_without_quorum()
+        self._move(self.horde.keys, "no_quorum")
+
+    def _not_stopping(self) -> list[Key]:
+        keys = [key for key in self.horde.keys if key not in self.moves.all]
+        return [*sorted(keys, key=shard_of), *super()._not_stopping()]  # a shard shares a parcel
+
+    def _new_move(self, local: LocalChild, why: Why) -> Move:
+        key = self.local_keys.get(local.key)
+        return Move(local, why) if key is None else KeyMove(local, why, key=key)
+
+    def _check_moves(self) -> None:
+        if self.moves.until < inf:
+            seconds = self.moves.until - self.node.clock.now()
+            self.horde.storage.turns.finish_within(seconds, len(self.local_keys))
+        super()._check_moves()
+
+    def _secure(self, local: LocalChild, data: bytes) -> None:
+        self._enter(local)
+        super()._secure(local, data)
+
+    def _moved(self, move: Move) -> None:
+        local = self.local_keys.get(move.local.key)
+        if local is None or not self.host.moved(local, move):
+            super()._moved(move)
+        elif self.horde.rows.packed_bytes >= LARGE_HAND_OFF:
+            self._flush()
+
+    def _redistribute(self, most: int | None) -> None:
+        super()._redistribute(most)
+        self._move(self.shards.misplaced(is_limited=most is not None), "offer")
+
+    def stop(self, shutdown: Shutdown) -> None:
+        self.waker.stop()
+        super().stop(shutdown)
+        self.answers.close()
+        self.horde.storage.close()
+
+
+class HordeServer(InternalServer[KeySupervision]):
+    """The server of a dynamic supervisor on one node."""
+
+    _otpy_kind = "pooled"
+    supervises = True
+    _otpy_needs_reserve = True
+    log = LOG
+    title = "Horde.DynamicSupervisor"
+
+    def children(self, state: KeySupervision) -> Iterable[Child]:
+        return state.inspected()
+
+    def init(self, arg: tuple[Options, KeyOptions]) -> Any:
+        process.flag(trap_exit=True)
+        me = current()
+        me.node.own(Trees).hook(me.node)
+        horde = Horde(*arg, me)
+        if (refusal := horde.replica.start_refusal()) is not None:
+            return Stop(("outdated_node", refusal))
+        me.node.own(Hordes).table[horde.name] = horde
+        me.node.own(Targets).hosts[horde.name] = horde
+        me.node.listings["horde"] = partial(list_hordes, me.node)
+        state = KeySupervision(horde)
+        state.begin()
+        return Ok(state)
+
+    def handle_call(self, request: Any, from_: From, state: KeySupervision) -> Any:
+        if state.handle_call(as_request(request), from_):
+            return NoReply()
+        return super().handle_call(request, from_, state)
+
+    def handle_cast(self, request: Any, state: KeySupervision) -> Any:
+        match as_request(request):
+            case (str("abandon"), key):
+                return state.abandon(key)
+            case _:
+                return super().handle_cast(request, state)
+
+    def handle_info(self, message: Any, state: KeySupervision) -> Any:
+        return None if state.handle_info(message) else super().handle_info(message, state)
+
+    def terminate(self, reason: Any, state: KeySupervision) -> None:
+        state.stop(KeyShutdown(state.horde))

@@ -1,0 +1,227 @@
+"""A server's shards: it runs the directory, takes their parcels, and recovers their lost keys."""
+
+from itertools import islice
+from typing import Any
+
+from otpy import process
+from otpy.crdt._machines.replicated_map import Key
+from otpy.horde._children._machines.supervisor import Gone
+from otpy.horde._children.reports import LOG
+from otpy.horde._hosting._machines.key_rows import ACTIVE, Moved
+from otpy.horde._hosting.duplicates import Contest, Copies, contests, drop_losers, own_copies
+from otpy.horde._hosting.host import KeyHost
+from otpy.horde._key_values import is_identity
+from otpy.horde._members._machines.liveness import GONE
+from otpy.horde._routing._machines.directory import Claim, Grant, Identities, Release, shard_of
+from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
+from otpy.terms.pid import Pid
+from otpy.terms.values import is_tuple
+
+TAG = "shards"  # begins each message; then come its sender and its body
+MOVES_AT_ONCE = 1_000  # keys that are moved in a second by an active redistribution
+RETURN_TIME = 30.0  # seconds in which the parcels of a node that was gone have been taken
+
+
+class InUse(NodeMessage, frozen=True, tag="in_use"):
+    """Say that the horde has had keys, so that a listing must ask the other nodes."""
+
+
+KINDS = by_tag((Claim, Grant, Release, Contest, Copies, InUse))
+
+
+class Shards:
+    """The shards of one server, whose process calls all methods."""
+
+    def __init__(self, host: KeyHost) -> None:
+        self.host = host
+        self.server = host.server
+        self.horde = host.horde
+        self.node = host.node
+        self.directory = host.horde.directory
+        self.rows = host.horde.rows
+        self.inbox: list[tuple[Pid, Any]] = []
+        self.is_announced = False  # True once the members know that the horde has keys
+        self.placed_among: list[Pid] | None = None  # the owners for which no key is misplaced
+        self.recovered = 0  # the shards in which no active key is missing
+        self.last_lost_node: str | None = None
+        # The map may forget that a member has joined or is leaving before its end is known here.
+        self.joined: set[Pid] = set()
+        self.leaving: set[Pid] = set()
+        self.returning: dict[str, float] = {}  # nodes that were found gone, and until when
+
+    def may_add(self, identity: bytes) -> bool:
+        """Return whether a key is still missing, and no other node can start it."""
+        entry = self.horde.children.entry(identity)
+        if entry is not None and entry.state not in ("given_up", "ended"):
+            return False
+        if identity in self.host.local_keys or identity in self.horde.resting:
+            return False
+        is_ready = self.directory.is_ready(identity, self.node.clock.now())
+        return self.server.may == "start" and is_ready and not self.directory.hosts(identity)
+
+    def replicated(self, keys: list[Key]) -> list[Key]:
+        """Handle changes of other nodes in the map; return those that are not rows of keys."""
+        children = self.horde.children
+        others = self.rows.changed(keys)
+        for key in keys:  # all cases follow a long split
+            if is_tuple(key) and key[0] == ACTIVE:
+                own = self.horde.keys.get(key[1])
+                is_running = own is not None and own.started_as and not own.is_dismissed
+                if own and is_running and key[1] not in self.rows.active:
+                    self.host.update_row(own)
+            elif is_tuple(key) and key[0] == GONE:
+                now = self.node.clock.now()
+                self.returning = {x: until for x, until in self.returning.items() if until > now}
+                self.returning[key[1].node] = now + RETURN_TIME
+            elif is_identity(key) and children.is_listed(key):
+                version, entry = children.entries[key]
+                self.host.give_way(key, version.replica.node, entry.pid)
+                self.rows.clear_active(key)
+        # The keys of a parcel look missing until ``advance`` has taken it.
+        self.directory.ready &= ~self.rows.parcel_shards
+        return others
+
+    def announce_use(self) -> None:
+        """Tell the others once that this node has had keys."""
+        if self.host.has_had_keys and not self.is_announced:
+            self.is_announced = self.horde.has_keys = True
+            for pid, other in self.directory.others.items():
+                if other.meeting is not None:
+                    self._send(pid, InUse())
+
+    def advance(self, gone: Gone, now: float) -> bool:
+        """Follow the members and their messages; return whether more work is left."""
+        host = self.host
+        may = self.server.may
+        self._update_directory(gone, now)
+        has_shards = self.horde.pid in self.directory.servers
+        if may == "stop" or self.horde.is_leaving or (not has_shards and may == "start"):
+            host.pass_on_resting()
+        self.rows.write(self.node.new_ref)
+        must_enter = self.horde.needs_entries and host.enter_some()
+        if may != "start":  # it may not know all members yet
+            return must_enter
+        for moved in self.rows.take(self.directory.ready):
+            # The majority may have used the key and stopped it. A store would refuse the old state.
+            if not moved.is_unsaved and self._was_replaced(moved.held_by):
+                host.drop(moved)
+            else:
+                host.receive(moved)
+        self._recover()
+        return host.wake_some() or must_enter
+
+    def _update_directory(self, gone: Gone, now: float) -> None:
+        directory = self.directory
+        contested = len(directory.contested)
+        inbox = [(pid, from_tuple(body, KINDS)) for pid, body in self.inbox]
+        self.inbox.clear()
+        for sender, message in inbox:
+            self._handle(sender, message, now)
+        directory.advance(now)  # first, for the last releases of a member that has left
+        self._follow(gone)
+        for sender, message in inbox:
+            if isinstance(message, Claim):  # its sender may be new
+                directory.receive(sender, message, now)
+        directory.advance(now)
+        if len(directory.contested) > contested:
+            self.contest()
+
+    def _handle(self, sender: Pid, message: NodeMessage | None, now: float) -> None:
+        match message:
+            case Grant() | Release():
+                self.directory.receive(sender, message, now)
+            case InUse():
+                self.is_announced = self.horde.has_keys = True
+            case Contest(rival, identities):
+                self._send(rival, own_copies(self.host, identities))
+            case Copies():
+                drop_losers(self.host, sender, message)
+            case _:
+                pass  # a claim, or a message of a later release
+
+    def contest(self) -> None:
+        """Let the hosts of each contested key find out which of them keeps it."""
+        for pid, message in contests(self.host):
+            self._send(pid, message)
+
+    def send(self) -> None:
+        """Send what is due, after the changes of the map."""
+        self.announce_use()
+        for pid, message in self.directory.messages(self.node.clock.now()):
+            self._send(pid, message)
+            if self.is_announced and isinstance(message, Claim | Grant):
+                self._send(pid, InUse())
+
+    def _send(self, pid: Pid, message: NodeMessage) -> None:
+        process.send(pid, (TAG, self.horde.pid, message.to_tuple()))
+
+    def _follow(self, gone: Gone) -> None:
+        horde = self.horde
+        me = horde.pid
+        children = horde.children
+        exchange = horde.replica.exchange
+        others: dict[Pid, object] = {peer.pid: peer.met_at for peer in exchange.peers.values()}
+        self.joined = self.joined & self.directory.known | children.joined.keys()
+        self.leaving = self.leaving & self.directory.known | children.leaving.keys()
+        absent = [*self.directory.known, *exchange.away]
+        if horde.options.quorum is not None:  # a node that this one has never met may run keys
+            absent += [pid for pid, room in children.joined.items() if type(room) is int]
+        for pid in sorted({*absent} - {me, *others}):
+            has_left = pid in self.leaving and pid in exchange.ended and not exchange.awaits(pid)
+            if not (gone(pid) or has_left or horde.liveness.was_gone(pid)):
+                others[pid] = None
+        owners = children.able([me, *others])
+        horde.is_stranded = not owners and me not in self.leaving
+        # A node that was named late has another name in its own pids.
+        servers = {one: self.node.name if one == me else one.node for one in owners}
+        if not horde.liveness.has_quorum():
+            servers = {}
+        for pid, identities in self.directory.follow(servers, others).items():
+            self.recovered = 0
+            self.last_lost_node = pid.node
+            self._report_loss(pid, identities)
+
+    def _report_loss(self, pid: Pid, identities: Identities) -> None:
+        reports = self.server.reports
+        if pid in self.leaving:
+            packed = {moved.identity for moved in self.rows.waiting()} if identities else ()
+            why = f"{pid.node} ended before it had handed it over".replace("%", "%%")
+            for identity in identities:
+                if identity not in packed and not self.host.has(identity):
+                    reports.count(identity, f"has lost any unsaved state of %s, such as %s: {why}")
+        elif self.is_announced and pid in self.joined:
+            text = "%s has lost the node %s, whose keys start again; any unsaved state is lost"
+            LOG.warning(text, reports.title, pid.node)
+
+    def _was_replaced(self, node: str | None) -> bool:
+        """Return whether a node has just returned from a split in which it lost its shards."""
+        if node is None:
+            return False
+        was_gone = self.horde.liveness.was_gone
+        is_gone = any(one.node == node and was_gone(one) for one in self.directory.known)
+        return is_gone or self.node.clock.now() < self.returning.get(node, 0.0)
+
+    def _recover(self) -> None:
+        """Start the active keys of ready shards that no node has."""
+        directory = self.directory
+        new_shards = directory.ready & ~self.recovered
+        self.recovered = directory.ready
+        origin = None if self.last_lost_node is None else (self.last_lost_node, "node_lost")
+        for identity in self.rows.active if new_shards else ():
+            is_new = new_shards >> shard_of(identity) & 1
+            if is_new and not (self.host.has(identity) or directory.hosts(identity)):
+                self.host.receive(Moved(identity, None, False, origin))
+
+    def misplaced(self, is_limited: bool) -> list[bytes]:
+        """Return the keys that run here, and whose shards belong to other members."""
+        if self.placed_among is self.directory.owners:
+            return []
+        others = set(self.horde.members()[1:])
+        owner = self.directory.owner
+        keys = [key for key in self.horde.keys if owner(key) != self.horde.pid]
+        if not (keys or self.horde.resting):
+            self.placed_among = self.directory.owners
+        busy = {*self.server.moves.all, *self.server.stays_until}
+        free = (key for key in keys if owner(key) in others and key not in busy)
+        free = (key for key in free if not self.horde.keys[key].starting)  # a move may kill those
+        return list(islice(free, MOVES_AT_ONCE if is_limited else None))

@@ -1,0 +1,171 @@
+"""The start of a key's process: its specification, its loop, and what it takes from a hand-off."""
+
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from otpy import process
+from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._loop import BehaviourLoop
+from otpy.behaviours._start import LOOP_MAKER
+from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
+from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_released
+from otpy.gen_server import GenServer
+from otpy.horde._children.local_child import local_child_of
+from otpy.horde._children.specs import named_spec, stored_spec
+from otpy.horde._hosting._machines.life import Life, SavedLife, Saves
+from otpy.horde._hosting.horde import Horde, find
+from otpy.horde._hosting.local_key import LocalKey
+from otpy.horde._hosting.loop import KeyLoop
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.saving import Saving
+from otpy.horde._key_values import KeyedChild, has_callbacks
+from otpy.runtime._current import current
+from otpy.runtime._term import TermPerChild
+from otpy.runtime.process_state import From, Process
+from otpy.runtime.spawning import launch
+from otpy.terms.errors import BadArgument
+from otpy.terms.pid import Pid
+
+# This begins a hand-off of otpy 0.3 whose state is saved, too. An entry may have kept one since.
+SAVED_HAND_OFF = "otpy saved key 1"
+UNREAD = "$unread key"  # the id in the specification of a key whose class a node lacked
+START_METHODS = ("start_link", "__init__", "__new__")  # these run before the process exists
+
+
+def defines(cls: type, *names: str) -> bool:
+    """Return whether the user's part of a server's class has one of these attributes."""
+    return any(name in vars(one) for one in {*cls.__mro__} - {*GenServer.__mro__} for name in names)
+
+
+class KeyClass(NamedTuple):
+    """What the keys of one class have in common."""
+
+    spec: ChildSpec  # from the options of the class
+    needs_runner: bool  # True if the start or a move runs user code outside the process
+    needs_entry: bool  # True if only user code can make the specification of a key
+    starts_on_thread: bool  # True if user code that may block runs before the process exists
+
+    @staticmethod
+    def of(horde: str, cls: type[GenServer[Any]]) -> "KeyClass":
+        """Examine a class, without calling any of its code."""
+        needs_runner = defines(cls, *START_METHODS, "may_move") or cls._otpy_name[0] is not None
+        spec = key_spec(horde, (cls, None), of_class(cls, None))
+        may_block = defines(cls, *START_METHODS) and cls._otpy_kind != "green"
+        return KeyClass(spec, needs_runner, defines(cls, "child_spec"), may_block)
+
+    def spec_of(self, child: KeyedChild) -> ChildSpec:
+        """Return the specification of a key."""
+        return replace(self.spec, id=child[1], start=(start_key, (self.spec.start[1][0], child)))
+
+
+def key_spec(horde: str, child: KeyedChild, base: Any) -> ChildSpec:
+    """Return the specification of a key, with the other options of the child ``base``."""
+    options = child[0]._otpy_child_options
+    # ``backoff=``, which ``every=`` implies, asks for restarts.
+    restart = options.get("restart", "transient" if options.get("backoff") else "temporary")
+    return child_spec(
+        base,
+        id=child[1],
+        start=(start_key, (horde, child)),
+        restart="temporary" if restart == "temporary" else "transient",
+        modules=(child[0],),
+    )
+
+
+def encoded_spec(horde: str, identity: bytes) -> tuple[bytes, bytes | None]:
+    """Return both forms in which the specification of a key stands in its entry.
+
+    A node that lacks the class puts the bytes of the key into a specification without options. Only
+    a node that has the class can read the result, and ``completed`` adds the options there.
+    """
+    try:
+        child = decode(identity)
+    except DecodeError:
+        blank = stored_spec(ChildSpec(UNREAD, (start_key, (horde, UNREAD)), "temporary"))
+        before, _, after = blank.rpartition(encode_released(UNREAD))
+        return before + identity + after, None
+    spec = KeyClass.of(horde, child[0]).spec_of(child)
+    return stored_spec(spec), named_spec(spec)
+
+
+def completed(spec: ChildSpec) -> ChildSpec:
+    """Return the specification of any child, with the options that ``encoded_spec`` left out."""
+    if spec.start[0] is not start_key or spec.modules is not None:
+        return spec
+    horde, child = spec.start[1]
+    return KeyClass.of(horde, child[0]).spec_of(child)
+
+
+def start_directly(server: Process, found: Horde, local: LocalKey) -> Pid:
+    """Start a key as a child of the horde's server, which does not wait for its ``init``.
+
+    The process sends a ``Report`` if that succeeds, and else ends. Raises ``StartError``.
+    """
+    horde, (cls, key) = local.spec.start[1]
+    nobody = From(server.pid, next(server.node.numbers), server.pid)
+    loop = _loop(found, local, _take_hand_off(local), cls(), key, server.pid, nobody, None)
+    kind, function = ("async", loop.module.init) if loop.is_async else (cls._otpy_kind, None)
+    own_term, server.term = server.term, TermPerChild(server, horde)
+    try:
+        limit = cls._otpy_limit
+        launch(server, kind, function, server=loop, link=True, attach=loop.attach, limit=limit)
+    finally:
+        server.term = own_term
+    return loop.proc.pid
+
+
+def start_key(horde: str, child: KeyedChild) -> Any:
+    """Start a key as the child of a runner, through the ``start_link`` of its class.
+
+    The child specifications of all versions name this function.
+    """
+    cls, key = child
+    found = find(current().node, horde)
+    local = local_child_of(current())
+    assert isinstance(local, LocalKey)
+    hand_off = _take_hand_off(local)
+    used: list[bool] = []
+
+    def make(module: CallbackModule, *arguments: Any) -> BehaviourLoop | None:
+        if type(module) is not cls or used:
+            return None
+        used.append(True)
+        return _loop(found, local, hand_off, module, *arguments)
+
+    current().starting_child = None  # the horde takes over a key; a standby would hold its casts
+    process.put(LOOP_MAKER, make)
+    try:
+        started = cls.start_link(key)
+    finally:
+        process.delete(LOOP_MAKER)
+    if not used:
+        raise BadArgument(
+            f"{cls.__qualname__}.start_link did not start the process of its key; expected it to "
+            "return gen_server.start_link(cls, ...)"
+        )
+    return started
+
+
+def _take_hand_off(local: LocalKey) -> tuple[Any, ...]:
+    """Return the state to begin with and what is known of its store, or nothing."""
+    hand_off: tuple[Any, ...] = local.handed_over or ()
+    local.handed_over = None
+    if hand_off and hand_off[0] == SAVED_HAND_OFF:
+        return () if has_callbacks(local.child[0]) else (decode_exact(hand_off[1]),)
+    return hand_off[1:]
+
+
+def _loop(horde: Horde, local: LocalKey, hand_off: tuple[Any, ...], *arguments: Any) -> KeyLoop:
+    inherited = hand_off[:1]
+    store = horde.storage.store_of(local.child, local.identity)
+    if store is None:
+        local.life = Life(local.reason)
+        return KeyLoop(horde, local, local.life, inherited, *arguments)
+    options = horde.key_options
+    saves: Saves = "shared" if store.is_table or options.share_saves else "each"
+    local.life = SavedLife(local.reason, saves if options.save_interval is None else "interval")
+    local.saving = Saving(horde.name, local.child, local.life, store, horde.storage)
+    if knowledge := hand_off[1:]:
+        local.saving.resume(knowledge)
+    return SavedKeyLoop(horde, local, local.saving, inherited, *arguments)

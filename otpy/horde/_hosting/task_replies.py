@@ -1,0 +1,122 @@
+"""The replies that tasks, other processes of the node and ``terminate`` give for a stored key.
+
+Such a reply may confirm what its sender has told the key before. So it goes through the key's
+mailbox, behind those messages, and then waits at the gate like the key's own replies.
+
+After the last save, ``terminate`` may still wait for tasks. A reply then leaves only if its sender
+has no message among the unhandled ones. The key's own code, which includes its asyncio tasks, can
+change the state directly. So its reply leaves only while the state is as it was saved.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from otpy.horde._children.local_child import callback
+from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._hosting.loop import KeyLoop, Step
+from otpy.horde._hosting.saving import Saving
+from otpy.horde._hosting.unhandled import Family, UnhandledMessages
+from otpy.horde._routing.targets import Place, Targets
+from otpy.runtime._current import THREAD
+from otpy.runtime.process_state import Process
+from otpy.terms.awaitables import is_coroutine_function
+from otpy.terms.signals import ReplySignal
+
+CAST_PAUSE = 0.005  # seconds between two checks of a reply that has overtaken a request
+
+
+@dataclass(slots=True, eq=False)
+class TaskReply:
+    """A reply on its way to the gate."""
+
+    reply: HeldReply
+    senders: Family
+    is_from_terminate: bool
+    last_cast: Place | None  # a ``horde.cast`` of its sender that the key had not taken
+
+
+class TaskReplies:
+    """The replies for one process. ``save`` is the step that follows each of its callbacks."""
+
+    def __init__(self, loop: KeyLoop, saving: Saving, save: Callable[[], Any]) -> None:
+        self.loop = loop
+        self.proc = loop.proc
+        self.saving = saving
+        self.life = saving.life
+        self.save = save
+        self.lock = loop.horde.task_replies_lock
+        self.targets = self.proc.node.own(Targets)
+        self.waiting: dict[TaskReply, None] = {}
+        self.unhandled = UnhandledMessages(self.proc)
+
+    def add(self, reply: HeldReply, sender: Process, is_from_terminate: bool) -> None:
+        """Take a reply. Its sender calls this."""
+        loop = self.loop
+        senders = self.unhandled.family(sender)
+        last_cast = self.targets.last_cast((loop.horde.name, loop.local.identity), senders)
+        new = TaskReply(reply, senders, is_from_terminate, last_cast)
+        # A coroutine cannot wait here for the ``hand_off`` that shows whether the state is saved.
+        is_checked_later = sender is self.proc and is_coroutine_function(callback(loop, "hand_off"))
+        with self.lock:
+            has_ended = self.life.has_ended
+            if not has_ended or is_checked_later:
+                self.waiting[new] = None
+        if not has_ended:
+            self.proc.put(Step(partial(self._take, new)))
+        elif not is_checked_later:
+            self._send_after_last_save(new)
+
+    def _take(self, one: TaskReply) -> Any:
+        if self.proc.held or self._is_ahead_of_cast(one):
+            self.loop.arm(CAST_PAUSE, partial(self._take, one))
+            return None
+        del self.waiting[one]
+        self.life.hold(one.reply)
+        return self.save()
+
+    def _is_ahead_of_cast(self, one: TaskReply) -> bool:
+        return one.last_cast is not None and not self.targets.has_left(one.last_cast)
+
+    # After the last save.
+
+    def send_last(self) -> None:
+        """Send or drop the replies that still wait. The key's process calls this."""
+        with self.lock:
+            waiting, self.waiting = self.waiting, {}
+        for one in waiting:
+            self._send_after_last_save(one)
+
+    def _send_after_last_save(self, one: TaskReply) -> None:
+        proc = self.proc
+        if self.life.phase == "unsaved" and not one.is_from_terminate:
+            return  # the message of its sender may be the one that has crashed
+        if proc.pid in one.senders:
+            if self._is_state_saved() and (one.is_from_terminate or self._was_heard(one)):
+                one.reply.send(proc)
+        elif proc.sched is None or proc.sched is THREAD.sched:
+            self._send_if_heard(one)
+        else:  # behind the messages that are still on their way to the scheduler
+            proc.sched.post(None, partial(self._send_if_heard, one))
+
+    def _send_if_heard(self, one: TaskReply) -> None:
+        if self._was_heard(one):
+            from_ = one.reply.from_
+            self.proc.node.delivery.emit(
+                [ReplySignal(from_.pid, from_.ref, True, one.reply.value())]
+            )
+
+    def _was_heard(self, one: TaskReply) -> bool:
+        """Return whether the key has handled all messages of a reply's sender."""
+        return not (self._is_ahead_of_cast(one) or self.unhandled.may_have_one_of(one.senders))
+
+    def _is_state_saved(self) -> bool:
+        life = self.life
+        if life.ending == "deletion":
+            return life.phase == "deleted"
+        try:
+            digest = self.saving.digest(self.loop.kept_state())
+        except Exception:  # noqa: BLE001 - ``terminate`` may have closed what ``hand_off`` needs
+            return False
+        return not life.gate.unsaved and digest == life.gate.saved_digest

@@ -1,0 +1,162 @@
+"""The rules for when a supervisor of a horde is gone, and whether children may run here.
+
+Without a quorum, a supervisor is gone when it has ended, or has been out of reach for
+``takeover_after``. With a quorum, the time of one node proves nothing, because the other node may
+reach a majority all the same, or this one may have been the one that was cut off. Rules:
+
+1. A supervisor without a majority stops its children after ``takeover_after``, and kills them
+   ``CHILDREN_TIMEOUT`` later.
+2. Each supervisor announces the others that have been out of its own reach for longer than they
+   need to notice that and to follow rule 1.
+3. A supervisor is gone when a majority within reach says so. It cannot have had a majority in that
+   time, because two majorities have a node in common.
+4. That verdict is recorded for the directory of keys, until its supervisor returns and deletes it.
+   Otherwise each restart of a voter would hold up the keys until there is a new one.
+"""
+
+from collections.abc import Iterable
+from typing import Literal
+
+from otpy.crdt._machines.exchange import (
+    ABSENCE_TIMEOUT,
+    LAST_CHANGES_TIMEOUT,
+    WRITTEN_OFF_TIME,
+    Exchange,
+)
+from otpy.terms.pid import Pid
+from otpy.terms.values import is_tuple
+
+CHILDREN_TIMEOUT = 5.0  # seconds in which children must end without a quorum, or are killed
+MARGIN = 1.0  # seconds for timers that fire late
+LEAVING = "leaving"  # begins the key of a supervisor: True if it stops, else its ``max_children``
+LOST = "lost"  # begins the key of the supervisors that one has lost
+GONE = "gone"  # begins the key of a supervisor that a majority has lost
+May = Literal["start", "keep", "stop"]  # what a supervisor may do with children
+
+
+class Liveness:
+    """The machine of one supervisor."""
+
+    def __init__(
+        self,
+        exchange: Exchange,
+        takeover_after: float,
+        quorum: tuple[str, ...] | None,
+        net_ticktime: float,
+    ) -> None:
+        self.exchange = exchange
+        self.takeover_after = takeover_after
+        self.quorum = quorum
+        self.timeout = takeover_after  # seconds out of reach before a takeover
+        if quorum is not None:
+            self.timeout += net_ticktime + CHILDREN_TIMEOUT + MARGIN
+        self.without_quorum: float | None = None  # since when
+        self.absent: set[Pid] = set()  # supervisors that are out of reach, and may still run
+        self.divided_at = float("-inf")  # when there last were any
+
+    def members(self) -> list[Pid]:
+        """Return the supervisors within reach, this one included. Any thread may call this."""
+        return [self.exchange.me, *(peer.pid for peer in list(self.exchange.peers.values()))]
+
+    def _is_majority(self, supervisors: Iterable[Pid]) -> bool:
+        quorum = self.quorum
+        return quorum is None or 2 * sum(one.node in quorum for one in supervisors) > len(quorum)
+
+    def has_quorum(self) -> bool:
+        """Return whether a majority of the quorum is within reach, or there is no quorum."""
+        return self._is_majority(self.members())
+
+    def may(self, now: float) -> May:
+        """Return whether children may start here, may only go on, or must stop."""
+        exchange = self.exchange
+        if self.has_quorum():
+            self.without_quorum = None
+            # Other nodes may have taken children over that were this node's before a split.
+            behind = self.quorum is not None and exchange.is_behind()
+            return "keep" if behind or not exchange.is_synced() else "start"
+        if self.without_quorum is None:
+            self.without_quorum = now
+        return "stop" if now - self.without_quorum >= self.takeover_after else "keep"
+
+    def must_kill(self, now: float) -> bool:
+        """Return whether the time is over in which the children had to stop."""
+        since = self.without_quorum
+        return since is not None and now - since >= self.takeover_after + CHILDREN_TIMEOUT
+
+    def agreed(self) -> int | None:
+        """Return the latest own event that a majority has seen; None without a quorum."""
+        if self.quorum is None:
+            return None
+        me = self.exchange.me
+        seen = {peer.pid: peer.seen.get(me, 0) for peer in self.exchange.peers.values()}
+        seen[me] = self.exchange.map.seen(me)
+        for number in sorted(seen.values(), reverse=True):
+            if self._is_majority(one for one in seen if seen[one] >= number):
+                return number
+        return 0
+
+    def announce(self, supervisors: Iterable[Pid], now: float) -> None:
+        """Tell the others which of these supervisors this one has lost, if that has changed."""
+        if self.quorum is None:
+            return
+        exchange = self.exchange
+        lost = tuple(sorted(one for one in set(supervisors) if self._is_lost(one, now)))
+        if lost != self._announced(exchange.me):
+            exchange.map.put((LOST, exchange.me), lost)
+        for one in lost:
+            is_new = not self.was_gone(one) and exchange.ended_at(one, now) is None
+            if is_new and exchange.map.versions((LEAVING, one)) and self.gone(one, now):
+                exchange.map.put((GONE, one), True)
+        if self.was_gone(exchange.me):
+            exchange.map.delete((GONE, exchange.me))
+
+    def was_gone(self, pid: Pid) -> bool:
+        """Return whether a majority has found a supervisor gone, which has not returned since."""
+        return bool(self.exchange.map.versions((GONE, pid)))
+
+    def note_absences(self, supervisors: Iterable[Pid], now: float) -> None:
+        """Note which supervisors may run children without this one knowing."""
+        exchange = self.exchange
+        before = self.absent
+        lost = [one for one in supervisors if self._is_lost(one, now)]
+        self.absent = {
+            one
+            for one in (*before, *exchange.away, *lost)
+            if (since := exchange.absent_since(one, now)) is not None
+            and now - since < WRITTEN_OFF_TIME - ABSENCE_TIMEOUT  # before the exchange forgets it
+            and exchange.ended_at(one, now) is None
+        }
+        if before or self.absent:
+            self.divided_at = now
+
+    def is_whole_since(self, time: float) -> bool:
+        """Return whether no child can have run twice since then. Any thread may call this."""
+        return not self.absent and self.divided_at + CHILDREN_TIMEOUT < time
+
+    def _announced(self, voter: Pid) -> tuple[Pid, ...] | None:
+        for one in self.exchange.map.versions((LOST, voter)):
+            if is_tuple(one.value):
+                return one.value
+        return None
+
+    def _is_lost(self, pid: Pid, now: float) -> bool:
+        since = self.exchange.absent_since(pid, now)
+        return since is not None and now - since >= self.timeout
+
+    def gone(self, pid: Pid, now: float) -> bool:
+        """Return whether the children of a supervisor may start elsewhere."""
+        exchange = self.exchange
+        ended_at = exchange.ended_at(pid, now)
+        if ended_at is not None and now - ended_at < LAST_CHANGES_TIMEOUT and exchange.awaits(pid):
+            return False  # its hand-offs may be among these changes
+        if self.quorum is None:
+            return ended_at is not None or self._is_lost(pid, now)
+        if ended_at is not None:  # if it was killed, its children may still be stopping
+            return now - ended_at >= CHILDREN_TIMEOUT + MARGIN
+        if not self._is_lost(pid, now):
+            return False
+        voters = [exchange.me]
+        for peer in exchange.peers.values():
+            if pid in (self._announced(peer.pid) or ()):
+                voters.append(peer.pid)
+        return self._is_majority(voters)

@@ -1,0 +1,365 @@
+"""The registries of a node, and the server process of each registry.
+
+A registry's table belongs to its server and ends with it. Processes read the table, and write it
+under its lock, themselves. The server sends the changes to the other nodes, removes the keys of
+processes that have ended, and notifies the listeners.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+from weakref import WeakValueDictionary
+
+from otpy import gen_server, process
+from otpy.behaviours._ended import Ended
+from otpy.behaviours._internal_server import InternalServer
+from otpy.behaviours.results import Ok, Reply, Stop
+from otpy.crdt._machines.messages import BLOCK_ROWS
+from otpy.crdt._machines.replicated_map import Key
+from otpy.crdt.replica import yield_between_steps
+from otpy.crdt.values import cause_of, loaded, loaded_or_cause
+from otpy.distribution.codec import DecodeError
+from otpy.horde._members.outdated import HordeReplica
+from otpy.horde._registry._machines.names import (
+    Conflict,
+    Names,
+    Registered,
+    Undecided,
+    Unregistered,
+)
+from otpy.inspection.names import item
+from otpy.runtime._current import current
+from otpy.runtime.dead_pids import DeadPids
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import From, Process
+from otpy.runtime.unreadable import Unread
+from otpy.terms.errors import CallExit, NotRegistered
+from otpy.terms.messages import Down, NodeDown, NodeUp
+from otpy.terms.names import Via, local_key
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import KILL
+from otpy.terms.signals import ExitSignal, Signal
+from otpy.terms.texts import shown
+from otpy.terms.values import is_tuple
+
+LOG = logger("otpy.horde")
+Name = str | type
+Resolve = Callable[[Any, tuple[Pid, Any], tuple[Pid, Any]], Pid]
+TABLE = "$horde.registry"  # the key of the registry in its server's process dictionary
+ELECTION = "$election"  # begins the key of an election, whose loser follows and need not end
+CHANGED = ("$changed",)  # a message to the server: processes have written the table, or ended
+ENDED_AT_ONCE = 200  # ended processes whose keys are removed before other processes run
+DECISION_TIMEOUT = 5.0  # seconds that the user's rule for conflicts may take
+ABSENCE_TIMEOUT = 600.0  # seconds after which the names of a node that is out of reach are removed
+ABSENCE_CHECK_INTERVAL = 60.0  # seconds between two searches for such names
+
+
+class Registry:
+    """The data of a registry that its server shares with the processes of the node."""
+
+    __slots__ = ("__weakref__", "all", "ended", "name", "names", "pid", "replica", "unread")
+
+    def __init__(self, name: Name, me: Process, reports: bool, asks: bool) -> None:
+        self.all = me.node.own(Registries)
+        self.name = name
+        self.pid = me.pid
+        title = f"horde.registry {local_key(name)}"
+        self.replica = HordeReplica(me, local_key(name), title)
+        self.names = Names(self.replica.map, me.node.is_here, reports, asks)
+        self.ended = Ended(me.pid, CHANGED)
+        problem = Problem(me.node, LOG, "unreadable_values", title)
+        # The keys of entries that a reader has left out, or that the listeners do not know yet.
+        self.unread: Unread[Key] = Unread(problem, f"{title} has entries that cannot be read")
+
+    def changed(self, node: Node) -> None:
+        """Notify the server of changes."""
+        self.ended.wake(node)
+
+
+class Registries:
+    """The registries of one node, and the processes of other nodes that are known to be dead."""
+
+    def __init__(self) -> None:
+        self.table: WeakValueDictionary[str, Registry] = WeakValueDictionary()
+        self.deaths = DeadPids(self._holds)
+
+    def sync(self) -> None:
+        """Wait until all registries know the names that have arrived, and have sent their own.
+
+        One that hangs costs a few seconds, and one that has just ended none.
+        """
+        for registry in list(self.table.values()):
+            with suppress(CallExit):
+                gen_server.call(registry.pid, "sync")
+
+    def flush(self) -> None:
+        """Send the names of this node, so that they arrive before what the caller sends next."""
+        for registry in list(self.table.values()):
+            registry.replica.flush()
+            if registry.replica.flushing:  # its server has taken some of them, and not sent them
+                with suppress(CallExit):
+                    gen_server.call(registry.pid, "sync")
+
+    def whereis(self, node: Node, registry: str, key: Key) -> Pid | None:
+        """Return the process within reach that has a key, which is in its stored form."""
+        found = self.table.get(registry)
+        row = None if found is None else found.names.rows.get(key)
+        return row[0] if row is not None and self.deaths.reaches(node, row[0]) else None
+
+    def _holds(self, pid: Pid) -> bool:
+        return any(pid in registry.names.held for registry in list(self.table.values()))
+
+    def ended(self, pid: Pid) -> list[Signal]:
+        """Note that a process of this node has ended."""
+        found = [one for one in list(self.table.values()) if pid in one.names.held]
+        return [signal for registry in found for signal in registry.ended.note(pid)]
+
+
+def find(node: Node, name: Name) -> tuple[Registries, Registry]:
+    """Return the registry with this name. Raises ``NotRegistered``."""
+    pid = node.names.table.get(name if type(name) is str else local_key(name))
+    proc = node.procs.get(pid) if pid is not None else None
+    found = proc.dictionary.get(TABLE) if proc is not None and proc.dictionary else None
+    if found is None:
+        raise NotRegistered(f"unknown horde.registry: {shown(name)}")
+    registry: Registry = found
+    return registry.all, registry
+
+
+class State:
+    """The state of a server."""
+
+    def __init__(
+        self, registry: Registry, listeners: tuple[Name, ...], resolve: Resolve | None
+    ) -> None:
+        self.registry = registry
+        self.listeners = listeners
+        self.resolve = resolve
+        self.deciding: dict[Ref, Undecided] = {}  # by the monitor of the process that decides
+        self.unannounced: dict[Key, None] = {}  # keys whose process the listeners do not know
+        self.gone: dict[str, float] = {}  # lost nodes, and since when
+        self.returned = False  # True if a node came up that may have ended before
+        self.searched_at = float("-inf")
+
+
+class RegistryServer(InternalServer[State]):
+    """The server of a registry on one node."""
+
+    title = "Horde.Registry"
+
+    def init(self, arg: dict[str, Any]) -> Any:
+        me = current()
+        listeners = arg["listeners"]
+        resolve = arg["resolve"]
+        registry = Registry(arg["name"], me, bool(listeners), resolve is not None)
+        if (refusal := registry.replica.start_refusal()) is not None:
+            return Stop(("outdated_node", refusal))
+        registries = me.node.own(Registries)
+        me.node.delivery.death_listeners["horde"] = registries.deaths.mark_dead
+        me.node.end_listeners["horde"] = registries.ended
+        state = State(registry, listeners, resolve)
+        for key, value in arg["meta"]:
+            registry.names.put_meta(key, value, 0.0)  # older than what was put since
+        registries.table[local_key(arg["name"])] = registry
+        me.node.listings["registry"] = partial(_list_registries, me.node, registries)
+        process.put(TABLE, registry)
+        registry.replica.start()
+        self._settle(state)
+        return Ok(state)
+
+    def handle_call(self, request: Any, from_: From, state: State) -> Any:
+        if request == "sync":  # all that has arrived is handled, and all changes are sent
+            self._settle(state)
+            return Reply(None)
+        return super().handle_call(request, from_, state)
+
+    def handle_info(self, message: Any, state: State) -> Any:
+        registry = state.registry
+        match message:
+            case (str("$changed"),):
+                registry.ended.woken()
+            case Down(ref, _, reason) if ref in state.deciding:
+                self._decided(state, state.deciding.pop(ref), reason)
+            case (str("$too_late"), Pid() as pid):
+                process.exit(pid, KILL)
+            case _:
+                keys = registry.replica.handle(message)
+                if keys is None:
+                    return super().handle_info(message, state)
+                for first in range(0, len(keys), BLOCK_ROWS):
+                    if first:
+                        yield_between_steps()
+                    with registry.replica.lock:
+                        registry.names.changed(keys[first : first + BLOCK_ROWS])
+                self._clean(message, state)
+                if message == ("$tick",):
+                    self._read_again(state)
+        self._settle(state)
+        return None
+
+    def _read_again(self, state: State) -> None:
+        """Notify the listeners of the entries that can be read by now."""
+        self._settle(state)  # earlier events come first
+        registry = state.registry
+        names = registry.names
+
+        def cause(key: Key) -> str | None:
+            row = names.rows.get(key)
+            return None if row is None else cause_of(key, row[1])
+
+        keys = registry.unread.retry(cause)
+        with registry.replica.lock:
+            for key in keys if state.listeners else ():
+                if (row := names.rows.get(key)) is not None:
+                    names.events.append(Registered(key, row[0], row[1], update=True))
+
+    def _clean(self, message: Any, state: State) -> None:
+        """Remove the names of nodes that have ended; the node that started first does it."""
+        now = current().node.clock.now()
+        match message:
+            case NodeUp(node):
+                state.gone.pop(node, None)
+                state.returned = True
+                return
+            case NodeDown(node):
+                state.gone[node] = now
+                return
+            case (str("$tick"),):
+                if now - state.searched_at >= ABSENCE_CHECK_INTERVAL:
+                    self._find_absent(state, now)
+                lost = {node for node, since in state.gone.items() if now - since > ABSENCE_TIMEOUT}
+            case _:
+                return
+        if not (lost or state.returned):
+            return
+        for node in lost:
+            del state.gone[node]
+        state.returned = False
+        peers = current().node.connections.peers
+
+        def gone(pid: Pid) -> bool:
+            incarnation = peers.get(pid.node)
+            return pid.node in lost or (incarnation is not None and incarnation != pid.creation)
+
+        replica = state.registry.replica
+        if replica.exchange.is_first():
+            with replica.lock:
+                state.registry.names.remove(gone)
+
+    def _find_absent(self, state: State, now: float) -> None:
+        """Note the nodes that have names and are out of reach, also if this one never met them."""
+        here = current().node
+        state.searched_at = now
+        for node in {pid.node for pid in list(state.registry.names.held)}:
+            if node != here.name and node not in here.connections.peers:
+                state.gone.setdefault(node, now)
+
+    def _settle(self, state: State) -> None:
+        """Remove the keys of ended processes, send what has changed, and notify listeners."""
+        self._settle_some(state)
+        while state.registry.ended.pids:
+            yield_between_steps()
+            self._settle_some(state)
+
+    def _settle_some(self, state: State) -> None:
+        registry = state.registry
+        names = registry.names
+        procs = registry.replica.me.node.procs
+        with registry.replica.lock:
+            for pid in names.new:
+                if pid not in procs:
+                    names.pid_down(pid)  # it had ended before it had a key
+            names.new.clear()
+            for pid in registry.ended.take(ENDED_AT_ONCE):
+                names.pid_down(pid)
+            events, names.events = names.events, []
+        registry.replica.flush()
+        for event in events:
+            if isinstance(event, Conflict):
+                about = (loaded_or_cause(event.key), loaded_or_cause(event.value))
+                if not is_election(about[0]):
+                    _end(event.pid, ("name_conflict", about, registry.name, event.winner))
+            elif isinstance(event, Undecided):
+                self._ask(state, event)
+            elif state.listeners:
+                self._notify_listeners(state, event)
+
+    def _ask(self, state: State, event: Undecided) -> None:
+        """Ask the user's rule in a process of its own, which may take its time or crash."""
+        pid, ref = process.spawn_monitor(_decide, state.resolve, event)
+        state.deciding[ref] = event
+        process.send_after(process.self_pid(), ("$too_late", pid), DECISION_TIMEOUT)
+
+    def _decided(self, state: State, event: Undecided, reason: Any) -> None:
+        """Apply the choice of the user's rule; the first process keeps the key if it failed."""
+        first = event.first[0]
+        second = event.second[0]
+        winner = reason[1] if is_tuple(reason) and reason[:1] == ("decided",) else None
+        if winner not in (first, second):
+            about = loaded_or_cause(event.key), state.registry.name, reason, first
+            LOG.error("no decision about the key %r of %r (%r); %r keeps it", *about)
+        with state.registry.replica.lock:
+            state.registry.names.decided(event.key, first if winner == second else second)
+
+    def _notify_listeners(self, state: State, event: Registered | Unregistered) -> None:
+        node = current().node
+        name = state.registry.name
+        unread = state.registry.unread
+        message: tuple[Any, ...]
+        try:
+            if isinstance(event, Registered):
+                message = ("register", name, loaded(event.key), event.pid, loaded(event.value))
+                state.unannounced.pop(event.key, None)
+                unread.discard(event.key)
+            elif state.unannounced.pop(event.key, True):
+                message = ("unregister", name, loaded(event.key), event.pid)
+            else:
+                return
+        except DecodeError as error:
+            unread.add(event.key, str(error))
+            if isinstance(event, Registered) and not event.update:
+                state.unannounced[event.key] = None
+            return
+        for listener in state.listeners:
+            pid = node.names.whereis(listener)
+            if pid is not None:
+                process.send(pid, message)
+
+
+def is_election(key: Any) -> bool:
+    """Return whether a key is that of an election."""
+    return is_tuple(key) and key[:1] == (ELECTION,)
+
+
+def _decide(resolve: Resolve, event: Undecided) -> None:
+    key = loaded(event.key)
+    first, second = ((pid, loaded(value)) for pid, value, _ in (event.first, event.second))
+    winner = first[0] if is_election(key) else resolve(key, first, second)
+    process.exit(("decided", winner if isinstance(winner, Pid) else shown(winner)))
+
+
+def _end(pid: Pid, reason: Any) -> None:
+    """Send an exit signal to a process that has lost its key.
+
+    A behaviour that was started with the key as its name must end, even if it traps exits, because
+    it is nothing without the name. So its signal comes from its parent, as a supervisor's does.
+    """
+    node = current().node
+    proc = node.procs.get(pid)
+    loop: Any = proc.server if proc is not None else None
+    if isinstance(getattr(loop, "name", None), Via) and loop.parent is not None:
+        node.delivery.signal(ExitSignal(loop.parent, pid, reason, False))
+    else:
+        process.exit(pid, reason)
+
+
+def _list_registries(node: Node, found: Registries, own: bool) -> Iterator[dict[str, Any]]:
+    """Yield the registries with their members; with ``own`` none: nobody leads one."""
+    for name, registry in [] if own else list(found.table.items()):
+        peers = [peer.pid for peer in list(registry.replica.exchange.peers.values())]
+        members = sorted(pid.node for pid in [registry.pid, *peers])
+        names = len(registry.names.rows)
+        yield item(node, name, "registry", leads=False, members=members, names=names)

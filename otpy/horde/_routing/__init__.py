@@ -1,0 +1,1 @@
+"""The way of a request from its sender to the process of its key."""

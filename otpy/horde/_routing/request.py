@@ -1,0 +1,175 @@
+"""A call, stop or deletion whose key has no known process: it searches, or waits at the router."""
+
+from contextlib import suppress
+from typing import Any
+
+from otpy import gen_server
+from otpy.behaviours._children import start_error
+from otpy.behaviours._handover import call_waiting
+from otpy.horde._key_values import DELETED, KeyedChild, described
+from otpy.horde._routing._machines.routes import Key, Target
+from otpy.horde._routing._machines.search import ABSENT, CRASHED, NO_ANSWER, STARTING, Search, Start
+from otpy.horde._routing.router import cause, router
+from otpy.horde._routing.targets import Targets
+from otpy.runtime.node import Node
+from otpy.terms.errors import (
+    AlreadyStarted,
+    CallExit,
+    CallTimeout,
+    ChildError,
+    NotHandled,
+    NotHandledTimeout,
+    StartError,
+)
+from otpy.terms.handover import Proof
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import MAILBOX_FULL, NOPROC, is_shutdown, is_word
+from otpy.terms.values import is_tuple
+
+DIRECT_ATTEMPTS = 3  # later ones use the router, which pauses for a key that keeps ending
+ONCE: Any = Proof.ANY
+
+
+class KeyCrashed(Exception):
+    """The process of a key has ended before it could delete the key."""
+
+
+class _NoProcess(Exception):
+    """Ends the attempts to stop a key that does not run."""
+
+
+class KeyRequest:
+    """One request. ``called`` is the user's call, for errors."""
+
+    def __init__(
+        self,
+        node: Node,
+        key: Key,
+        child: KeyedChild,
+        called: tuple[Any, ...],
+        deadline: float | None,
+    ) -> None:
+        self.node = node
+        self.key = key
+        self.child = child
+        self.called = called
+        self.deadline = deadline
+        self.targets = node.own(Targets)
+        self.attempts = 0  # processes that were found, and did not handle it
+        router(node)  # a stopping node waits only for the casts of a router that ran before
+
+    def left(self) -> float | None:
+        """Return the seconds until the timeout."""
+        return None if self.deadline is None else max(0.0, self.deadline - self.node.clock.now())
+
+    def stop(self, reason: Any, start: Start) -> None:
+        """Stop the process, or its successor if it moves meanwhile."""
+
+        def find() -> Pid:
+            if (pid := self.find(start)) is None:
+                raise _NoProcess
+            return pid
+
+        def attempt(pid: Pid, _request: None, timeout: float | None, _proof: int) -> None:
+            try:
+                gen_server.stop(pid, reason, timeout)
+            except CallExit as error:
+                if is_shutdown(error.reason) or is_word(error.reason, NOPROC):  # it has moved
+                    if start == "deletion" and self.attempts > DIRECT_ATTEMPTS:
+                        raise KeyCrashed from None  # or it stops by itself each time
+                    raise NotHandled(error.reason) from None
+                if reason is DELETED and _is_crash(error):
+                    raise KeyCrashed from None
+                raise
+
+        with suppress(_NoProcess):
+            call_waiting(attempt, find, None, self.left(), self.called)
+        self.targets.forget(self.key, self.child)
+
+    def find(self, start: Start = True) -> Pid | None:
+        """Wait for the process of the key. Return None if it has none, and none is to start."""
+        is_repeated = self.attempts > 0
+        self.attempts += 1
+        if is_repeated:
+            self.targets.forget(self.key, self.child)
+        search = self.search(start)
+        while (server := search.server) is not None:
+            try:
+                search.answered(gen_server.call(server, search.question, self.left(), ONCE))
+            except CallTimeout:
+                search.answered(("pending", f"{STARTING}, or {server.node} does not answer"))
+            except CallExit:
+                search.answered(NO_ANSWER)
+        if (pid := self.found(search)) is not None or search.answer == ABSENT:
+            return pid
+        why = None if search.answer is NO_ANSWER else search.answer[1]
+        return self._ask_router(start, is_repeated, why)
+
+    def search(self, start: Start) -> Search:
+        """Begin a search. It is over at once if the request must wait at the router."""
+        name, identity = self.key
+        targets = self.targets
+        host = targets.host(name)
+        first = targets.owner(self.key) if host is None else host.server_for(identity)
+        # Only the router knows when the earlier casts have arrived.
+        follows_casts = self.key in targets.backlogs or self.key in targets.routes
+        if follows_casts or self.attempts > DIRECT_ATTEMPTS:
+            first = None
+        return Search(first, identity, None, start)
+
+    def found(self, search: Search) -> Pid | None:
+        """Return the process that a search has found. Raises the error of a failed start."""
+        if search.owners and self.targets.host(self.key[0]) is None:
+            self.targets.learn(self.key[0], search.owners)
+        match search.answer:
+            case (str("found"), Pid() as pid):
+                self.targets.remember(self.key, self.child, pid)
+                return pid
+            case (str("failed"), _, failure) if failure is not None:
+                raise self._error(failure)
+            case _:
+                return None
+
+    def _ask_router(self, start: Start, is_repeated: bool, why: str | None) -> Pid | None:
+        if why is None or self.left() != 0:
+            request = ("find", self.key, self.child, is_repeated, start)
+            try:
+                answer = gen_server.call(router(self.node), request, self.left())
+            except CallTimeout:
+                why = cause(self.node, self.key, why)
+            else:
+                if answer is None or isinstance(answer, Target):
+                    return None if answer is None else answer.pid
+                raise self._error(answer)
+        error = NotHandledTimeout("timeout", self.called)
+        error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
+        error.final = True  # this ends the attempts
+        raise error
+
+    def _error(self, failure: Any) -> Exception:
+        if not is_tuple(failure):
+            return ChildError(failure)
+        if failure == CRASHED:
+            return KeyCrashed()
+        if failure[0] != MAILBOX_FULL:
+            return self._start_error(failure[1])
+        refused = NotHandled(failure, self.called)
+        refused.final = True
+        return refused
+
+    def _start_error(self, reason: Any) -> StartError:
+        error = start_error(reason)
+        if not isinstance(error, AlreadyStarted):
+            return error
+        return StartError(
+            reason,
+            f"{described(self.key[0], self.child)} did not start, because {error.pid!r} has its "
+            "name; the process of a key needs no name, or one of its own: name=lambda key: ...",
+        )
+
+
+def _is_crash(error: CallExit) -> bool:
+    """Return whether a request to stop has failed because of the key's code."""
+    word = error.reason[0] if is_tuple(error.reason) and error.reason else error.reason
+    is_unreached = isinstance(error, CallTimeout) or is_word(word, "nodedown", "calling_self")
+    return not (is_unreached or is_word(word, "not_saved"))

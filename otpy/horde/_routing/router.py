@@ -1,0 +1,320 @@
+"""The router of a node: it keeps the requests that must wait for a key, and delivers casts.
+
+``_machines/routes.py`` has the rules. A caller uses the router only if its own search has failed,
+or if the key has a route, so that no call overtakes a cast.
+"""
+
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.behaviours._internal_server import InternalServer, as_request
+from otpy.behaviours.results import NoReply, Ok, Reply
+from otpy.crdt.replica import yield_between_steps
+from otpy.horde._key_values import TAKEN, Posted, described
+from otpy.horde._routing._machines.routes import (
+    NO_LIMIT,
+    Answer,
+    Dropped,
+    Effects,
+    Key,
+    Locate,
+    Lost,
+    Post,
+    Route,
+    Routes,
+    Unwatch,
+    Watch,
+)
+from otpy.horde._routing._machines.search import STARTING, tick_interval
+from otpy.horde._routing.addresses import GATEWAY, ROUTER, possible_hosts, start_on_demand
+from otpy.horde._routing.targets import CASTS, Targets, limit_of_class
+from otpy.runtime._current import current
+from otpy.runtime.limits import REPORT_INTERVAL
+from otpy.runtime.logger import logger
+from otpy.runtime.node import Node
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import From
+from otpy.terms.errors import CallExit
+from otpy.terms.messages import Down, Response
+from otpy.terms.names import At
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.reasons import MAILBOX_FULL
+
+LOG = logger("otpy.horde")
+AT_ONCE = 100  # casts that are handled before other processes may run
+STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
+DRAIN_SHARE = 0.25  # the share of its remaining time for which a stopping node waits for casts
+TICK = ("$tick",)
+
+
+def router(node: Node) -> Pid:
+    """Return the router of a node, which starts at its first use."""
+    return start_on_demand(node, ROUTER, Router)
+
+
+def cause(node: Node, key: Key, earlier: str | None) -> str:
+    """Return why the callers of a key wait; ``earlier`` is what a server has told one of them."""
+    route = node.own(Targets).routes.get(key)
+    if route is None or (earlier and not (route.target or route.cause or route.no_host)):
+        return earlier or "its process is busy"
+    return _cause(route)
+
+
+@dataclass(slots=True)
+class Losses:
+    """The requests that the limits in one horde have refused or dropped lately."""
+
+    problem: Problem
+    route: Route  # the route with the latest loss
+    count: int = 0
+    at: float = 0.0
+
+
+@dataclass(slots=True)
+class State:
+    """The state of a router."""
+
+    targets: Targets
+    machine: Routes
+    hosts: dict[str, str]  # the node that has answered for a horde last
+    locating: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
+    watched: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
+    monitors: dict[int, Ref] = field(default_factory=dict[int, Ref])  # by the number of the target
+    stalled: dict[Route, float] = field(default_factory=dict[Route, float])  # since when
+    problems: dict[str, Problem] = field(default_factory=dict[str, Problem])
+    losses: dict[str, Losses] = field(default_factory=dict[str, Losses])
+    drains: list[From] = field(default_factory=list[From])
+    ticks: bool = False
+
+
+class Router(InternalServer[State]):
+    """The router."""
+
+    log = LOG
+    title = "Horde.Router"
+
+    def init(self, arg: None) -> Any:
+        node = current().node
+        hosts: dict[str, str] = {}
+        targets = node.own(Targets)
+        machine = Routes(partial(_nodes, node, hosts), limit_of_class)
+        targets.reset(machine.routes)
+        process.send(process.self_pid(), CASTS)
+        # Before the trees stop, since the horde of this node may be the last one, and after them.
+        node.before_stop(partial(_drain, False))
+        node.stopping.before.insert(0, partial(_drain, True))
+        return Ok(State(targets, machine, hosts))
+
+    def handle_call(self, request: Any, from_: From, state: State) -> Any:
+        self._take_casts(state)
+        match as_request(request):
+            case (str("find"), key, child, is_repeated, start):
+                self._do(state, state.machine.find(key, child, from_, is_repeated, start, _now()))
+                return NoReply()
+            case (str("discard"), key):
+                self._do(state, state.machine.discard(key, _now()))
+                return Reply(None)
+            case (str("drain"),):
+                state.drains.append(from_)
+                self._do(state, [])
+                return NoReply()
+            case (str("give_up"),):
+                for route in state.machine.busy:
+                    if route.has_casts:
+                        why = f"this node stops, and {_cause(route)}"
+                        _report(Dropped(route, route.length, why))
+                return Reply(None)
+            case _:
+                return super().handle_call(request, from_, state)
+
+    def handle_info(self, message: Any, state: State) -> Any:
+        machine = state.machine
+        match message:
+            case (str(tag), int(number), int(taken), bool(greeting), limit) if tag == TAKEN:
+                if number in state.monitors:
+                    route = state.watched[state.monitors[number]]
+                    limit = limit or NO_LIMIT
+                    effects = machine.acknowledged(route, taken, greeting, limit, _now())
+                    _update_backlog(state, route.key)  # first, so that a caller finds the room
+                    self._do(state, effects)
+            case (str("$casts"),):
+                self._take_casts(state)
+            case Response(ref, ok, value) if ref in state.locating:
+                self._do(state, self._located(state, state.locating.pop(ref), ok, value))
+            case Down(ref, _, reason) if ref in state.watched:
+                route = state.watched.pop(ref)
+                assert route.target is not None
+                del state.monitors[route.target.number]
+                state.targets.forget(route.key, route.child)
+                self._do(state, machine.down(route, reason, _now()))
+                _update_backlog(state, route.key)
+            case Down():
+                pass  # its route has been dropped
+            case (str("$tick"),):
+                state.ticks = False
+                self._do(state, machine.tick(_still_waits, _now()))
+                self._report_stalls(state)
+                for name in list(state.losses):
+                    _report_losses(state, name)
+            case _:
+                return super().handle_info(message, state)
+        return None
+
+    def _take_casts(self, state: State) -> None:
+        machine = state.machine
+        number = 0
+        for backlog in state.targets.take_changed():
+            casts, lost = state.targets.take(backlog)
+            for body in casts:
+                self._do(state, machine.cast(backlog.key, backlog.child, body, _now()))
+                number += 1
+                if not number % AT_ONCE:
+                    yield_between_steps()
+            if lost:
+                self._do(state, machine.lost(backlog.key, backlog.child, lost, _now()))
+            _update_backlog(state, backlog.key)
+
+    def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
+        machine = state.machine
+        now = _now()
+        answer = answer if ok else ("elsewhere", None)
+        word = answer[0]
+        rest = answer[1:]
+        if word != "elsewhere" and route.asked is not None:
+            state.hosts[route.key[0]] = route.asked
+        match word, rest:
+            case "found", [Pid() as pid, *servers]:
+                state.targets.learn(route.key[0], servers[0] if servers else [])
+                return machine.located(route, pid, now)
+            case "absent", _:
+                return machine.absent(route, now)
+            case "pending", [cause]:
+                route.waiters = [one for one in route.waiters if _still_waits(one.caller)]
+                return machine.pending(route, cause, now)
+            case "failed", [cause, failure]:
+                return machine.failed(route, cause, failure, now)
+            case _:
+                return machine.elsewhere(route, rest[0], now)
+
+    def _do(self, state: State, effects: Effects) -> None:
+        me = current()
+        for effect in effects:
+            match effect:
+                case Post(target, number, previous, body):
+                    process.send(target.pid, Posted(me.pid, target.number, number, previous, body))
+                case Answer(route, caller, value):
+                    if value is route.target and value is not None:
+                        state.targets.remember(route.key, route.child, value.pid)
+                    gen_server.reply(caller, value)
+                case Locate(route, node, dead, start):
+                    request = ("locate", *route.key, dead, start, node != me.node.name)
+                    state.locating[gen_server.send_request(At(GATEWAY, node), request).ref] = route
+                case Watch(route, target):
+                    ref = state.monitors[target.number] = process.monitor(target.pid)
+                    state.watched[ref] = route
+                case Unwatch(target):
+                    ref = state.monitors.pop(target.number)
+                    del state.watched[ref]
+                    process.demonitor(ref)
+                case Dropped(route):
+                    _report(effect)
+                    _update_backlog(state, route.key)
+                case Lost(route, count, ends):
+                    _count_losses(state, route, count)
+                    if ends is not None:
+                        gen_server.cast(At(GATEWAY, ends.node), ("overflow", ends))
+        if state.drains and all(x.no_host or not x.has_casts for x in state.machine.busy):
+            while state.drains:
+                gen_server.reply(state.drains.pop(), None)
+        if not state.ticks and (state.machine.busy or state.stalled or state.losses):
+            state.ticks = True
+            process.send_after(me.pid, TICK, tick_interval(len(state.machine.busy)))
+
+    def _report_stalls(self, state: State) -> None:
+        """Report each horde in which requests have waited for a process for long."""
+        now = _now()
+        before = state.stalled
+        state.stalled = {x: before.get(x, now) for x in state.machine.busy if x.target is None}
+        late = {x.key[0]: x for x, since in state.stalled.items() if now - since >= STALL_TIME}
+        for name, route in late.items():
+            if name not in state.problems:
+                state.problems[name] = Problem(current().node, LOG, "horde_requests_wait", name)
+            text = f"requests wait for {described(name, route.child)}: {_cause(route)}"
+            state.problems[name].report(text)
+        for name in [name for name in state.problems if name not in late]:
+            state.problems.pop(name).clear()
+
+
+def _now() -> float:
+    return current().node.clock.now()
+
+
+def _update_backlog(state: State, key: Key) -> None:
+    route = state.machine.routes.get(key)
+    state.targets.update(current().node, key, 0 if route is None else route.length)
+
+
+def _count_losses(state: State, route: Route, count: int) -> None:
+    name = route.key[0]
+    if name not in state.losses:
+        state.losses[name] = Losses(Problem(current().node, LOG, MAILBOX_FULL, name), route)
+    losses = state.losses[name]
+    losses.route = route
+    losses.count = losses.count + count
+    losses.at = _now()
+    if losses.count == count:  # later ones are reported at the next tick
+        _report_losses(state, name)
+
+
+def _report_losses(state: State, name: str) -> None:
+    losses = state.losses[name]
+    loss = f"lost {losses.count} request{'' if losses.count == 1 else 's'} of this node"
+    if _now() - losses.at >= REPORT_INTERVAL:
+        del state.losses[name]
+        losses.problem.clear(f"The full mailboxes of the horde {name} have {loss} in all")
+    else:
+        losses.problem.report(
+            f"The mailbox of {described(name, losses.route.child)} is full "
+            f"(max_queue={losses.route.limit[0]}), and the horde has {loss} so far. Send less, "
+            "handle messages faster, or use overflow='wait'"
+        )
+
+
+def _still_waits(from_: From) -> bool:
+    caller = current().node.procs.get(from_.pid)
+    return caller is not None and caller.awaits(from_.tag)
+
+
+def _nodes(node: Node, hosts: dict[str, str], key: Key) -> list[str]:
+    """Return the nodes that may run the horde of a key, the most likely first."""
+    owner = node.own(Targets).owner(key)
+    last = hosts.get(key[0])
+    first = [node.name] if node.own(Targets).host(key[0]) is not None else []
+    peers = sorted(possible_hosts(node))
+    return first + sorted(peers, key=lambda x: (owner is None or x != owner.node, x != last))
+
+
+def _cause(route: Route) -> str:
+    if route.target is not None:
+        return f"its process {route.target.pid!r} is busy"
+    if route.no_host:
+        return route.cause or "no connected node runs the horde"
+    return route.cause or STARTING
+
+
+def _report(dropped: Dropped) -> None:
+    what = described(dropped.route.key[0], dropped.route.child)
+    count, verb = ("1 cast", "is") if dropped.count == 1 else (f"{dropped.count} casts", "are")
+    current().node.deadline.report_loss(LOG, f"{count} to {what} {verb} given up: {dropped.why}")
+
+
+def _drain(is_last: bool, _reason: Any, seconds: float) -> None:
+    """Let a stopping node wait for the delivery of its casts, and report those that are left."""
+    try:
+        gen_server.call(ROUTER, ("drain",), timeout=seconds * DRAIN_SHARE)
+    except CallExit:
+        pass  # the casts that are left are reported below
+    if is_last:
+        gen_server.call(ROUTER, ("give_up",))

@@ -1,0 +1,199 @@
+"""The saves of one key through ``load_state`` and ``save_state`` of its class.
+
+A version is a number, and an attempt is the digest of its state. After a failed write, a row with
+the next version is this process's own only if the key cannot have had a second process meanwhile.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from math import inf
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.distribution.codec import decode, encode_stored
+from otpy.horde._key_values import KeyedChild
+from otpy.horde._members._machines.liveness import Liveness
+from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
+from otpy.horde._storage.store import (
+    Known,
+    Loaded,
+    Maybe,
+    Refused,
+    Rejected,
+    Resumed,
+    Store,
+    Superseded,
+    digest_of,
+)
+from otpy.horde._storage.turns import Turns
+from otpy.terms.awaitables import is_coroutine, is_coroutine_function
+from otpy.terms.errors import CallExit, NotSendable, StoreError, StoreRefused
+from otpy.terms.texts import text_of
+from otpy.terms.values import is_tuple, is_whole
+
+MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may have succeeded
+MEMBER_TIMEOUT = 2.0  # seconds in which the other nodes must show that they are within reach
+Found = tuple[Any, int]  # a state and its version
+
+
+class CallbackStore(Store):
+    """The callbacks of one process."""
+
+    is_table = False
+
+    def __init__(self, turns: Turns, liveness: Liveness, child: KeyedChild) -> None:
+        super().__init__(Known(0))
+        self.turns = turns
+        self.liveness = liveness
+        self.child = child
+        self.module: Any = None
+        self.known_at = -inf  # when the store was last seen to have the known version
+
+    def use(self, module: Any) -> None:
+        self.module = module
+
+    def load(self) -> Loaded | None:
+        self.known_at = self.turns.now()
+        found = self._read()
+        if found is None:
+            return None
+        self.known = Known(found[1])
+        return Loaded(found[0], NO_ALARM)
+
+    def encoded(self, state: Any) -> bytes | None:
+        try:
+            return encode_stored(state)
+        except NotSendable:
+            return None
+
+    def is_outdated(self, rival_version: int | None) -> bool:
+        if rival_version is not None:
+            return bool(self.known.version < rival_version)
+        _, version = self._read() or (None, 0)
+        return version != self.known.version and not self.known.attempts
+
+    def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
+        was_alone = self.liveness.is_whole_since(self.known_at)
+        return ((*known, True, was_alone, None, [*earlier]),)  # otpy 0.4 reads the constants
+
+    def resume(self, knowledge: tuple[Any, ...]) -> Resumed | None:
+        if knowledge[0] is None:
+            return None
+        version, attempts, _, was_alone, _, earlier = [*knowledge[0], None, None, None][:6]
+        self.known = Known(version, tuple(attempts or ()))
+        if was_alone:
+            self.known_at = self.turns.now()
+        return Resumed(NO_ALARM, earlier or ())
+
+    def save(self, snapshot: Snapshot, live: Maybe) -> None:
+        if not live and snapshot.data is None:
+            raise Refused("the state cannot be sent, so it has no copy from before the crash")
+        state = live[0] if live else decode(snapshot.data or b"")
+        while True:
+            try:
+                if self._write(state, snapshot.digest):
+                    return
+            except StoreError as failure:
+                if self._claim(self._read_after(failure), snapshot):
+                    return
+                raise
+            if self._claim(self._read() if self.known.attempts else None, snapshot):
+                return
+
+    def _write(self, state: Any, digest: bytes | None) -> bool:
+        before = self.known
+        began = self.turns.now()
+
+        def write() -> Any:
+            if digest not in before.attempts and len(before.attempts) < MAX_ATTEMPTS:
+                self.known = Known(before.version, (*before.attempts, digest))
+            return self._call("save_state", state, before.version + 1)
+
+        try:
+            is_saved = self._in_turn("save_state", write)
+        except StoreError as error:
+            if not isinstance(error.__cause__, StoreRefused):
+                raise
+            self.known = before
+            raise Refused(str(error)) from error.__cause__
+        if not isinstance(is_saved, bool):
+            what = "None" if is_saved is None else f"a value of type {type(is_saved).__name__}"
+            raise TypeError(
+                f"{type(self.module).__qualname__}.save_state returned {what}; expected True, "
+                "or False if the store does not have the version before this one"
+            )
+        self.known = Known(before.version + 1) if is_saved else before
+        if is_saved:
+            self.known_at = began
+        return is_saved
+
+    def _read_after(self, failure: StoreError) -> Found:
+        """Return the row if it has changed although a write has failed. Raises otherwise."""
+        try:
+            found = self._read()
+        except StoreError:
+            raise failure from failure.__cause__
+        if found is None or found[1] <= self.known.version:
+            raise Rejected(str(failure)) from failure.__cause__
+        return found
+
+    def _claim(self, found: Found | None, snapshot: Snapshot) -> bool:
+        """Go on from a row that a failed attempt may have written; return whether it was this one.
+
+        Raises ``Superseded`` if another process may have written it, unless the state is one that
+        this process has had, too. Later changes then fit it, but no caller can be told of success.
+        """
+        version, attempts = self.known
+        if found is None or found[1] != version + 1:
+            raise Superseded(f"the store has refused version {version + 1}")
+        digest = digest_of(self.encoded(found[0]))
+        if not self._is_alone():
+            why = f"a node was out of reach, so it is unknown who has saved version {found[1]}"
+            if digest is None or digest not in attempts:
+                raise Superseded(why)
+            self.doubt = why
+        self.known = Known(found[1])
+        # A store may return another state than it was given, as ``jsonb`` or a journal does.
+        is_only_attempt = attempts == (snapshot.digest,)
+        return snapshot.digest is not None and (digest == snapshot.digest or is_only_attempt)
+
+    def _is_alone(self) -> bool:
+        """Return whether the key cannot have had a second process since its version was known."""
+        is_whole = partial(self.liveness.is_whole_since, self.known_at)
+        try:  # after a freeze, this node may not have noticed yet that the others have given it up
+            for member in self.liveness.members()[::-1] if is_whole() else ():
+                gen_server.call(member, ("sync",), MEMBER_TIMEOUT)
+        except CallExit:
+            raise StoreError(
+                "a save has failed, and a node that may have the key is silent"
+            ) from None
+        return is_whole()
+
+    def _read(self) -> Found | None:
+        found = self._in_turn("load_state", partial(self._call, "load_state"))
+        if found is None:
+            return None
+        if not (is_tuple(found) and len(found) == 2 and is_whole(found[1], 1)):
+            raise TypeError(
+                f"{type(self.module).__qualname__}.load_state returned a bad "
+                f"{type(found).__name__}; expected (state, version) as save_state got them, or "
+                "None for a new key"
+            )
+        return found[0], found[1]
+
+    def _in_turn(self, name: str, work: Callable[[], Any]) -> Any:
+        try:
+            return self.turns.run(self.new_job((name, self.child)), work)
+        finally:
+            self.job = None
+
+    def _call(self, name: str, *more: Any) -> Any:
+        """Run a callback where it blocks neither a scheduler nor an event loop."""
+        callback: Callable[..., Any] = getattr(self.module, name)
+        args = self.child[1], *more
+        try:
+            is_async = is_coroutine_function(callback)
+            result = callback(*args) if is_async else process.blocking(callback, *args)
+            return process.await_coroutine(result) if is_coroutine(result) else result
+        except Exception as error:
+            raise StoreError(f"{name} raised {type(error).__name__}: {text_of(error)}") from error

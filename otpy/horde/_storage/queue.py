@@ -1,0 +1,140 @@
+"""The queue through which the keys of one horde on one node reach its table.
+
+Jobs go to a few workers, each with a connection. A worker takes the loads or the writes that wait
+as one batch. During an outage one batch tries the database, and the other jobs fail with its error,
+so that their keys can go on.
+"""
+
+import threading
+from collections import OrderedDict
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any, Literal, TypeVar
+
+from otpy import process
+from otpy.horde._storage.job import Job
+from otpy.horde._storage.table import MAX_STATE, Table
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import StoreError, StoreRefused
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
+from otpy.terms.texts import text_of, type_name
+
+T = TypeVar("T")
+Kind = Literal["load", "write", "query"]
+BATCHES: dict[Kind, int] = {"load": 500, "write": 500, "query": 1}  # the most jobs in one
+FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
+
+
+class TableQueue:
+    """The queue. Any process of the node may use it."""
+
+    def __init__(self, server: Process, table: Table, concurrency: int) -> None:
+        self.node = server.node
+        self.server = server.pid
+        self.table = table
+        self.concurrency = concurrency
+        self.lock = threading.RLock()
+        self.waiting: dict[Kind, OrderedDict[Job, None]] = {kind: OrderedDict() for kind in BATCHES}
+        self.workers: dict[Pid, bool] = {}  # True for an idle one
+        self.outages: dict[Kind, tuple[StoreError, float]] = {}  # until when new jobs get the error
+
+    def query(self, function: Callable[[Table], T]) -> T:
+        """Run a function of the table in a worker. Raises ``StoreError``."""
+        result: T = self.ask("query", Job(function))
+        return result
+
+    def ask(self, kind: Kind, job: Job) -> Any:
+        """Wait for a job, whose subject is an identity or a ``Write``. Raises ``StoreError``."""
+
+        def begin() -> None:
+            with self.lock:
+                self.waiting[kind][job] = None
+            error, until = self.outages.get(kind, (None, 0.0))
+            if error is not None and self.node.clock.now() < until:
+                job.finish(error)
+            else:
+                self._employ()
+
+        try:
+            return job.wait(begin)
+        finally:
+            with self.lock:
+                self.waiting[kind].pop(job, None)
+
+    def close(self) -> None:
+        """End the workers, which closes their connections."""
+        for pid in list(self.workers):
+            process.exit(pid, KILL)
+
+    def _employ(self) -> None:
+        """Wake an idle worker, or start another one if the limit allows that."""
+        with self.lock:
+            pid = next((pid for pid, is_idle in self.workers.items() if is_idle), None)
+            if pid is not None:
+                self.workers[pid] = False
+                self.node.delivery.put_message(pid, "work")
+            elif len(self.workers) < min(self.table.connections, self.concurrency):
+                worker = self.node.make("thread", self._work, (self.table.again(),))
+                worker.start()
+                self.workers[worker.pid] = False
+
+    def _work(self, table: Table) -> None:
+        """Run batches. If the horde's server is killed, its keys still get their last saves."""
+        me = process.self_pid()
+        process.monitor(self.server)
+        try:
+            with closing(table):
+                while True:
+                    for kind in BATCHES:
+                        if self.waiting[kind] and (jobs := self._take(kind)):
+                            self._run(table, kind, jobs)
+                    with self.lock:
+                        if any(self.waiting[kind] for kind in BATCHES):
+                            continue
+                        if self.server not in self.node.procs:
+                            del self.workers[me]
+                            return
+                        self.workers[me] = True
+                    process.receive()
+        finally:
+            with self.lock:
+                self.workers.pop(me, None)
+
+    def _take(self, kind: Kind) -> list[Job]:
+        waiting = self.waiting[kind]
+        jobs = dict[object, Job]()
+        size = 0
+        with self.lock:
+            while waiting and len(jobs) < BATCHES[kind]:
+                job = next(iter(waiting))
+                write = job.subject if kind == "write" else None
+                key = write.identity if write else job
+                size += len(write.row.state) if write and write.row else 0
+                if key in jobs or (jobs and size > MAX_STATE):
+                    break
+                jobs[key] = waiting.popitem(last=False)[0]
+        return [*jobs.values()]
+
+    def _run(self, table: Table, kind: Kind, jobs: list[Job]) -> None:
+        subjects = [job.subject for job in jobs]
+        failure = StoreError("its worker has ended")
+        results: list[Any] | None = None
+        if (outage := self.outages.get(kind)) is not None:
+            self.outages[kind] = outage[0], float("inf")
+        try:
+            results = [subjects[0](table)] if kind == "query" else getattr(table, kind)(subjects)
+        except StoreError as error:
+            failure = error
+        except Exception as error:  # noqa: BLE001 - of a driver; the keys report it and try again
+            failure = StoreError(f"{type_name(error)}: {text_of(error)}")
+            table.close()
+        finally:
+            self.outages.pop(kind, None)
+            if results is None and kind != "query" and not isinstance(failure, StoreRefused):
+                self.outages[kind] = failure, self.node.clock.now() + FAILURE_TIME
+                with self.lock:
+                    jobs += self.waiting[kind]
+                    self.waiting[kind].clear()
+            for job, result in zip(jobs, results or [failure] * len(jobs), strict=True):
+                job.finish(result)

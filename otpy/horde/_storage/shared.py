@@ -1,0 +1,47 @@
+"""The ways to their stores that the keys of one horde share on one node."""
+
+from math import inf
+
+from otpy.horde._key_values import KeyedChild, has_callbacks
+from otpy.horde._members._machines.liveness import Liveness
+from otpy.horde._storage.callback_store import CallbackStore
+from otpy.horde._storage.job import Job
+from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.store import Store
+from otpy.horde._storage.table import Table
+from otpy.horde._storage.table_store import TableStore
+from otpy.horde._storage.turns import Turns
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import StoreRefused
+
+
+class Storage:
+    """The table's queue, if the horde has a table, and the turns of callbacks."""
+
+    def __init__(
+        self, server: Process, liveness: Liveness, table: Table | None, concurrency: int
+    ) -> None:
+        self.liveness = liveness
+        self.now = server.node.clock.now
+        self.queue = None if table is None else TableQueue(server, table, concurrency)
+        self.turns = Turns(concurrency, self.now)
+        self.saved_at = -inf  # when the latest save of any key succeeded
+        self.callback_saved_at = -inf  # the same without the table, which may be another database
+
+    def store_of(self, child: KeyedChild, identity: bytes) -> Store | None:
+        """Return the store for a new process of a key, or None if its state is not saved."""
+        if has_callbacks(child[0]):
+            return CallbackStore(self.turns, self.liveness, child)
+        return None if self.queue is None else TableStore(self.queue, child, identity)
+
+    def has_row(self, identity: bytes) -> bool:
+        """Return whether the table has a row of a key, readable or not. Raises ``StoreError``."""
+        try:
+            return self.queue is not None and self.queue.ask("load", Job(identity)) is not None
+        except StoreRefused:  # the start of the key will say why
+            return True
+
+    def close(self) -> None:
+        """Close the connections."""
+        if self.queue is not None:
+            self.queue.close()

@@ -1,0 +1,74 @@
+"""The table of keys in SQLite: in a file, and in memory for tests and simulations."""
+
+import sqlite3
+import weakref
+from collections.abc import Generator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from otpy._stores.sqlite import SqliteFile, SqliteMemory
+from otpy.horde._storage.sql import INDEX, TABLE, TIMEOUT, Change, Dialect, RowRefused, Rows
+
+
+class Sqlite(SqliteFile, Dialect):
+    schema = TABLE.format(bytes="BLOB", hex="TEXT", time="TEXT", end=INDEX)
+    columns = "SELECT name, dflt_value FROM pragma_table_info('otpy_keys')"
+    comment = "SELECT sql FROM sqlite_master WHERE name = 'otpy_keys'"
+    request_timeout = TIMEOUT
+
+    def commented(self, comment: str) -> str:
+        return self.schema.replace("(", f"( /* {comment} */", 1)
+
+    @contextmanager
+    def _transaction(self, only_reads: bool) -> Generator[sqlite3.Connection, None, None]:
+        try:
+            with self._connected() as connection:
+                connection.text_factory = partial(bytes.decode, errors="replace")
+                # In memory, a reader would make a writer fail at once.
+                if only_reads and not isinstance(self, SqliteMemory):
+                    connection.execute("BEGIN")
+                    self._begin(connection, "PRAGMA schema_version")  # this takes the shared lock
+                else:
+                    self._begin(connection)
+                yield connection
+        except sqlite3.IntegrityError as error:
+            raise RowRefused(str(error)) from None
+        except sqlite3.Error as error:
+            raise self._error(error) from error
+
+    def ask(self, sql: str, **values: Any) -> Rows:
+        with self._transaction(sql.startswith("SELECT")) as connection:
+            return [connection.execute(one, values).fetchall() for one in sql.split(";")][-1]
+
+    def write(self, changes: list[Change]) -> list[str]:
+        done: list[str] = []
+        with self._transaction(False) as connection:
+            for one in changes:
+                is_new = " WHERE NOT EXISTS (SELECT 1 FROM otpy_keys WHERE id = :id)"
+                sql = one.statement() + (is_new if one.expected is None else "")
+                if connection.execute(sql, one._asdict()).rowcount:
+                    done.append(one.id)
+        return done
+
+
+class Memory(SqliteMemory, Sqlite):
+    """A database in memory that somebody else keeps open, as Django does in tests."""
+
+
+class Twin(Memory):
+    """The database of a simulation. No request yields, so all nodes can share one connection."""
+
+    def __init__(self) -> None:
+        super().__init__(":memory:")
+        self._connection = self._connect()
+        weakref.finalize(self, self._connection.close)
+
+    def close(self) -> None:
+        pass
+
+
+def twin_of(scheduler: Any) -> Twin:
+    """Return the database of the simulation that has this scheduler."""
+    twins: dict[type, Twin] = scheduler.twins
+    return twins.get(Twin) or twins.setdefault(Twin, Twin())

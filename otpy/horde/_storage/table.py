@@ -1,0 +1,295 @@
+"""The table ``otpy_keys``, in which a horde with ``store=`` keeps the states and alarms of keys.
+
+A row's ``id`` consists of the digests of the horde, the class and the identity. So no collation
+can confuse two keys, and the rows of a class are one range of the primary key.
+"""
+
+import os
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
+from copy import copy
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from hashlib import sha256
+from typing import Any, NamedTuple, cast
+
+import msgspec
+
+from otpy._stores import address, mysql, postgres
+from otpy._stores.tables import report_vanished
+from otpy.distribution.codec import encode_key
+from otpy.horde._key_values import MAX_TEXT, KeyedChild, key_text
+from otpy.horde._storage.sql import (
+    FORMAT,
+    TIMEOUT,
+    Change,
+    Contended,
+    Dialect,
+    MySQL,
+    Postgres,
+    listed,
+)
+from otpy.horde._storage.sql import RowRefused as RowRefused
+from otpy.runtime._current import current
+from otpy.runtime.framework import JOINED
+from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.terms.plain import class_name
+
+MAX_STATE = 4 * 2**20  # bytes
+MAX_BATCH = 6 * 2**20  # bytes of states and keys; in hex they fit MariaDB's packet of 16 MiB
+COMPARE_INTERVAL = 5.0  # seconds between two checks that the table is still the same
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+LAST_TIME = 253_402_300_799.99997  # the end of 9999
+EXPECTED = "sqlite:///FILE, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
+PARTS = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, msgspec.Raw])  # a type code, class and key
+
+
+class Row(NamedTuple):
+    state: bytes
+    tag: str
+    alarm: float | None  # seconds since 1970
+    failures: int  # attempts of the alarm's handler that have not finished
+
+
+class Write(NamedTuple):
+    identity: bytes
+    child: KeyedChild
+    expected: str | None  # the tag that the row must have, or None if there must be no row
+    row: Row | None  # None deletes the row
+
+
+class Due(NamedTuple):
+    identity: bytes  # empty if it is damaged
+    alarm: float  # 0.0 if it is damaged, and ``load`` then refuses the row
+    text: str  # the class and the key, for messages
+    cursor: tuple[Any, Any]
+
+
+class Table:
+    """The rows of one horde, for one thread. The methods block, and raise ``StoreError``."""
+
+    def __init__(self, horde: str, dialect: Callable[[], Dialect], connections: int = 2) -> None:
+        self.horde = horde
+        self._new_dialect = dialect
+        self.connections = connections
+        self._dialect: Dialect | None = None
+        self._horde_id = _digest(horde.encode(errors="surrogatepass"), 16)
+        # Where this object or a copy has found the table, with its ``Dialect.creation``.
+        self._seen: dict[str, str | None] = {}
+        self._compared_at = 0.0
+
+    def again(self) -> "Table":
+        """Return the same table with a connection of its own."""
+        other = copy(self)
+        other._dialect = None
+        return other
+
+    def close(self) -> None:
+        """Close the connection. The next request connects, and checks the table again."""
+        dialect, self._dialect = self._dialect, None
+        if dialect is not None:
+            dialect.close()
+
+    @contextmanager
+    def _request(self) -> Generator[Dialect, None, None]:
+        try:
+            if self._dialect is None:
+                self._dialect = self._new_dialect()
+                self._dialect.check(may_create=self._dialect.path not in self._seen)
+                self._compare(self._dialect)
+            elif time.monotonic() - self._compared_at >= COMPARE_INTERVAL:
+                self._compare(self._dialect)
+            yield self._dialect
+        except StoreError as error:
+            self.close()
+            kind = StoreRefused if isinstance(error, StoreRefused) else StoreError
+            raise kind(f"the table otpy_keys cannot be used: {error}") from None
+
+    def _compare(self, dialect: Dialect) -> None:
+        """Report a table that a new node has created again before this one has missed it."""
+        creation = dialect.creation()
+        first = self._seen.setdefault(dialect.path, creation)
+        if creation not in (None, first):
+            report_vanished("otpy_keys")
+        self._compared_at = time.monotonic()
+
+    def _prefix(self, cls: bytes | msgspec.Raw) -> str:
+        return self._horde_id + _digest(bytes(cls), 16)
+
+    def _id(self, identity: bytes) -> str:
+        return self._prefix(PARTS.decode(identity)[1]) + _digest(identity, 40)
+
+    def load(self, identities: Sequence[bytes]) -> list[Row | StoreError | None]:
+        """Return the row of each key, None if it has none, or why it cannot be read."""
+        ids = [self._id(one) for one in identities]
+        # Large states are read one by one, because hundreds of them would never arrive in time.
+        fits = f"length(state) <= {4 * MAX_STATE // len(ids)}" if len(ids) > 1 else "TRUE"
+        with self._request() as sql:
+            columns = f"id, {fits}, format, CASE WHEN {fits} THEN state END, tag, {sql.alarm}"
+            rows = sql.ask(f"SELECT {columns}, failures FROM otpy_keys WHERE {listed(ids)}")
+        found = {
+            id_: _row(*values) if is_whole else self.load([identities[ids.index(id_)]])[0]
+            for id_, is_whole, *values in rows
+        }
+        return [found.get(one) for one in ids]
+
+    def write(self, writes: Sequence[Write]) -> list[bool | StoreError]:
+        """Change the rows that have the expected tags; return for each whether it was changed."""
+        with self._request() as sql:
+            changes = [self._change(one, sql) for one in writes]
+            # All nodes insert in the same order, so that they do not deadlock.
+            wanted = sorted(one for one in changes if (one.expected, one.tag) != (None, None))
+            results = _written(sql, wanted, time.monotonic() + TIMEOUT)
+            if rest := {one.id: one.expected for one in wanted if one.id not in results}:
+                query = f"SELECT id, tag FROM otpy_keys WHERE format = {FORMAT} AND {listed(rest)}"
+                tags: dict[str, str] = dict(sql.ask(query))
+                locked = StoreError("another transaction has locked the row in the table otpy_keys")
+                results |= {id_: locked for id_, tag in rest.items() if tags.get(id_) == tag}
+        return [results.get(one.id, False) for one in changes]
+
+    def _change(self, write: Write, sql: Dialect) -> Change:
+        identity, (cls, key), expected, row = write
+        state, tag, alarm, failures = row or (b"", None, None, 0)
+        at = None if alarm is None else _timestamp(alarm, 1) + sql.zone
+        names = (_readable(one, sql) for one in (self.horde, class_name(cls), key_text(key)))
+        return Change(self._id(identity), expected, state, tag, at, failures, identity, *names)
+
+    def remove(self, identity: bytes) -> None:
+        """Delete the row of a key, whatever it holds."""
+        with self._request() as sql:
+            sql.ask(f"DELETE FROM otpy_keys WHERE id = '{self._id(identity)}'")
+
+    def due(self, until: float, after: Due | None, limit: int) -> list[Due]:
+        """Return a page of the alarms up to a time, the earliest first."""
+        with self._request() as sql:
+            values = {"horde": self._horde_id, "until": _timestamp(until, -1) + sql.zone}
+            where = "horde_id = :horde AND alarm <= :until"
+            if after is not None:
+                values["alarm"], values["id"] = after.cursor
+                where += f" AND {sql.after_cursor}"
+            rows = sql.ask(
+                f"SELECT identity, {sql.alarm}, class_name, key_text, id FROM otpy_keys "
+                f"{sql.by_alarm} WHERE {where} ORDER BY alarm, id LIMIT {limit:d}",
+                **values,
+            )
+        return [
+            Due(_intact(identity, id_), _seconds(at) or 0.0, f"{cls} {key}", (at, id_))
+            for identity, at, cls, key, id_ in rows
+        ]
+
+    def failing(self, until: float, attempts: int) -> str | None:
+        """Describe an alarm up to a time that has had at least so many attempts, if any has."""
+        with self._request() as sql:
+            rows = sql.ask(
+                f"SELECT class_name, key_text, failures FROM otpy_keys {sql.by_alarm} WHERE "
+                f"horde_id = :horde AND alarm <= :until AND failures >= {attempts:d} LIMIT 1",
+                horde=self._horde_id,
+                until=_timestamp(until, -1) + sql.zone,
+            )
+        return next((f"{cls} {key}, with {count} attempts" for cls, key, count in rows), None)
+
+    def keys(self, cls: type, after: bytes | None, limit: int) -> list[bytes]:
+        """Return a page of the identities of a class, in an order that never changes."""
+        prefix = self._prefix(encode_key(cls))
+        where = f"id > '{prefix if after is None else self._id(after)}' AND id < '{prefix}g'"
+        query = f"SELECT identity, id FROM otpy_keys WHERE {where} ORDER BY id LIMIT {limit:d}"
+        with self._request() as sql:
+            rows = sql.ask(query)
+        if damaged := [id_ for identity, id_ in rows if not _intact(identity, id_)]:
+            raise RowRefused(f"the table otpy_keys has a damaged identity where {listed(damaged)}")
+        return [identity for identity, _ in rows]
+
+
+def _intact(identity: object, id_: object) -> bytes:
+    """Return the identity in a row, or no bytes if it does not match the row's id."""
+    return identity if type(identity) is bytes and _digest(identity, 40) == str(id_)[-40:] else b""
+
+
+def _digest(value: bytes, digits: int) -> str:
+    return sha256(value).hexdigest()[:digits]
+
+
+def _written(sql: Dialect, changes: list[Change], until: float) -> dict[str, bool | StoreError]:
+    """Return the outcomes by id, without skipped rows. A batch that one row fails is halved."""
+    if time.monotonic() > until:
+        return {one.id: StoreError("the table otpy_keys is too slow") for one in changes}
+    try:
+        if sum(len(one.state) + len(one.identity) for one in changes) > MAX_BATCH:
+            raise RowRefused(f"its key and state have more than {MAX_BATCH} bytes")
+        return dict.fromkeys(sql.write(changes) if changes else (), True)
+    except (RowRefused, Contended) as error:
+        if len(changes) == 1:
+            refusal = RowRefused(f"the table otpy_keys refuses the row: {error}")
+            return {changes[0].id: refusal} if isinstance(error, RowRefused) else {}
+    half = len(changes) // 2
+    return _written(sql, changes[:half], until) | _written(sql, changes[half:], until)
+
+
+def _row(format_: Any, state: Any, tag: Any, alarm: Any, failures: Any) -> Row | RowRefused:
+    row = Row(state, tag, None if alarm is None else _seconds(alarm), failures)
+    checks = {
+        f"the format {format_}, but this otpy knows only {FORMAT}": format_ == FORMAT,
+        "a damaged state": type(state) is bytes,
+        "a damaged tag": type(tag) is str and tag.isascii(),
+        "a damaged alarm": alarm is None or row.alarm is not None,
+        "a damaged number of failures": type(failures) is int and failures >= 0,
+    }
+    fault = next((text for text, holds in checks.items() if not holds), None)
+    return RowRefused(f"the row in the table otpy_keys has {fault}") if fault else row
+
+
+def _timestamp(seconds: float, direction: int) -> str:
+    """Return a time in UTC, rounded to the microsecond: up for the direction 1, down for -1."""
+    seconds = min(max(seconds, 0.0), LAST_TIME)
+    span = timedelta(seconds=seconds)
+    if (seconds - span.total_seconds()) * direction > 0:
+        span += timedelta(microseconds=direction)
+    return f"{EPOCH + span:%Y-%m-%d %H:%M:%S.%f}"
+
+
+def _seconds(timestamp: Any) -> float | None:
+    try:
+        found = datetime.fromisoformat(timestamp)
+    except (TypeError, ValueError):
+        return None
+    return found.replace(tzinfo=found.tzinfo or UTC).timestamp()
+
+
+def _readable(text: str, sql: Dialect) -> str:
+    """Return a name for operators, with escapes if the database could not store it."""
+    is_storable = text.isprintable() and (sql.has_unicode or text.isascii())
+    return (text if is_storable else ascii(text))[:MAX_TEXT]
+
+
+def table_at(store: object, horde: str) -> Table:
+    """Return a horde's table, not yet connected. Raises ``BadArgument`` and ``StoreRefused``."""
+    if (node := current().node).simulated:
+        from otpy.horde._storage.sqlite import twin_of
+
+        return Table(horde, partial(twin_of, node.user), 1)
+    if make := getattr(type(store), "_otpy_table", None):  # Django's database
+        return cast(Table, make(store, horde))
+    folder = os.getcwd()
+    if address.is_function(store):
+        changing = address.Changing(store, partial(_dialect_at, folder=folder, function=store))
+        table = Table(horde, lambda: changing.read(time.monotonic() + TIMEOUT))
+    else:
+        dialect = partial(_dialect_at, address.plain_url(store), folder)
+        table = Table(horde, dialect, 1 if dialect().path else 2)
+    return table if JOINED.framework is None else JOINED.framework.table_of_test(horde) or table
+
+
+def _dialect_at(store: object, folder: str, function: object = None) -> Dialect:
+    """Return the database at a URL. One on a server gets later URLs from ``function``, if any."""
+    url = address.unquoted(store) if isinstance(store, str) else ""
+    path = address.sqlite_path(store)
+    if path and not (path.endswith(":memory:") or "mode=memory" in url or "\0" in path):
+        from otpy.horde._storage.sqlite import Sqlite
+
+        return Sqlite(os.path.join(folder, path))
+    if postgres.CONNINFO.match(url) or postgres.is_postgres_url(url):
+        return Postgres(function or url)
+    if mysql.is_mysql_url(url):
+        return MySQL(function or url)
+    raise BadArgument(f"store={address.shown_unknown(store)}; expected {EXPECTED}")

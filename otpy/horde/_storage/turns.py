@@ -1,0 +1,137 @@
+"""The option ``store_concurrency``: the calls of ``load_state`` and ``save_state`` take turns.
+
+A limit that the user has given is exact. The default one has two exceptions:
+
+- A callback does not count while it calls a key, because that key may need a turn.
+- In a stop it grows as far as is needed to save all keys in time.
+"""
+
+import threading
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from functools import partial
+from math import ceil, inf
+from typing import NamedTuple, TypeVar
+
+from otpy.horde._storage.job import Job
+from otpy.runtime._current import current
+
+T = TypeVar("T")
+PLANNED_SHARE = 0.75  # the share of a stop's remaining time in which the saves should be done
+
+
+class DefaultLimit(int):
+    """A limit that the user has not chosen."""
+
+
+STORE_CONCURRENCY: int = DefaultLimit(16)
+
+
+class Turn(NamedTuple):
+    """A callback that runs."""
+
+    turns: "Turns"
+    job: Job
+
+    @contextmanager
+    def lent(self) -> Generator[None]:
+        """Let another callback run meanwhile.
+
+        This one does not wait to go on afterwards, because it may hold a lock that others need.
+        """
+        token = LENDABLE_TURN.set(None)
+        self.turns.count_calls(self.job, 1)
+        try:
+            yield
+        finally:
+            self.turns.count_calls(self.job, -1)
+            LENDABLE_TURN.reset(token)
+
+
+LENDABLE_TURN = ContextVar[Turn | None]("otpy_store_turn", default=None)
+
+
+def lending() -> AbstractContextManager[None]:
+    """Lend the caller's turn, if it has one, while it waits for a key."""
+    turn = LENDABLE_TURN.get()
+    return nullcontext() if turn is None else turn.lent()
+
+
+class Turns:
+    """The callbacks of one horde on one node. Any process of the node may use this."""
+
+    def __init__(self, limit: int, now: Callable[[], float]) -> None:
+        self.limit = limit
+        self.is_exact = not isinstance(limit, DefaultLimit)
+        self.now = now
+        self.lock = threading.RLock()
+        self.waiting: OrderedDict[Job, None] = OrderedDict()
+        self.running: dict[Job, float] = {}  # and since when, the oldest first
+        self.calling = Counter[Job]()  # the open calls of running callbacks to keys
+        self.last_duration = 0.0
+        self.last_ended_at = -inf
+
+    def run(self, job: Job, callback: Callable[[], T]) -> T:
+        """Run a callback when it is its turn. Raises ``StoreError`` if the job is cancelled."""
+        me = current()
+        was_busy = me.is_busy
+        me.is_busy = False  # the wait does not count towards ``stall_limit``
+        LENDABLE_TURN.set(None if self.is_exact else Turn(self, job))
+        try:
+            job.wait(partial(self._enter, job))
+            me.timing = None
+            me.is_busy = was_busy
+            return callback()
+        finally:
+            me.is_busy = was_busy
+            LENDABLE_TURN.set(None)
+            self._leave(job)
+
+    def _enter(self, job: Job) -> None:
+        with self.lock:
+            self.waiting[job] = None
+        self._give_turns()
+
+    def _leave(self, job: Job) -> None:
+        with self.lock:
+            self.waiting.pop(job, None)
+            self.calling.pop(job, None)
+            if job in self.running:
+                self.last_ended_at = self.now()
+                self.last_duration = self.last_ended_at - self.running.pop(job)
+        self._give_turns()
+
+    def count_calls(self, job: Job, more: int) -> None:
+        """Note that a callback begins or ends a call to a key."""
+        with self.lock:
+            if job in self.running:
+                self.calling[job] += more
+                if not self.calling[job]:
+                    del self.calling[job]
+        self._give_turns()
+
+    def finish_within(self, seconds: float, keys: int) -> None:
+        """Raise the default limit if so many keys would not be saved in time."""
+        if self.is_exact or not self.waiting:
+            return
+        now = self.now()
+        with self.lock:
+            oldest = next(iter(self.running.values()), now)
+        # One callback that hangs says nothing about the others, as long as those end.
+        duration = max(self.last_duration, now - max(oldest, self.last_ended_at))
+        if duration > 0:
+            rounds = max(1.0, PLANNED_SHARE * seconds // duration)
+            self.limit = max(STORE_CONCURRENCY, ceil(keys / rounds))
+            self._give_turns()
+
+    def _give_turns(self) -> None:
+        jobs: list[Job] = []
+        with self.lock:
+            while self.waiting and len(self.running) - len(self.calling) < self.limit:
+                job, _ = self.waiting.popitem(last=False)
+                self.running[job] = self.now()
+                jobs.append(job)
+        for job in jobs:
+            job.finish(None)
