@@ -12,13 +12,15 @@ from tests.benchmarks.worker import worker
 from tests.released.released import REPOSITORY, THIRD, NoHistory, unpack
 
 THREE, SIX, RELEASED = "otpy, 3 nodes", "otpy, 6 nodes", "0.3, 3 nodes"
+RECOVERED = "otpy, 3 nodes, recovered"
+WAITING = {"recover_keys": False}
 
 
 @contextmanager
-def _horde(count: int, release: Path | None = None):
+def _horde(count: int, options: dict, release: Path | None = None):
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder, ExitStack() as stack:
         nodes = [
-            stack.enter_context(worker("key_costs_ends:Keys", folder, release=release))
+            stack.enter_context(worker("key_costs_ends:Keys", folder, options, release=release))
             for _ in range(count)
         ]
         for node in nodes:
@@ -36,9 +38,9 @@ def new(plan: Plan) -> list[Figure]:
     """One node calls new keys, 32 at a time. The first round is not counted."""
     count, skipped, cpu = plan.count(2000), [], defaultdict(list)
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        kinds = {THREE: (3,), SIX: (6,)}
+        kinds = {THREE: (3, WAITING), SIX: (6, WAITING), RECOVERED: (3, {})}
         try:
-            kinds[RELEASED] = 3, unpack(Path(folder), "otpy", commit=THIRD)
+            kinds[RELEASED] = 3, {}, unpack(Path(folder), "otpy", commit=THIRD)
         except (NoHistory, FileNotFoundError) as error:
             skipped = [Figure("new key, CPU time", RELEASED, "s", skipped=str(error))]
         hordes = {name: stack.enter_context(_horde(*kind)) for name, kind in kinds.items()}
@@ -65,7 +67,7 @@ def new(plan: Plan) -> list[Figure]:
 
 def stop(plan: Plan) -> list[Figure]:
     """One of three nodes stops while another calls random keys. Then every key is checked."""
-    with _horde(3) as (caller, _, leaving):
+    with _horde(3, WAITING) as (caller, _, leaving):
         moved = caller.do("start", 0, plan.crowd)[str(leaving.child.pid)]
         caller.do("begin_traffic", plan.crowd)
         seconds = leaving.do("stop")

@@ -67,8 +67,8 @@ class Member:
 class Keys(Member):
     """A member of the horde, which may also be the caller of all keys."""
 
-    def __init__(self, folder):
-        super().__init__(folder, horde.child_spec(name="keys"))
+    def __init__(self, folder, options):
+        super().__init__(folder, horde.child_spec(name="keys", **options))
         self.answered, self.failed, self.slowest = Counter(), 0, 0.0
 
     def _call(self, key, amount):

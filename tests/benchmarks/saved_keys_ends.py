@@ -87,7 +87,8 @@ class Keys:
 
     def __init__(self, url):
         self.connection = WithCallbacks.connection = psycopg.connect(url, autocommit=True)
-        self.tree = supervisor.start_link([horde.child_spec(name="counters", store=url)])
+        counters = horde.child_spec(name="counters", store=url, share_saves=True)
+        self.tree = supervisor.start_link([counters])
 
     def slow_down(self):
         self.total(Green, 1)  # so that the horde has made its table

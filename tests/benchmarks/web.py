@@ -7,6 +7,7 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
+from tests.benchmarks.key_costs import WAITING
 from tests.benchmarks.load import costs, post
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, judge
@@ -45,7 +46,7 @@ def request(plan: Plan) -> list[Figure]:
     if missing := import_module(REDIS_MODULE).MISSING:
         return [Figure("FastAPI", "otpy", "s", skipped=missing)]
     made, paths = [], {name: _paths(name) for name in HANDLERS}
-    with _redis() as (folder, server), worker("key_costs_ends:Keys", folder) as far:
+    with _redis() as (folder, server), worker("key_costs_ends:Keys", folder, WAITING) as far:
         far.do("meet", 1)
         with worker("web_ends:Web", folder, server.url) as web:
             port = web.do("port")
