@@ -27,7 +27,6 @@ from otpy.horde._members._machines.liveness import LEAVING, Liveness
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Claim, Directory, Grant, Release
 from otpy.terms.pid import Pid
 
-SHARDS = 16  # replaces the real number, so that a change of the view is cheap
 KEYS = [bytes([number]) for number in range(32)]  # two in each shard
 NODES = "abcde"
 EXCLUDED = "excluded"  # the row that names a node which owns no shards

@@ -12,7 +12,6 @@ from otpy.horde._hosting._machines.life import PATIENCE, Attempt
 from otpy.horde._storage._machines.gate import Alarm
 
 STEPS = 250  # at most one change in each, so a byte can number them
-ROOM = 3  # the search sets ``MAX_SNAPSHOTS`` to this
 REASONS = ("request", "request", "alarm", "deletion", "move", "recovery", "restart")
 
 

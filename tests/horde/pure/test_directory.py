@@ -7,18 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from otpy.crdt._machines.replicated_map import ReplicatedMap
-from otpy.horde._routing._machines import directory as machine
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Directory, Grant, Release
 from otpy.terms.pid import Pid
 from tests import seeds
-from tests.horde.pure.directories import SHARDS, Cluster
+from tests.horde.pure.directories import Cluster
 
 QUICK_SEEDS = range(50)
-
-
-@pytest.fixture(autouse=True)
-def few_shards(monkeypatch):
-    monkeypatch.setattr(machine, "SHARDS", SHARDS)
 
 
 def search(numbers, make=Directory):

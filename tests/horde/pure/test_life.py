@@ -9,21 +9,20 @@ import pytest
 from otpy.horde._hosting._machines import life
 from otpy.horde._hosting._machines.life import Life, SavedLife
 from tests import seeds
-from tests.horde.pure.lives import ROOM, Key
+from tests.horde.pure.lives import Key
 
 QUICK_SEEDS = range(300)
 
 
-@pytest.fixture(autouse=True)
-def little_room(monkeypatch):
-    monkeypatch.setattr(life, "MAX_SNAPSHOTS", ROOM)
-
-
 def search(numbers, make=SavedLife):
+    class WithLittleRoom(make):
+        def _room_for(self, data):
+            return 3
+
     seen = Counter()
     for seed in numbers:
         try:
-            seen += Key(seed, make).play()
+            seen += Key(seed, WithLittleRoom).play()
         except AssertionError as error:
             raise AssertionError(f"seed {seed}: {error}") from error
     return seen

@@ -214,7 +214,7 @@ class SavedLife(Life):
             if self.rejection is not None:  # they would be dropped with the rejected change
                 return False
             data = unsaved[-1].data
-            if self.saves == "each" and (data is None or len(unsaved) >= _room_for(data)):
+            if self.saves == "each" and (data is None or len(unsaved) >= self._room_for(data)):
                 return False
         return now < self.refuses_from
 
@@ -247,9 +247,13 @@ class SavedLife(Life):
         self.gate.add(Snapshot(data, digest, self.alarm, bool(replies)), self._room(data))
         return self.gate.enter(replies)
 
+    def _room_for(self, data: bytes | None) -> int:
+        """Return how many snapshots of this size are kept."""
+        return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
+
     def _room(self, data: bytes | None) -> int:
         # The second half is for the messages that cannot be held back.
-        return _room_for(data) * (2 if self.saves == "each" else 1)
+        return self._room_for(data) * (2 if self.saves == "each" else 1)
 
     def is_out_of_room(self, data: bytes | None) -> bool:
         """Return whether a new snapshot would replace the latest one."""
@@ -369,8 +373,3 @@ class SavedLife(Life):
         waiters = self.take_waiters()
         self.drop_changes()
         return waiters
-
-
-def _room_for(data: bytes | None) -> int:
-    """Return how many snapshots of this size are kept."""
-    return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
