@@ -71,7 +71,7 @@ class KeyHost:
         self.classes: dict[type, KeyClass] = {}
         self.urgent: OrderedDict[bytes, None] = OrderedDict()  # resting keys that must not wait
         self.wakes_at = 0.0  # when the next of the other ones may start
-        self.failed_loads = 0  # since the last batch of those
+        self.failed_loads = 0  # since the last batch of resting keys
         self.eviction = Eviction(self.node, self.local_keys, horde.key_options.max_running_keys)
         self.has_had_keys = False
 

@@ -249,7 +249,7 @@ class KeyLoop(ChildLoop):
     # Other processes call these.
 
     def evict(self) -> bool:
-        """Let the process stop as an idle one, unless that loses something; return whether."""
+        """Ask the process to stop as if it were idle; return False if that would lose anything."""
         return False
 
     def hurry(self) -> None:

@@ -37,7 +37,7 @@ SENT_SHARE = 0.1  # the share of ``max_queue`` that may be on its way with "drop
 PAUSES = Doubling(0.05, 2.0)  # seconds between two attempts to locate a process
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
 CAST_TIMEOUT = 300.0  # seconds for which a cast waits for its key to have a process
-START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)  # the first is asked for first
+START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)  # by priority
 
 
 @dataclass(slots=True, eq=False)
