@@ -1,0 +1,119 @@
+"""A copy of a value as another node would get it, but in which constants keep their identity.
+
+A constant is an immutable object with immutable parts. An instance that compares by identity is
+one, too, if it has no fields, or if its class or a known module has a name for it.
+"""
+
+import enum
+import sys
+from collections import deque
+from collections.abc import Iterable
+from copy import copy
+from operator import is_
+from typing import Any
+
+from otpy.distribution.codec.arrays import is_array
+from otpy.distribution.codec.format import PLAIN, Unfit
+from otpy.distribution.codec.layouts import ConvertedLayout, Layout, layout_of
+from otpy.distribution.codec.naming import is_named
+from otpy.distribution.codec.packing import OWN_TYPES
+from otpy.distribution.codec.sharing import MAPPINGS, SEQUENCES
+from otpy.runtime._current import ends_caller
+from otpy.terms.errors import OtpyError
+from otpy.terms.pid import Pid, Ref
+from otpy.terms.values import type_of
+
+_IMMUTABLE = PLAIN | {Pid, Ref, object} | (OWN_TYPES - {*SEQUENCES, *MAPPINGS, bytearray})
+
+
+def copied(value: Any, module: str) -> Any:
+    """Return a copy, or the value itself if a part cannot be copied. ``module`` names constants."""
+    if type_of(value) in _IMMUTABLE:
+        return value
+    try:
+        return _Copying(module).copy(value)
+    except Exception as error:
+        if ends_caller(error):
+            raise
+        return value
+
+
+class _Copying:
+    def __init__(self, module: str) -> None:
+        self.module = module
+        # By the id of the original, which is kept so that its id is not used again.
+        self.made: dict[int, tuple[Any, Any]] = {}
+
+    def copy(self, value: Any) -> Any:
+        kind = type_of(value)
+        if kind in _IMMUTABLE:
+            return value
+        if (known := self.made.get(id(value))) is not None:
+            return known[1]
+        return self._note(value, self._make(value, kind))
+
+    def _note(self, original: Any, made: Any) -> Any:
+        """Remember a copy. A container does that before it is filled, which ends a cycle."""
+        return self.made.setdefault(id(original), (original, made))[1]
+
+    def _each(self, values: Iterable[Any]) -> list[Any]:
+        items = list(values)
+        return items if _IMMUTABLE.issuperset(map(type_of, items)) else [*map(self.copy, items)]
+
+    def _make(self, value: Any, kind: Any) -> Any:
+        if kind is list or kind is deque:
+            made = self._note(value, [] if kind is list else deque[Any](maxlen=value.maxlen))
+            made.extend(self._each(value))
+            return made
+        if kind in SEQUENCES:
+            items = self._each(value)
+            return value if kind is not set and all(map(is_, items, value)) else kind(items)
+        if kind in MAPPINGS:
+            return self._mapping(value, kind)
+        if is_named(value) or issubclass(kind, (enum.Enum, OtpyError)):
+            return value
+        if (layout := layout_of(kind)) is not None:
+            return self._instance(value, layout)
+        if kind is bytearray or (is_array(kind) and not value.dtype.hasobject):
+            return copy(value)
+        raise Unfit("it cannot be sent")
+
+    def _mapping(self, value: Any, kind: Any) -> Any:
+        if not issubclass(kind, dict):  # a ``frozendict``
+            pairs = tuple(value.items())
+            return value if self.copy(pairs) is pairs else kind(self.copy(pairs))
+        made = self._note(value, value.copy())
+        keys = self._each(made)
+        values = self._each(made.values())
+        made.clear()
+        for key, one in zip(keys, values, strict=True):
+            made[key] = one
+        return made
+
+    def _instance(self, value: Any, layout: Layout) -> Any:
+        attributes = layout.attributes.of(value)
+        parts = [*layout.values(value), *attributes.values()]
+        is_error = issubclass(layout.kind, BaseException)
+        if layout.hashed() == "identity" and (not parts or self._has_name(value)):
+            return value
+        if isinstance(layout, ConvertedLayout) and layout.hashed() == "fields":
+            return value
+        is_mutable = isinstance(layout, ConvertedLayout) or not (layout.frozen or is_error)
+        made = self._note(value, layout.blank()) if is_mutable and layout.can_be_blank else None
+        copies = self._each(parts)
+        if not is_mutable and all(map(is_, copies, parts)):
+            return value
+        count = len(layout.names)
+        if made is None:
+            made = layout.make(*copies[:count])
+        else:
+            layout.fill(made, copies[:count])
+        if is_error:
+            for name in ("__traceback__", "__context__", "__cause__", "__suppress_context__"):
+                object.__setattr__(made, name, getattr(value, name))
+        return layout.attributes.restore(made, dict(zip(attributes, copies[count:], strict=True)))
+
+    def _has_name(self, value: Any) -> bool:
+        kind = type_of(value)
+        owners = kind, sys.modules.get(kind.__module__), sys.modules.get(self.module)
+        return any(one is value for owner in owners if owner for one in [*vars(owner).values()])
