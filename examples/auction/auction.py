@@ -2,7 +2,7 @@
 
 import os
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Literal
 
 from otpy import GenServer, Ok, gen_server, horde
@@ -44,7 +44,7 @@ class Auction(GenServer[Lot], green=True):
 
     @gen_server.request
     def show(self, lot: Lot) -> Lot:
-        return replace(lot)  # a copy, because later bids change the state
+        return lot
 
     def handle_alarm(self, lot: Lot) -> None:
         # This can run twice, so a real payment would use the item as its idempotency key.

@@ -9,7 +9,7 @@ from otpy.behaviours._departure import Departures
 from otpy.behaviours._requests import Request, Untyped
 from otpy.horde._children.member import Name
 from otpy.horde._key_values import KeyedChild
-from otpy.horde._keys import TIMEOUT, Timeout, find_and_call, known_process, new_request
+from otpy.horde._keys import TIMEOUT, Timeout, as_sent, find_and_call, known_process, new_request
 from otpy.horde._routing.request import ONCE
 from otpy.horde._storage.turns import LENDABLE_TURN
 from otpy.runtime.arguments import check_timeout
@@ -78,7 +78,7 @@ async def call(
         ticket = None
         try:
             ticket = departures.begin(me.node, pid)
-            return await _functions.call(pid, request, left, ONCE)
+            return await _functions.call(pid, as_sent(me, pid, request), left, ONCE)
         except CallExit as error:
             failure = error
         finally:

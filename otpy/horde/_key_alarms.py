@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
-from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.runtime._current import current, current_or_none
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
@@ -48,10 +48,10 @@ def get_alarm() -> datetime | None:
     return None if at is None else datetime.fromtimestamp(at, UTC)
 
 
-def _loop(function: str) -> SavedKeyLoop:
+def _loop(function: str) -> TableKeyLoop:
     me = current_or_none()
     loop: object = me and me.server
-    if not (isinstance(loop, SavedKeyLoop) and loop.has_table):
+    if not isinstance(loop, TableKeyLoop):
         raise BadArgument(
             f"horde.{function} works only in a callback of a key whose horde has store=, and whose "
             "class has no save_state; elsewhere use process.send_after or cron.add"

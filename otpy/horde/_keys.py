@@ -7,11 +7,12 @@ from typing import Any, TypeVar, overload
 from otpy import gen_server
 from otpy.behaviours._handover import call_once, call_waiting
 from otpy.behaviours._requests import Request, Untyped
-from otpy.distribution.codec import decode, encode
+from otpy.distribution.codec import PLAIN, decode, encode
 from otpy.horde._children.member import Name
+from otpy.horde._hosting.copies import copy_of_request
 from otpy.horde._hosting.horde import find
 from otpy.horde._hosting.loop import KeyLoop
-from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity
 from otpy.horde._routing._machines.routes import Key
 from otpy.horde._routing.addresses import GATEWAY, possible_hosts
@@ -77,7 +78,7 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
     if (pid := known_process(me, horde, child)) is not None:
         try:
             if pid.node == me.pid.node:  # only another node can depart
-                return gen_server.call(pid, request, timeout, ONCE)
+                return gen_server.call(pid, as_sent(me, pid, request), timeout, ONCE)
             return call_once(me, gen_server.call, pid, request, timeout, ONCE)
         except CallExit as error:
             failure = error
@@ -90,6 +91,14 @@ def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
         return me.node.own(Targets).known.get((horde, child))
     except TypeError:  # it is no key, which ``find_and_call`` explains
         return None
+
+
+def as_sent(me: Process, pid: Pid, request: Any) -> Any:
+    """Return a request, or its copy if the process is a stored key of this node."""
+    proc = None if type(request) in PLAIN else me.node.procs.get(pid)
+    if proc is not None and type(proc.server) is TableKeyLoop:
+        return copy_of_request(proc.server.child[0], request)
+    return request
 
 
 def find_and_call(
@@ -110,9 +119,11 @@ def find_and_call(
         if failure.final:
             raise failure from None
         pending.attempts = 1
-    return call_waiting(
-        gen_server.call, pending.find, request, timeout, pending.called, began=began
-    )
+
+    def attempt(pid: Pid, request: Any, timeout: float | None, proof: Any) -> Any:
+        return gen_server.call(pid, as_sent(me, pid, request), timeout, proof)
+
+    return call_waiting(attempt, pending.find, request, timeout, pending.called, began=began)
 
 
 def cast(horde: Name, child: KeyedChild, request: Any) -> None:
@@ -171,7 +182,7 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     me = current_for_blocking("horde.delete")
     request = new_request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
     _check_stored("delete", child[0])
-    if isinstance(me.server, SavedKeyLoop) and _is_process_of(me, request.key):
+    if isinstance(me.server, TableKeyLoop) and _is_process_of(me, request.key):
         if me.server.life.ending is not None:
             raise BadArgument("horde.delete comes too late in terminate: the last save is over")
         me.server.life.deletes_itself = True

@@ -100,6 +100,7 @@ class HordeOptions(TypedDict, total=False):
     max_running_keys: int | None
     recover_keys: bool
     share_saves: bool
+    check_rows: bool
 
 
 class DynamicSupervisor:
@@ -138,6 +139,7 @@ def start_link(
     max_running_keys: int | None = None,
     recover_keys: bool = True,
     share_saves: bool = False,
+    check_rows: bool = True,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -172,6 +174,9 @@ def start_link(
 
     - ``store`` is the URL of an SQLite, PostgreSQL or MySQL database, or a function that returns
       it. Its table ``otpy_keys`` has the state of each key whose class has no ``save_state``.
+    - A key checks the version of its row before each message or batch, and with a ``save_interval``
+      at most once a second. ``check_rows=False`` saves that query if all programs of the database
+      form one cluster. A key then checks once after a split or a freeze.
     - With ``save_interval`` a changed state is saved within that time instead of before each reply;
       with ``float("inf")`` only when the process stops.
     - At most ``store_concurrency`` calls of ``load_state`` and ``save_state`` run at a time on this
@@ -223,6 +228,7 @@ def start_link(
         raise BadArgument(f"save_interval={shown(save_interval)}; expected seconds, or None")
     check_flag("recover_keys", recover_keys)
     check_flag("share_saves", share_saves)
+    check_flag("check_rows", check_rows)
     check_flag("limit_moves", limit_moves)
     check_flag("distribute_moves", distribute_moves)
     hand_off = in_seconds(hand_off_timeout)
@@ -257,6 +263,7 @@ def start_link(
         store_concurrency=store_concurrency,
         max_running_keys=max_running_keys,
         recover_keys=recover_keys,
+        check_rows=check_rows,
     )
     start_on_demand(me.node, GATEWAY, Gateway)
     return gen_server.start_link(HordeServer, (options, key_options), name=name)

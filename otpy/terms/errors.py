@@ -146,10 +146,18 @@ class Ignored(StartError):
         super().__init__("ignore", "init returned IGNORE: there is no process")
 
 
+ONE_CLUSTER = (
+    'Programs that share a store must form one cluster: give web workers node="web", and nodes on '
+    "several machines --discovery"
+)
+
+
 def _explained(reason: Any) -> str:
-    """Return a sentence about an exit reason that is a mistake in a server's callback."""
+    """Return a sentence about an exit reason that points to a mistake in the program."""
     if not (is_tuple(reason) and len(reason) == 2):
         return ""
+    if is_word(reason[0], "shutdown") and is_word(reason[1], "superseded"):
+        return f": another program has saved the key at the same time. {ONE_CLUSTER}"
     if is_word(reason[0], "bad_return_from_state_function"):
         slip = ", so no case matches the event or a return is missing" if reason[1] is None else ""
         return (

@@ -130,6 +130,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "keys_web": web.request,
     "horde_slow_saves": saved_keys.slow_saves,
     "horde_store": saved_keys.store,
+    "horde_row_checks": saved_keys.row_checks,
     "pubsub_broadcast": pubsub.broadcast,
     "pubsub_tasks": web.broadcast,
     "presence": pubsub.presence,

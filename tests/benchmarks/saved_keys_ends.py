@@ -110,6 +110,28 @@ class Keys:
         supervisor.stop(self.tree)
 
 
+class OwnKeys:
+    """A node on which each caller is a thread with a key of its own. It runs on otpy 0.4, too."""
+
+    def __init__(self, url, name, options):
+        self.name = name
+        self.tree = supervisor.start_link([horde.child_spec(name=name, store=url, **options)])
+
+    def cpu_time(self, callers, amount, count):
+        def calling(key):
+            for _ in range(count):
+                horde.call(self.name, (Green, key), amount)
+
+        for key in range(callers):
+            horde.call(self.name, (Green, key), 1)
+        began = time.process_time()
+        at_once(partial(calling, key) for key in range(callers))
+        return (time.process_time() - began) / (callers * count)
+
+    def close(self):
+        supervisor.stop(self.tree)
+
+
 class Rows:
     """A program in which each caller has a thread and a connection, which it keeps."""
 

@@ -45,7 +45,7 @@ def batches(monkeypatch):
 
         return request
 
-    for name in ("load", "write", "due", "failing", "keys"):
+    for name in ("tags", "load", "write", "due", "failing", "keys"):
         monkeypatch.setattr(Table, name, faulty(name, getattr(Table, name)))
     return sizes
 

@@ -59,7 +59,7 @@ def test_all_keys_tick_after_a_split(shop, cls, options):
     ("statement", "count"), [("UPDATE otpy_keys SET tag = 'f0'", 1), ("DELETE FROM otpy_keys", 0)]
 )
 def test_a_superseded_key_starts_again_if_it_has_a_row(shop, statement, count):
-    s = shop(store=URL)
+    s = shop(store=URL, check_rows=False)
     s.call(A, 1)
     sql(s, statement)
     with pytest.raises(MaybeHandled, match="superseded"):
@@ -84,7 +84,7 @@ def test_a_key_that_is_superseded_at_each_start_is_given_up(shop, caplog, rows, 
 
 
 def test_a_superseded_key_does_not_stay_one_change_behind(shop):
-    s = shop(store=URL)
+    s = shop(store=URL, check_rows=False)
     s.call(A, 1)
     sql(s, "UPDATE otpy_keys SET tag = 'f0'")
     s.outcome(s.begin(A, 2))

@@ -176,7 +176,7 @@ def test_a_key_deletes_itself_before_its_reply(shop):
 
 
 def test_a_row_that_an_operator_has_deleted_does_not_return(shop):
-    s = shop(store=URL)
+    s = shop(store=URL, check_rows=False)
     s.call(A, 1)
     sql(s, "DELETE FROM otpy_keys")
     with pytest.raises(MaybeHandled, match="superseded"):

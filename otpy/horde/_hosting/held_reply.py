@@ -17,9 +17,9 @@ class HeldReply:
 
     __slots__ = ("_constant", "_value", "from_", "is_detached")
 
-    def __init__(self, from_: From, value: Any) -> None:
+    def __init__(self, from_: From, value: Any, is_copy: bool = False) -> None:
         self.from_ = from_
-        self.is_detached = type(value) in IMMUTABLE
+        self.is_detached = is_copy or type(value) in IMMUTABLE
         self._value = value
         # A hashable original and its bytes. Its caller may compare it by identity.
         self._constant: tuple[Any, bytes] | None = None

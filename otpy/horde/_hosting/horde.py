@@ -3,6 +3,7 @@
 import threading
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
+from math import inf
 from weakref import WeakValueDictionary
 
 from otpy.horde._children.member import Member, Name, Options
@@ -19,6 +20,8 @@ from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
+LONGEST_VALIDITY = 1.0  # seconds between two checks of a row if replies do not wait for saves
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyOptions:
@@ -31,6 +34,12 @@ class KeyOptions:
     store_concurrency: int
     max_running_keys: int | None
     recover_keys: bool
+    check_rows: bool
+
+    @property
+    def check_validity(self) -> float:
+        """The seconds for which a key need not check its row again."""
+        return min(self.save_interval or 0.0, LONGEST_VALIDITY) if self.check_rows else inf
 
 
 class Horde(Member):
@@ -49,7 +58,13 @@ class Horde(Member):
         self.has_keys = False  # True once any node may have such a key
         self.places_each_key = options.distribution != "hash" or options.max_children is not None
         self.is_stranded = False  # True while no node that ``set_members`` names is within reach
-        self.storage = Storage(me, self.liveness, key_options.table, key_options.store_concurrency)
+        self.storage = Storage(
+            me,
+            self.liveness,
+            key_options.table,
+            key_options.store_concurrency,
+            key_options.check_validity,
+        )
         self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
         self.task_replies_lock = threading.RLock()

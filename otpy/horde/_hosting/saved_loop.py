@@ -1,42 +1,37 @@
 """The message loop of a key whose state is saved, in the horde's table or through callbacks.
 
 It carries out the rules of ``_machines/life.py``: it loads the state, takes a snapshot after each
-callback, saves, and sends the replies and rings the alarms that have passed the gate.
+callback, saves, and sends the replies that have passed the gate. ``table_loop.py`` and
+``callback_loop.py`` have the subclass for each kind of store.
 """
 
 import logging
 from collections.abc import Callable
 from functools import partial
-from math import inf
 from typing import Any
 
 from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._later_replies import answer_later
-from otpy.behaviours._loop import OwnItem
 from otpy.behaviours._methods import MethodCall, call_method
 from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
 from otpy.distribution.codec import decode_exact
-from otpy.horde._children.local_child import callback
 from otpy.horde._hosting import state_warnings
-from otpy.horde._hosting._machines.life import Attempt, Ending, SavedLife
+from otpy.horde._hosting._machines.life import Ending, SavedLife
 from otpy.horde._hosting.held_reply import HeldReply
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop, Step
-from otpy.horde._hosting.overload import Overload
 from otpy.horde._hosting.saving import LOG, Release, Saving
-from otpy.horde._hosting.task_replies import TaskReplies
 from otpy.horde._key_values import DELETED, LOAD_FAILED, NO_ROW, UNREADABLE, Displaced, Posted
 from otpy.horde._storage._machines.gate import Waiters
 from otpy.horde._storage.store import Loaded, Maybe, Refused, Rejected, Superseded, digest_of
-from otpy.runtime._current import current, running_task
 from otpy.runtime.mailbox import put_back, unread
 from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import Call, From, Process, is_task
-from otpy.terms.awaitables import is_awaitable, is_coroutine_function
-from otpy.terms.errors import CallExit, StoreError, StoreRefused
+from otpy.runtime.process_state import From
+from otpy.terms.awaitables import is_awaitable
+from otpy.terms.errors import ONE_CLUSTER, CallExit, StoreError, StoreRefused
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import SHUTDOWN, is_word
 from otpy.terms.texts import text_of
@@ -47,25 +42,13 @@ SUPERSEDED = (SHUTDOWN, "superseded")  # the same, and the process had changes o
 LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to move, repeats its save
 LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
 FIRST_REQUEST_TIME = 1.0  # seconds for which ``max_running_keys`` spares a process without one
-ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
-ROW_CHECK_PAUSE = 1.0  # seconds after which a failed check of the row is due again
 REFUSAL_HINT = "If this state can never be saved, raise otpy.StoreRefused"
-
-
-class Ringing(OwnItem):
-    """The last message that reports show if ``handle_alarm`` ended the process."""
-
-    __slots__ = ()
-    callback = "handle_alarm"
-
-    def __repr__(self) -> str:
-        return "alarm"
 
 
 class SavedKeyLoop(KeyLoop):
     """The loop of one key with a saved state."""
 
-    __slots__ = ("alarm_timer", "loaded", "overload", "save_timer", "saving", "task_replies")
+    __slots__ = ("loaded", "save_timer", "saving", "store")
     life: SavedLife
 
     def __init__(
@@ -77,30 +60,21 @@ class SavedKeyLoop(KeyLoop):
         *arguments: Any,
     ) -> None:
         self.saving = saving
+        self.store = saving.store
         self.loaded: Loaded | None = None  # during ``init``, if it begins with the row's state
         self.save_timer: Ref | None = None
-        self.alarm_timer: Ref | None = None
-        self.task_replies: TaskReplies | None = None
-        self.overload: Overload | None = None
         KeyLoop.__init__(self, horde, local, saving.life, inherited, *arguments)
-        if self.has_table and is_coroutine_function(callback(self, "handle_alarm")):
-            self.is_async = True
 
     @property
     def has_table(self) -> bool:
         """True unless the class has ``save_state``."""
-        return self.saving.store.is_table
+        return self.store.is_table
 
     def run(self, module: CallbackModule) -> None:
         KeyLoop.run(self, module)
-        self.saving.store.use(module)
+        self.store.use(module)
         if self.saving.records_each_message:
             self.handle_call = partial(self._holding_reply, self.handle_call)
-
-    def attach(self, proc: Process) -> None:
-        KeyLoop.attach(self, proc)
-        if not self.has_table and self.life.saves != "interval":
-            self.overload = Overload(proc, self.child[0])
 
     # The start.
 
@@ -111,7 +85,7 @@ class SavedKeyLoop(KeyLoop):
 
     def _load(self) -> None:
         try:
-            loaded = self.saving.store.load()
+            loaded = self.store.load()
         except Refused as error:
             text = f"{self.local.title}: {error}"
             LOG.error("%s", text)
@@ -166,8 +140,6 @@ class SavedKeyLoop(KeyLoop):
             state_warnings.warn_of_unread_part(self.horde, self.child[0])
         self.is_blank |= life.reason == "recovery"
         self.local.has_had_row = self._has_row()
-        if life.reason != "deletion":  # if its caller is gone, the waker asks for the alarm
-            self._arm_alarm()
 
     def _digest_of_row(self, loaded: Loaded | None, kept: Any) -> bytes | None:
         """Return the digest of the state that needs no saving, given the one after ``init``.
@@ -175,17 +147,19 @@ class SavedKeyLoop(KeyLoop):
         A row may have other bytes for the same state, as after a new field with a default. So a
         second copy of it shows what ``init`` or a ``default_factory`` has changed.
         """
-        data = self.saving.store.encoded(kept)
+        data = self.store.encoded(kept)
         is_comparable = self.init_reads_state or not self.has_hand_off
         if loaded is None or loaded.data is None or loaded.data == data or not is_comparable:
             return digest_of(data)
         return self.saving.digest(decode_exact(loaded.data))
 
     def _has_row(self) -> bool:
-        return self.has_table and self.saving.store.known.version is not None
+        return self.has_table and self.store.known.version is not None
 
-    def _is_checked(self) -> bool:
-        return self.has_table or KeyLoop._is_checked(self)
+    def _note_row(self) -> None:
+        if not self.local.has_had_row and self._has_row():
+            self.local.has_had_row = True
+            self.horde.newly_stored.append(self.local.identity)
 
     # Messages.
 
@@ -193,13 +167,6 @@ class SavedKeyLoop(KeyLoop):
     def handle(self, item: Any) -> Any:
         life = self.life
         kind = type_of(item)
-        if life.must_check_row and issubclass(kind, (Call, Posted)) and not self.suspended:
-            self._hold(item)  # for the next process, if this one is outdated
-            return self._then(self._check_row(None), self._resume_requests)
-        if self.overload is not None:
-            self.is_quick &= not life.gate.unsaved
-            if life.saves == "each" and issubclass(kind, Call) and self.overload.sheds(item):
-                return None
         life.begin_message(unread(self.proc), self.now())
         outcome = KeyLoop.handle(self, item)
         is_own = kind is Step or kind is Displaced or (kind is Posted and item.body is None)
@@ -227,11 +194,6 @@ class SavedKeyLoop(KeyLoop):
     def answers_by_itself(self) -> bool:
         return self.answers_are_held or super().answers_by_itself
 
-    @property
-    def holds_later_replies(self) -> bool:
-        """True if the replies of ``gen_server.reply`` wait for the save, too."""
-        return self.has_table and self.life.saves != "interval"
-
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
         if self.saving.records_each_message:
             return self._holding_reply(partial(call_method, self), request, from_, state)
@@ -241,58 +203,32 @@ class SavedKeyLoop(KeyLoop):
         self, handler: Callable[..., Any], request: Any, from_: From, state: Any
     ) -> Any:
         """Call ``handle_call``, and take the reply out of its result."""
-
-        def held(result: Any) -> Any:
-            if issubclass(type_of(result), Reply):
-                self.life.hold(HeldReply(from_, result.reply))
-                return NoReply(result.state, result.timeout, result.continue_)
-            has_reply = type_of(result) is Stop and result.reply is not UNSET
-            if self.holds_later_replies and not has_reply:
-                self._task_replies()
-            return result
-
-        async def later(result: Any) -> Any:
-            return held(await result)
-
         result = handler(request, from_, state)
-        return later(result) if self.is_async and is_awaitable(result) else held(result)
+        if self.is_async and is_awaitable(result):
+            return self._take_awaited_reply(from_, result)
+        return self._take_reply(from_, result)
 
-    def holds_reply(self, from_: From, value: Any) -> bool:
-        """Take a reply that this process gives, or that another one gives to a call of this one.
+    async def _take_awaited_reply(self, from_: From, result: Any) -> Any:
+        return self._take_reply(from_, await result)
 
-        The sender calls this. If the reply never leaves, the end of the key fails the call.
-        """
-        if not self.holds_later_replies:
-            return False
-        me = current()
-        reply = HeldReply(from_, value)
-        reply.detach()
-        is_from_callback = me is self.proc and not self._is_beside_callbacks()
-        if is_from_callback and self.life.ending is None:
-            self.life.hold(reply)
-        else:
-            self._task_replies().add(reply, me, is_from_terminate=is_from_callback)
-        return True
+    def _take_reply(self, from_: From, result: Any) -> Any:
+        if issubclass(type_of(result), Reply):
+            self.life.hold(self._held(from_, result.reply))
+            return NoReply(result.state, result.timeout, result.continue_)
+        if type_of(result) is not Stop or result.reply is UNSET:
+            self._answers_later()
+        return result
 
-    def _is_beside_callbacks(self) -> bool:
-        """Return whether the caller is a task or thread that may have outlived its callback."""
-        return is_task(self.proc) and running_task() is not self.proc.task
+    def _held(self, from_: From, value: Any) -> HeldReply:
+        return HeldReply(from_, value)
 
-    def _task_replies(self) -> TaskReplies:
-        with self.horde.task_replies_lock:
-            if self.task_replies is None:
-                self.task_replies = TaskReplies(self, self.saving, self._changed)
-                if self.life.is_moving:
-                    self.task_replies.unhandled.record_senders()
-            return self.task_replies
+    def _answers_later(self) -> None:
+        """Note that a callback has returned without a reply to its call."""
 
     def _release(self, waiters: Waiters) -> None:
         """Act on what has passed the gate."""
         for waiter in waiters:
-            if isinstance(waiter, Attempt):
-                self.proc.put_first([Step(partial(self._ring, waiter))])
-            else:
-                waiter.send(self.proc)
+            waiter.send(self.proc)
 
     # Saving.
 
@@ -330,8 +266,6 @@ class SavedKeyLoop(KeyLoop):
             self._flush(live)
         if self.proc.held:
             self._resume_requests()
-        if self.overload is not None and not self.life.gate.unsaved:
-            self.overload.forget_if_idle()
 
     def _may_save_later(self) -> bool:
         queued = unread(self.proc)
@@ -346,9 +280,7 @@ class SavedKeyLoop(KeyLoop):
             self._save_in(self.life.pause)
         else:
             self.local.superseded = 0
-        if not self.local.has_had_row and self._has_row():
-            self.local.has_had_row = True
-            self.horde.newly_stored.append(self.local.identity)
+        self._note_row()
 
     def _write(self, write: Callable[[Release], None]) -> StoreError | None:
         """Write to the store; report and return its error."""
@@ -356,7 +288,7 @@ class SavedKeyLoop(KeyLoop):
         try:
             write(self._release)
         except StoreError as error:
-            if not self.saving.store.has_given_up:
+            if not self.store.has_given_up:
                 self._report(error)
             return error
         if had_failed:
@@ -365,16 +297,17 @@ class SavedKeyLoop(KeyLoop):
 
     def _or_stop(self, work: Callable[..., Any], *arguments: Any) -> Any:
         """Do work that may wait, and end the process if its state can never be saved."""
+        if self.is_async:
+            return self._waiting(partial(self._guarded, work, arguments))
+        return self._guarded(work, arguments)
 
-        def guarded() -> None:
-            try:
-                work(*arguments)
-            except (Refused, Superseded) as error:
-                self.stop(self._lose(error), None, error=error.__cause__)
-            except Exception as error:  # noqa: BLE001 - ends this process, with a report
-                self.crash(error, None)
-
-        return self._waiting(guarded) if self.is_async else guarded()
+    def _guarded(self, work: Callable[..., Any], arguments: tuple[Any, ...]) -> None:
+        try:
+            work(*arguments)
+        except (Refused, Superseded) as error:
+            self.stop(self._lose(error), None, error=error.__cause__)
+        except Exception as error:  # noqa: BLE001 - ends this process, with a report
+            self.crash(error, None)
 
     def _lose(self, error: Exception) -> Any:
         """Report changes that cannot be saved; return the reason that their callers get."""
@@ -387,7 +320,7 @@ class SavedKeyLoop(KeyLoop):
         if not self.life.drop_changes():
             return OUTDATED
         why = f"another process has saved the key: {error}"
-        self.local.report_loss(f"ends and loses its unsaved changes, because {why}")
+        self.local.report_loss(f"ends and loses its unsaved changes, because {why}. {ONE_CLUSTER}")
         return SUPERSEDED
 
     def _problem(self) -> Problem:
@@ -399,83 +332,7 @@ class SavedKeyLoop(KeyLoop):
         self._problem().report(text + hint, logging.ERROR, exc_info=error.__cause__)
         return text
 
-    # A row that another process may have changed.
-
-    def _check_row(self, rival_version: int | None) -> Any:
-        """End the process if the store has a newer state."""
-
-        def check_again() -> None:
-            self.life.must_check_row = True
-
-        def check() -> None:
-            self.life.must_check_row = False
-            try:
-                is_outdated = self.saving.store.is_outdated(rival_version)
-            except (StoreError, Refused):
-                self.arm(ROW_CHECK_PAUSE, check_again)
-                return
-            if is_outdated:
-                if self.save_timer is not None:
-                    self._record()  # so that the loss of unsaved changes is reported
-                raise Superseded("its row was changed")
-
-        return self._or_stop(check)
-
-    def _meet_rival(self, loser: Displaced) -> Any:
-        """Check the row, and that the alarm is not overdue."""
-        return self._then(self._check_row(loser.version), self._arm_alarm)
-
-    def _tell_winner(self) -> None:
-        if (winner := self._winner()) is not None:
-            version = 0 if self.has_table else self.saving.store.known.version
-            process.send(winner, Displaced(version, None))
-
-    # The alarm.
-
-    def set_alarm(self, at: float | None) -> None:
-        """Replace the alarm."""
-        self.life.set_alarm(at)
-        if self.life.phase != "starting":
-            self._arm_alarm()
-            if self._is_beside_callbacks():
-                self.proc.put(Step(self._changed))
-
-    def _until_alarm(self) -> float:
-        at = self.life.alarm_time
-        return inf if at is None else at - self.proc.node.clock.wall()
-
-    def _arm_alarm(self) -> None:
-        if self.alarm_timer is not None:
-            self.proc.node.timers.cancel(self.alarm_timer, 0.0)
-        seconds = self._until_alarm()
-        if seconds <= 0:  # it comes before the request that has started the process
-            self.proc.put(Step(self._check_alarm))
-        elif seconds < inf:
-            self.alarm_timer = self.arm(seconds, self._check_alarm)
-
-    def _check_alarm(self) -> Any:
-        if self._until_alarm() > 0:
-            return self._arm_alarm()
-        is_due = self.life.is_alarm_due(self.proc.node.clock.wall())
-        return self._or_stop(self._save_attempt) if is_due else None
-
-    def _save_attempt(self) -> None:
-        node = self.proc.node
-        data = self.saving.store.encoded(self.kept_state())
-        wall = node.clock.wall()
-        self._release(self.life.begin_attempt(data, digest_of(data), wall, node.entropy.random()))
-        self._flush(())
-
-    def _ring(self, attempt: Attempt) -> Any:
-        if not self.life.ring(attempt):
-            return None
-        outcome = self._run(lambda _, state: self.module.handle_alarm(state), None, Ringing())
-        return self._then(outcome, self._save)
-
     # The end.
-
-    def _has_work(self) -> bool:
-        return self._until_alarm() < ALARM_IS_NEAR or KeyLoop._has_work(self)
 
     def evict(self) -> bool:
         is_unused = not self.life.has_had_request  # its first request may be on the way
@@ -492,10 +349,10 @@ class SavedKeyLoop(KeyLoop):
 
         return self._then(self._save(), stop_if_saved)
 
-    def hurry(self) -> None:
-        KeyLoop.hurry(self)
-        if self.task_replies is not None:
-            self.task_replies.unhandled.record_senders()
+    def _tell_winner(self) -> None:
+        if (winner := self._winner()) is not None:
+            version = 0 if self.has_table else self.store.known.version
+            process.send(winner, Displaced(version, None))
 
     def _ending(self, reason: Any, error: BaseException | None, has_reply: bool) -> Ending:
         if error is None and (reason is OUTDATED or reason is SUPERSEDED):
@@ -507,14 +364,12 @@ class SavedKeyLoop(KeyLoop):
         if ending != "crash" and isinstance(error, CallExit):  # only its callee was shut down
             LOG.error("%s fails in a callback: %s", self.local.title, error)
             return "crash"
-        return "graceful" if ending == "deletion" and not self.has_table else ending
+        return ending
 
     def _finish(self, reason: Any) -> None:
         """Save for the last time, and encode what is still unsaved for a successor."""
         # The wrapper makes a cycle, which would keep the state in memory until a full collection.
         self.handle_call = self.module.handle_call
-        if self.task_replies is not None:
-            self.task_replies.unhandled.close_mailbox()
         failure = self._last_save(reason)
         if failure is None:
             self._tell_winner()
@@ -524,15 +379,6 @@ class SavedKeyLoop(KeyLoop):
             if self.proc.handling is not None:
                 answer_later(self.proc, self.proc.handling, False, failure)
         self.life.stopped(has_succeeded=failure is None)
-        self._send_last_replies()
-
-    def run_terminate(self, reason: Any) -> Any:
-        rest = partial(self._waiting, self._send_last_replies)
-        return self._then(KeyLoop.run_terminate(self, reason), rest)
-
-    def _send_last_replies(self) -> None:
-        if self.task_replies is not None:
-            self.task_replies.send_last()
 
     def _last_save(self, reason: Any) -> Any:
         """Return why callers cannot be told that all is saved, or None."""
@@ -561,7 +407,7 @@ class SavedKeyLoop(KeyLoop):
         """Repeat the last write while there is time. In a move, the horde decides about that."""
         until = self.now() + (LAST_SAVE_TIME if self.life.keeps_last_changes else 0.0)
         while (error := self._write(write)) is not None:
-            if self.saving.store.has_given_up or (not self.life.is_moving and self.now() >= until):
+            if self.store.has_given_up or (not self.life.is_moving and self.now() >= until):
                 break
             self.saving.rest(LAST_SAVE_PAUSE)
         return error

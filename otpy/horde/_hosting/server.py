@@ -58,6 +58,7 @@ class KeySupervision(Supervision):
         self.shards = Shards(self.host)
         self.answers = Answers(self.host)
         self.waker = Waker(horde)
+        self.row_checks = horde.storage.checks
 
     def begin(self) -> None:
         super().begin()
@@ -141,6 +142,8 @@ class KeySupervision(Supervision):
         super()._replicated(message, self.shards.replicated(keys))
 
     def _tick(self) -> None:
+        if self.row_checks is not None:
+            self.row_checks.tick()
         self.shards.contest()
         self.host.tick()
         self.waker.start()  # again, if it was killed
@@ -159,6 +162,8 @@ class KeySupervision(Supervision):
                 self._reconcile_later()
 
     def _follow_members(self, members: list[Pid], gone: Gone, now: float) -> None:
+        if self.row_checks is not None:
+            self.row_checks.follow(members)
         super()._follow_members(members, gone, now)
         if self.shards.advance(gone, now):
             self._reconcile_later()

@@ -67,6 +67,7 @@ class CallbackStore(Store):
             return None
 
     def is_outdated(self, rival_version: int | None) -> bool:
+        """Return whether the store is ahead. A rival process may have said what it has saved."""
         if rival_version is not None:
             return bool(self.known.version < rival_version)
         _, version = self._read() or (None, 0)

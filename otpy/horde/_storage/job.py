@@ -7,6 +7,8 @@ from otpy.runtime._current import current
 from otpy.runtime.offload import wait_until
 from otpy.terms.errors import StoreError
 
+Wake = Callable[[], None]
+
 
 class Job:
     """One wait. ``subject`` says what it is for."""
@@ -16,12 +18,12 @@ class Job:
     def __init__(self, subject: Any) -> None:
         self.subject = subject
         self.result: Any = None
-        self.wakes: list[Callable[[], None]] = []  # the thread that pops this finishes the job
+        self.wakes: list[Wake] = []  # the thread that pops this finishes the job
 
     def wait(self, begin: Callable[[], None], deadline: float | None = None) -> Any:
         """Call ``begin``, and wait for the result. Raises ``StoreError``."""
 
-        def start(wake: Callable[[], None]) -> None:
+        def start(wake: Wake) -> None:
             self.wakes.append(wake)
             begin()
 

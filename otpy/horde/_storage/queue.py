@@ -1,6 +1,6 @@
 """The queue through which the keys of one horde on one node reach its table.
 
-Jobs go to a few workers, each with a connection. A worker takes the loads or the writes that wait
+Jobs go to a few workers, each with a connection. A worker takes the waiting jobs of one kind
 as one batch. During an outage one batch tries the database, and the other jobs fail with its error,
 so that their keys can go on.
 """
@@ -21,8 +21,8 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import text_of, type_name
 
 T = TypeVar("T")
-Kind = Literal["load", "write", "query"]
-BATCHES: dict[Kind, int] = {"load": 500, "write": 500, "query": 1}  # the most jobs in one
+Kind = Literal["tags", "load", "write", "query"]
+BATCHES: dict[Kind, int] = {"tags": 500, "load": 500, "write": 500, "query": 1}  # the most jobs
 FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
 
 
@@ -38,6 +38,7 @@ class TableQueue:
         self.waiting: dict[Kind, OrderedDict[Job, None]] = {kind: OrderedDict() for kind in BATCHES}
         self.workers: dict[Pid, bool] = {}  # True for an idle one
         self.outages: dict[Kind, tuple[StoreError, float]] = {}  # until when new jobs get the error
+        self.answers = 0  # grows whenever the database has answered
 
     def query(self, function: Callable[[Table], T]) -> T:
         """Run a function of the table in a worker. Raises ``StoreError``."""
@@ -49,11 +50,12 @@ class TableQueue:
 
         def begin() -> None:
             with self.lock:
+                is_first = not self.waiting[kind]
                 self.waiting[kind][job] = None
             error, until = self.outages.get(kind, (None, 0.0))
             if error is not None and self.node.clock.now() < until:
                 job.finish(error)
-            else:
+            elif is_first or kind != "tags":  # else a worker is on its way, and takes them all
                 self._employ()
 
         try:
@@ -124,6 +126,7 @@ class TableQueue:
             self.outages[kind] = outage[0], float("inf")
         try:
             results = [subjects[0](table)] if kind == "query" else getattr(table, kind)(subjects)
+            self.answers += 1
         except StoreError as error:
             failure = error
         except Exception as error:  # noqa: BLE001 - of a driver; the keys report it and try again

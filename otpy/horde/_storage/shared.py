@@ -7,6 +7,7 @@ from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.row_checks import RowChecks
 from otpy.horde._storage.store import Store
 from otpy.horde._storage.table import Table
 from otpy.horde._storage.table_store import TableStore
@@ -19,11 +20,17 @@ class Storage:
     """The table's queue, if the horde has a table, and the turns of callbacks."""
 
     def __init__(
-        self, server: Process, liveness: Liveness, table: Table | None, concurrency: int
+        self,
+        server: Process,
+        liveness: Liveness,
+        table: Table | None,
+        concurrency: int,
+        check_validity: float,
     ) -> None:
         self.liveness = liveness
         self.now = server.node.clock.now
         self.queue = None if table is None else TableQueue(server, table, concurrency)
+        self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
         self.turns = Turns(concurrency, self.now)
         self.saved_at = -inf  # when the latest save of any key succeeded
         self.callback_saved_at = -inf  # the same without the table, which may be another database
@@ -32,7 +39,7 @@ class Storage:
         """Return the store for a new process of a key, or None if its state is not saved."""
         if has_callbacks(child[0]):
             return CallbackStore(self.turns, self.liveness, child)
-        return None if self.queue is None else TableStore(self.queue, child, identity)
+        return None if self.checks is None else TableStore(self.checks, child, identity)
 
     def has_row(self, identity: bytes) -> bool:
         """Return whether the table has a row of a key, readable or not. Raises ``StoreError``."""

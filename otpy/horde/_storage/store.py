@@ -80,10 +80,6 @@ class Store(ABC):
         raise NotImplementedError
 
     @abstractmethod
-    def is_outdated(self, rival_version: int | None) -> bool:
-        """Return whether the store is ahead. A rival process may have said what it has saved."""
-
-    @abstractmethod
     def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
         """Return the end of a hand-off."""
 

@@ -134,6 +134,15 @@ class Table:
         }
         return [found.get(one) for one in ids]
 
+    def tags(self, identities: Sequence[bytes]) -> list[str | None]:
+        """Return the tag of each key's row, or None if it has none."""
+        ids = [self._id(one) for one in identities]
+        with self._request() as sql:
+            found: dict[str, str] = dict(
+                sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(ids)}")
+            )
+        return [found.get(one) for one in ids]
+
     def write(self, writes: Sequence[Write]) -> list[bool | StoreError]:
         """Change the rows that have the expected tags; return for each whether it was changed."""
         with self._request() as sql:

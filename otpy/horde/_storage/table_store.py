@@ -10,7 +10,8 @@ from typing import Any
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
 from otpy.horde._key_values import KeyedChild
 from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
-from otpy.horde._storage.queue import Kind, TableQueue
+from otpy.horde._storage.queue import Kind
+from otpy.horde._storage.row_checks import RowChecks
 from otpy.horde._storage.store import Known, Loaded, Maybe, Refused, Resumed, Store, Superseded
 from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write
 from otpy.terms.errors import NotSendable
@@ -21,9 +22,10 @@ class TableStore(Store):
 
     is_table = True
 
-    def __init__(self, queue: TableQueue, child: KeyedChild, identity: bytes) -> None:
+    def __init__(self, checks: RowChecks, child: KeyedChild, identity: bytes) -> None:
         super().__init__(Known(None))
-        self.queue = queue
+        self.checks = checks
+        self.queue = checks.queue
         self.child = child
         self.identity = identity
         self.tag = ""  # the tag of this process's attempts on the known version
@@ -54,9 +56,9 @@ class TableStore(Store):
     def delete(self) -> None:
         self._write(None, NO_ALARM)
 
-    def is_outdated(self, rival_version: int | None) -> bool:
-        row = self._read()
-        return (row and row.tag) not in (self.known.version, *self.known.attempts)
+    def is_outdated(self) -> bool:
+        """Return whether another process has changed the row. Raises ``StoreError``."""
+        return self.checks.tag(self.identity) not in (self.known.version, *self.known.attempts)
 
     def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
         return None, (*known, *alarm)

@@ -28,6 +28,11 @@ class Reply:
     is_wanted: bool = True
 
 
+@dataclass(eq=False)
+class Message:
+    row_changes: int  # by other processes, before its arrival
+
+
 class Ended(Exception):
     """The process of the key has ended."""
 
@@ -37,6 +42,8 @@ class Key:
         self.random = Random(seed)
         self.make = make
         self.saves = self.random.choice(["each", "shared", "interval"])
+        self.checks_rows = self.random.random() < 0.5
+        self.row_changes = 0
         self.seen = Counter()
         self.now = 0.0
         self.number = 0
@@ -89,6 +96,9 @@ class Key:
                 return
         self.life = life
         self.known_row = self.row
+        self.known_changes = self.row_changes
+        self.mailbox = []
+        life.checked_at = self.now
         self.has_had_row = self.row is not None
         self.state = life.gate.saved_digest = self.row.state if self.row else b""
         self.alarm_at = life.alarm_time
@@ -101,10 +111,17 @@ class Key:
 
     def request(self):
         """Return whether a request is handled."""
-        if self.life.must_check_row:
-            self.life.must_check_row = False
+        life = self.life
+        self.mailbox += [Message(self.row_changes) for _ in range(self.random.randrange(1, 3))]
+        if len(self.mailbox) > 1 and self.random.random() < 0.3:
+            del self.mailbox[0]  # a callback has received it
+        message = self.mailbox.pop(0)
+        if life.needs_check(message, True, self.now if self.checks_rows else -1.0):
             self.check_row()
-        assert not self.is_unchecked or self.row is self.known_row, "rule 9"
+            life.checked(self.now, self.mailbox, True)
+        if self.saves == "interval" or not life.gate.unsaved:
+            assert not self.is_unchecked or self.row is self.known_row, "rule 9"
+            assert not self.checks_rows or message.row_changes <= self.known_changes, "rule 10"
         self.is_unchecked = False
         if not self.life.takes_requests(self.now):
             assert self.life.gate.unsaved, "rule 5"
@@ -308,3 +325,4 @@ class Key:
         if self.row is not None:
             changed = Row(self.row.state + bytes([self.number]), self.row.alarm)
             self.row = self.random.choice([None, changed, changed])
+            self.row_changes += 1

@@ -132,6 +132,11 @@ class TrustsARecoveredState(SavedLife):
         self.must_check_row = False
 
 
+class OnlyCountsMessages(SavedLife):
+    def needs_check(self, message, *arguments):
+        return super().needs_check(self.covered[-1] if self.covered else message, *arguments)
+
+
 MISTAKES = {
     1: [CreatesForAnAlarm, RecoversADeletedKey],
     2: [AnswersReadsAtOnce, AnswersAllAfterOneSave, AnswersBackwards],
@@ -142,6 +147,7 @@ MISTAKES = {
     7: [DropsCasts, IgnoresCallers, IgnoresOtherKeys, NeverGivesUp],
     8: [StaysDown],
     9: [TrustsARecoveredState],
+    10: [OnlyCountsMessages],
 }
 
 

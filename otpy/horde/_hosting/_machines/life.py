@@ -33,9 +33,11 @@
 8. A process that ends because its row has changed is started again.
 9. After such an end or the loss of a node, the start is a *recovery*. The process checks its row
    before its first request, because another one may have gone on with the key.
+10. With the table, a message is handled only after a check of the row that began after its arrival,
+    or that the horde's options still count. A save for which its reply must wait is a check, too.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
 from typing import Any, Literal
@@ -159,6 +161,8 @@ class SavedLife(Life):
         "attempt",
         "batch_ends",
         "batch_left",
+        "checked_at",
+        "covered",
         "deletes_itself",
         "gate",
         "is_new",
@@ -178,6 +182,8 @@ class SavedLife(Life):
         self.replies: Waiters = []  # they enter the gate with the next snapshot
         self.is_new = True
         self.must_check_row = reason == "recovery"
+        self.checked_at = -inf  # when the load or the latest check began
+        self.covered: list[Any] = []  # the messages that were queued then, the oldest last
         self.deletes_itself = False
         self.alarm = NO_ALARM
         self.attempt: Attempt | None = None
@@ -205,6 +211,29 @@ class SavedLife(Life):
     def started(self) -> None:
         is_deleted = self.is_new and self.reason == "recovery" and self.alarm.at is not None
         self._on("missing" if is_deleted else "started")
+
+    # The check of the row.
+
+    def needs_check(self, message: Any, is_request: bool, valid_after: float) -> bool:
+        """Return whether the row must be checked before a message. Ask once for each message."""
+        if self.covered and self.covered.pop() is message:
+            return False
+        self.covered.clear()
+        if self.gate.unsaved and self.saves != "interval":
+            return False
+        return self.checked_at <= valid_after or (is_request and self.must_check_row)
+
+    def checked(self, began: float, queued: Iterable[Any], is_for_request: bool) -> None:
+        """Note that the state is that of the row, and which messages had arrived before."""
+        self.checked_at = began
+        self.covered = [*queued][::-1]
+        self.must_check_row &= not is_for_request
+
+    def reloaded(self, alarm: Alarm, digest: bytes | None) -> None:
+        """Go on with a row that another process has saved."""
+        self.alarm = self.gate.saved_alarm = alarm
+        self.attempt = None
+        self.gate.saved_digest = digest
 
     # Messages.
 
@@ -241,6 +270,8 @@ class SavedLife(Life):
     def record(self, data: bytes | None, digest: bytes | None) -> Waiters:
         """Take a snapshot after a callback."""
         replies, self.replies = self.replies, []
+        if self.gate.has_saved(digest, self.alarm):
+            return replies
         if self.saves == "interval":
             self.gate.add(Snapshot(data, digest, self.alarm, False), 2)
             return replies

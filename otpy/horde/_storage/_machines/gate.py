@@ -48,6 +48,11 @@ class Gate:
         """Return all that waits."""
         return [waiter for snapshot in self.unsaved for waiter in snapshot.waiters]
 
+    def has_saved(self, digest: bytes | None, alarm: Alarm) -> bool:
+        """Return whether nothing is unsaved, and the store has this state and this alarm."""
+        is_same = digest == self.saved_digest and alarm == self.saved_alarm
+        return is_same and digest is not None and not self.unsaved
+
     def add(self, new: Snapshot, room: int) -> None:
         """Keep a snapshot if it has a change. Without room, it replaces the one before it."""
         last = self.unsaved[-1] if self.unsaved else None

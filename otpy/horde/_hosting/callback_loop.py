@@ -1,0 +1,72 @@
+"""The message loop of a key whose class has ``load_state`` and ``save_state``."""
+
+from typing import Any
+
+from otpy.horde._hosting._machines.life import Ending
+from otpy.horde._hosting.overload import Overload
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._key_values import Displaced, Posted
+from otpy.horde._storage.callback_store import CallbackStore
+from otpy.horde._storage.store import Refused, Superseded
+from otpy.runtime.marks import handles_message
+from otpy.runtime.process_state import Call, Process
+from otpy.terms.errors import StoreError
+from otpy.terms.values import type_of
+
+ROW_CHECK_PAUSE = 1.0  # seconds after which a failed check of the row is due again
+
+
+class CallbackKeyLoop(SavedKeyLoop):
+    """The loop of one key that saves its state itself."""
+
+    __slots__ = ("overload",)
+    store: CallbackStore
+
+    def attach(self, proc: Process) -> None:
+        SavedKeyLoop.attach(self, proc)
+        self.overload = None if self.life.saves == "interval" else Overload(proc, self.child[0])
+
+    @handles_message
+    def handle(self, item: Any) -> Any:
+        life = self.life
+        kind = type_of(item)
+        if life.must_check_row and issubclass(kind, (Call, Posted)) and not self.suspended:
+            self._hold(item)  # for the next process, if this one is outdated
+            return self._then(self._check_row(None), self._resume_requests)
+        if self.overload is not None:
+            self.is_quick &= not life.gate.unsaved
+            if life.saves == "each" and issubclass(kind, Call) and self.overload.sheds(item):
+                return None
+        return SavedKeyLoop.handle(self, item)
+
+    def _commit(self, at_once: bool) -> None:
+        SavedKeyLoop._commit(self, at_once)
+        if self.overload is not None and not self.life.gate.unsaved:
+            self.overload.forget_if_idle()
+
+    def _check_row(self, rival_version: int | None) -> Any:
+        """End the process if the store has a newer state."""
+
+        def check_again() -> None:
+            self.life.must_check_row = True
+
+        def check() -> None:
+            self.life.must_check_row = False
+            try:
+                is_outdated = self.store.is_outdated(rival_version)
+            except (StoreError, Refused):
+                self.arm(ROW_CHECK_PAUSE, check_again)
+                return
+            if is_outdated:
+                if self.save_timer is not None:
+                    self._record()  # so that the loss of unsaved changes is reported
+                raise Superseded("its row was changed")
+
+        return self._or_stop(check)
+
+    def _meet_rival(self, loser: Displaced) -> Any:
+        return self._check_row(loser.version)
+
+    def _ending(self, reason: Any, error: BaseException | None, has_reply: bool) -> Ending:
+        ending = SavedKeyLoop._ending(self, reason, error, has_reply)
+        return "graceful" if ending == "deletion" else ending

@@ -1,0 +1,36 @@
+"""Copies of what a stored key exchanges with callers on its own node.
+
+Callers on other nodes never share an object with the state. Without the copies, the node on which a
+key happens to run would decide whether a caller's later edit is saved.
+"""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from otpy.behaviours._methods import MethodCall
+from otpy.distribution.codec._copying import copied
+from otpy.horde._hosting.loop import KeyLoop
+from otpy.runtime.process_state import Call, From
+
+
+def copy_of_request(cls: type, request: Any) -> Any:
+    """Return a request for a key of ``cls``. An argument that has no copy spares the others."""
+    if type(request) is not MethodCall:
+        return copied(request, cls.__module__)
+    arguments = copied(request.arguments, cls.__module__)
+    if arguments is request.arguments:
+        arguments = {name: copied(one, cls.__module__) for name, one in arguments.items()}
+    return replace(request, arguments=arguments)
+
+
+def copy_plain_call(loop: KeyLoop, call: Call) -> None:
+    """Copy the request of a local call to the pid, unless the key has started the caller."""
+    caller = loop.proc.node.procs.get(call.from_.pid)
+    if caller is not None and loop.proc.pid not in (*caller.callers, *caller.ancestors):
+        call.request = copy_of_request(loop.child[0], call.request)
+
+
+def copy_of_reply(loop: KeyLoop, from_: From, value: Any) -> Any:
+    """Return a reply for a caller. Sending it to another node makes a copy anyway."""
+    return copied(value, loop.child[0].__module__) if loop.proc.node.is_here(from_.pid) else value

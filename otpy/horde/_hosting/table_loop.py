@@ -1,0 +1,266 @@
+"""The message loop of a key whose state is saved in the horde's table.
+
+It adds what only the table offers: the check of the row before each message, the alarm, later
+replies that wait for the save, and copies of what local callers send and get.
+"""
+
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import Any
+
+from otpy.behaviours._later_replies import answer_later
+from otpy.behaviours._loop import OwnItem
+from otpy.behaviours.results import UNSET
+from otpy.distribution.codec import PLAIN
+from otpy.horde._children.local_child import callback
+from otpy.horde._hosting._machines.life import MAX_SNAPSHOTS, Attempt
+from otpy.horde._hosting.copies import copy_of_reply, copy_plain_call
+from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._hosting.loop import Step
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.task_replies import TaskReplies
+from otpy.horde._key_values import Displaced, Posted
+from otpy.horde._storage._machines.gate import Waiters
+from otpy.horde._storage.store import Maybe, Refused, Superseded, digest_of
+from otpy.horde._storage.table_store import TableStore
+from otpy.runtime._current import current, running_task
+from otpy.runtime.mailbox import queued, unread
+from otpy.runtime.marks import handles_message
+from otpy.runtime.process_state import Call, From, System, is_task
+from otpy.terms.awaitables import is_coroutine_function
+from otpy.terms.errors import StoreError
+from otpy.terms.messages import Exit
+from otpy.terms.pid import Ref
+from otpy.terms.values import type_of
+
+ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
+
+
+class Ringing(OwnItem):
+    """The last message that reports show if ``handle_alarm`` ended the process."""
+
+    __slots__ = ()
+    callback = "handle_alarm"
+
+    def __repr__(self) -> str:
+        return "alarm"
+
+
+class TableKeyLoop(SavedKeyLoop):
+    """The loop of one key of a horde with ``store=``."""
+
+    __slots__ = ("alarm_timer", "init_continues", "task_replies")
+    store: TableStore
+
+    def __init__(self, *arguments: Any) -> None:
+        self.alarm_timer: Ref | None = None
+        self.task_replies: TaskReplies | None = None
+        self.init_continues = False
+        SavedKeyLoop.__init__(self, *arguments)
+        self.life.checked_at = self.now()
+        if is_coroutine_function(callback(self, "handle_alarm")):
+            self.is_async = True
+
+    # The start.
+
+    def init_done(self, result: Any) -> Any:
+        self.init_continues = getattr(result, "continue_", UNSET) is not UNSET
+        return SavedKeyLoop.init_done(self, result)
+
+    def _begin(self) -> None:
+        SavedKeyLoop._begin(self)
+        if self.life.reason != "deletion":  # if its caller is gone, the waker asks for the alarm
+            self._arm_alarm()
+
+    def _is_checked(self) -> bool:
+        return True
+
+    # The check of the row, which another program may have changed.
+
+    @handles_message
+    def handle(self, item: Any) -> Any:
+        is_call = issubclass(type_of(item), Call)
+        if self.suspended or not (is_call or self._reaches_callback(item)):
+            return SavedKeyLoop.handle(self, item)
+        if is_call and item.from_.tag > 0:
+            copy_plain_call(self, item)
+        is_request = is_call or type_of(item) is Posted
+        now = self.now()
+        if not self.life.needs_check(item, is_request, self.store.checks.valid_after(now)):
+            return SavedKeyLoop.handle(self, item)
+        checking = self._or_stop(self._check_row, (item,), is_request)
+        return self._then(checking, partial(SavedKeyLoop.handle, self, item))
+
+    def _reaches_callback(self, item: Any) -> bool:
+        kind = type_of(item)
+        if kind is Posted:
+            return item.body is not None
+        return not (kind in (Step, Displaced, System) or (kind is Exit and self.of_parent(item)))
+
+    def _check_row(self, taken: Maybe, is_request: bool) -> None:
+        """Bring the state up to date for the message that is ``taken``, and for the queued ones."""
+        life = self.life
+        began = self.now()
+        waiting = queued(self.proc, MAX_SNAPSHOTS) if unread(self.proc) else ()
+        try:
+            is_outdated = self.store.is_outdated()
+        except StoreError:  # the node has reported that its keys answer from memory
+            life.must_check_row |= not taken
+            return
+        if is_outdated:
+            life.must_check_row |= not taken  # a process of this cluster has saved it
+            self._note_other_writer()
+            if not self._reload():
+                self._leave_to_successor(taken, is_request)
+                raise Superseded("its row was changed")
+        life.checked(began, filter(self._reaches_callback, waiting), is_request)
+
+    def _note_other_writer(self) -> None:
+        if not self.life.must_check_row:
+            self.store.checks.note_other_writer(self.local.title, self.life.checked_at)
+
+    def _reload(self) -> bool:
+        """Take the row's state if that needs no restart, which a busy writer could outrun."""
+        start_sees_state = self.init_reads_state or self.init_continues or self.has_hand_off
+        # A task that owes a reply may go on to change the old state.
+        if start_sees_state or self.proc.deferred or self.life.gate.unsaved:
+            return False
+        with suppress(StoreError, Refused):
+            if (loaded := self.store.load()) is not None:
+                self.state = loaded.state
+                self.life.reloaded(loaded.alarm, self._digest_of_row(loaded, loaded.state))
+                self._note_row()
+                self._arm_alarm()
+                return True
+        return False
+
+    def _leave_to_successor(self, taken: Maybe, is_request: bool) -> None:
+        for item in taken:
+            self._hold(item)
+            if not (is_request or issubclass(type_of(item), OwnItem)):
+                self.local.report_loss("restarts with its changed row, and drops a message")
+
+    def _meet_rival(self, loser: Displaced) -> Any:
+        """Check the row, and that the alarm is not overdue."""
+        return self._then(self._or_stop(self._check_row, (), False), self._arm_alarm)
+
+    def _lose(self, error: Exception) -> Any:
+        if isinstance(error, Superseded):
+            self._note_other_writer()
+        return SavedKeyLoop._lose(self, error)
+
+    # Replies.
+
+    def _held(self, from_: From, value: Any) -> HeldReply:
+        copy = value if type(value) in PLAIN else copy_of_reply(self, from_, value)
+        return HeldReply(from_, copy, is_copy=copy is not value)
+
+    def _answers_later(self) -> None:
+        if self.life.saves != "interval":
+            self._task_replies()
+
+    def holds_reply(self, from_: From, value: Any) -> bool:
+        """Take a reply that this process gives, or that another one gives to a call of this one.
+
+        The sender calls this. If the reply never leaves, the end of the key fails the call.
+        """
+        me = current()
+        if self.life.saves == "interval":
+            is_own_call = me is self.proc and from_.server == me.pid
+            if is_own_call:
+                answer_later(me, from_, True, copy_of_reply(self, from_, value))
+            return is_own_call
+        reply = self._held(from_, value)
+        reply.detach()
+        is_from_callback = me is self.proc and not self._is_beside_callbacks()
+        if is_from_callback and self.life.ending is None:
+            self.life.hold(reply)
+        else:
+            self._task_replies().add(reply, me, is_from_terminate=is_from_callback)
+        return True
+
+    def _is_beside_callbacks(self) -> bool:
+        """Return whether the caller is a task or thread that may have outlived its callback."""
+        return is_task(self.proc) and running_task() is not self.proc.task
+
+    def _task_replies(self) -> TaskReplies:
+        with self.horde.task_replies_lock:
+            if self.task_replies is None:
+                self.task_replies = TaskReplies(self, self.saving, self._changed)
+                if self.life.is_moving:
+                    self.task_replies.unhandled.record_senders()
+            return self.task_replies
+
+    def _release(self, waiters: Waiters) -> None:
+        for waiter in waiters:
+            if isinstance(waiter, Attempt):
+                self.proc.put_first([Step(partial(self._ring, waiter))])
+            else:
+                waiter.send(self.proc)
+
+    # The alarm.
+
+    def set_alarm(self, at: float | None) -> None:
+        """Replace the alarm."""
+        self.life.set_alarm(at)
+        if self.life.phase != "starting":
+            self._arm_alarm()
+            if self._is_beside_callbacks():
+                self.proc.put(Step(self._changed))
+
+    def _until_alarm(self) -> float:
+        at = self.life.alarm_time
+        return inf if at is None else at - self.proc.node.clock.wall()
+
+    def _arm_alarm(self) -> None:
+        if self.alarm_timer is not None:
+            self.proc.node.timers.cancel(self.alarm_timer, 0.0)
+        seconds = self._until_alarm()
+        if seconds <= 0:  # it comes before the request that has started the process
+            self.proc.put(Step(self._check_alarm))
+        elif seconds < inf:
+            self.alarm_timer = self.arm(seconds, self._check_alarm)
+
+    def _check_alarm(self) -> Any:
+        if self._until_alarm() > 0:
+            return self._arm_alarm()
+        is_due = self.life.is_alarm_due(self.proc.node.clock.wall())
+        return self._or_stop(self._save_attempt) if is_due else None
+
+    def _save_attempt(self) -> None:
+        node = self.proc.node
+        data = self.store.encoded(self.kept_state())
+        wall = node.clock.wall()
+        self._release(self.life.begin_attempt(data, digest_of(data), wall, node.entropy.random()))
+        self._flush(())
+
+    def _ring(self, attempt: Attempt) -> Any:
+        if not self.life.ring(attempt):
+            return None
+        outcome = self._run(lambda _, state: self.module.handle_alarm(state), None, Ringing())
+        return self._then(outcome, self._save)
+
+    # The end.
+
+    def _has_work(self) -> bool:
+        return self._until_alarm() < ALARM_IS_NEAR or SavedKeyLoop._has_work(self)
+
+    def hurry(self) -> None:
+        SavedKeyLoop.hurry(self)
+        if self.task_replies is not None:
+            self.task_replies.unhandled.record_senders()
+
+    def _finish(self, reason: Any) -> None:
+        if self.task_replies is not None:
+            self.task_replies.unhandled.close_mailbox()
+        SavedKeyLoop._finish(self, reason)
+        self._send_last_replies()
+
+    def run_terminate(self, reason: Any) -> Any:
+        rest = partial(self._waiting, self._send_last_replies)
+        return self._then(SavedKeyLoop.run_terminate(self, reason), rest)
+
+    def _send_last_replies(self) -> None:
+        if self.task_replies is not None:
+            self.task_replies.send_last()
