@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from otpy import process
@@ -29,11 +30,13 @@ from otpy.terms.errors import (
     ProcessExit,
     ReceiveTimeout,
     StartError,
+    StartExit,
 )
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import At, Global, Via, check_via
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import start_failure
+from otpy.terms.reasons import NORMAL, is_word, start_failure
+from otpy.terms.signals import ExitSignal
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds
 
@@ -106,7 +109,32 @@ def start_and_wait(
         raise
     if not ok:
         start_failed(how, proc.pid, ref, value, timeout)
+    if (early_exit := _stop_holding_exit(me, proc.pid)) is not None:
+        me.submit(early_exit)
     return proc.pid, ref
+
+
+def _survives_failure(me: Process, how: str) -> bool:
+    """Return whether a failed start spares a caller that the link would end.
+
+    A prompt, a notebook or a test goes on after the exception, so its earlier trees must, too.
+    """
+    return how == "start_link" and me.fn is None and me.server is None and not me.trap_exit
+
+
+def _attach_and_hold_exit(me: Process, loop: BehaviourLoop, proc: Process) -> None:
+    loop.attach(proc)
+    with me.owned:
+        # A process whose name was taken has left an entry, but has never been linked.
+        held = {pid: x for pid, x in (me.start_exits or {}).items() if pid in (me.links or ())}
+        me.start_exits = {**held, proc.pid: None}
+
+
+def _stop_holding_exit(me: Process, pid: Pid) -> ExitSignal | None:
+    if not me.start_exits:
+        return None
+    with me.owned:
+        return me.start_exits.pop(pid, None)
 
 
 def begin_start(
@@ -161,6 +189,7 @@ def begin_start(
     made.as_child = me.starting_child
     # Only a task needs the function: one without it is code that was a process for a while.
     fn = made.module.init if made.is_async else None
+    attach = partial(_attach_and_hold_exit, me, made) if _survives_failure(me, how) else made.attach
     try:
         while True:
             try:
@@ -172,7 +201,7 @@ def begin_start(
                     link=link,
                     monitor=how == "start_monitor",
                     name=local,
-                    attach=made.attach,
+                    attach=attach,
                     limit=limit,
                 )
             except NameTaken:
@@ -210,6 +239,7 @@ def _part(how: str, pid: Pid, ref: Ref | None) -> None:
     """Remove the link and the monitor of a start, with their messages in the mailbox."""
     if how == "start_link":
         process.unlink(pid)
+        _stop_holding_exit(current(), pid)
         with contextlib.suppress(ReceiveTimeout):  # as in OTP 26, the caller gets no ``Exit``
             waiting.receive_nowait(Exit, where=lambda exit_: exit_.pid == pid)
     if ref is not None:
@@ -231,7 +261,9 @@ def start_failed(
         case (str("already_started"), Pid() as holder):
             raise AlreadyStarted(holder)
         case _:
-            raise StartError(value, start_failure(value)) from taken_cause(value)
+            is_spared = _survives_failure(current(), how) and not is_word(value, NORMAL)
+            kind = StartExit if is_spared else StartError
+            raise kind(value, start_failure(value)) from taken_cause(value)
 
 
 def await_end(pid: Pid, seconds: float) -> None:

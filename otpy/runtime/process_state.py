@@ -410,6 +410,7 @@ class Process:
         "sched",
         "server",
         "spared",
+        "start_exits",
         "starting_child",
         "suspended_calls",
         "taken",
@@ -479,6 +480,8 @@ class Process:
         self.dictionary: dict[Any, Any] | None = None
         self.ancestors: tuple[Any, ...] = ()
         self.callers: tuple[Pid, ...] = ()
+        # The exit signals that it holds back, by the process for whose start it waits.
+        self.start_exits: dict[Pid, ExitSignal | None] | None = None
         self.starting_child: Any = None  # a supervisor's record of the child that it starts now
         self.peers: dict[str, int] | None = None  # see ``Sessions``
         self.actor_ref: Any = None  # Pykka's, created on first use
@@ -725,6 +728,9 @@ class Process:
         reason, sender = signal.reason, signal.sender
         if signal.link:
             if self.links is None or sender not in self.links:
+                return None
+            if self.start_exits and sender in self.start_exits:
+                self.start_exits[sender] = signal
                 return None
             del self.links[sender]
         elif is_word(reason, KILL):

@@ -131,6 +131,16 @@ class StartError(OtpyError):
         self.reason = reason
 
 
+class StartExit(StartError, ProcessExit):
+    """A failed ``start_link`` in a thread or task that otpy did not start, which goes on.
+
+    Any other caller that does not trap exits is ended by the link, and gets a ``ProcessExit``.
+    """
+
+    def __str__(self) -> str:
+        return Exception.__str__(self)
+
+
 class AlreadyStarted(StartError):
     """The name is taken: OTP's ``{error, {already_started, Pid}}``."""
 
