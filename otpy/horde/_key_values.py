@@ -1,5 +1,6 @@
 """The values of keys that travel between nodes: the identity of a key, and its casts."""
 
+from contextlib import suppress
 from typing import Any, TypeGuard
 from uuid import UUID
 
@@ -68,8 +69,7 @@ def identity(child: object) -> bytes:
             f"{class_name(cls)} has no {missing[0]}; define both load_state and save_state, or "
             "neither"
         )
-    _check_key(key)
-    return encode_key((cls, key))
+    return encode_key((cls, _plain_key(key)))
 
 
 def is_identity(key: object) -> TypeGuard[bytes]:
@@ -85,16 +85,37 @@ def has_callbacks(cls: type) -> bool:
     return hasattr(cls, "save_state")
 
 
-def _check_key(key: object) -> None:
+def plain_child(child: KeyedChild) -> KeyedChild:
+    """Return a checked ``(class, key)`` as every node decodes it from its identity."""
+    return child[0], _plain_key(child[1])
+
+
+def _plain_key(key: Any) -> Any:
+    """Return the plain value that equals a key. Raises ``BadArgument``.
+
+    A node finds its known processes by equality. So whatever equals a key must be that key, or it
+    would be valid only while the process is known.
+    """
     kind = type_of(key)
-    if kind is tuple and is_tuple(key):
-        for part in key:
-            _check_key(part)
-    elif kind not in KEY_TYPES:
-        raise BadArgument(
-            f"{shown(key):.80} is a {kind.__name__}; a key is a str, an int, bytes, a UUID, "
-            "None, or a tuple of these"
-        )
+    if kind in KEY_TYPES:
+        return key
+    if issubclass(kind, tuple):
+        return tuple(map(_plain_key, key))
+    if issubclass(kind, str):
+        return str.__str__(key)  # ``str`` may give the name of an enum's member
+    if issubclass(kind, (bytes, memoryview)):
+        return bytes(key)
+    if isinstance(key, UUID):
+        return UUID(int=key.int)
+    for convert in (int, str):
+        with suppress(TypeError, ValueError, ArithmeticError):
+            plain = convert(key)
+            if key in {plain}:
+                return plain
+    raise BadArgument(
+        f"{shown(key):.80} is a {kind.__name__}; a key is a str, an int, bytes, a UUID, "
+        "None, or a tuple of these"
+    )
 
 
 def key_text(key: Any) -> str:

@@ -12,7 +12,7 @@ from otpy.horde._children.member import Name
 from otpy.horde._hosting.horde import find
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
-from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity
+from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity, plain_child
 from otpy.horde._routing._machines.routes import Key
 from otpy.horde._routing.addresses import GATEWAY, possible_hosts
 from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
@@ -57,6 +57,9 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
     a tuple of these. If the key has no process, one starts on a node of the horde, with the key as
     the argument of ``init``. If its process is moving or out of reach, the call waits. This node
     need not run the horde itself.
+
+    As in a dict, equal values are the same key. ``init`` gets the plain value of a string or
+    integer enum, one of Django's choices or a named tuple, and 1 for ``True`` or ``1.0``.
 
     Raises ``MaybeHandled`` if the process crashed, lost its connection or did not reply within
     ``timeout`` after it may have taken the request. All other errors mean that the request was not
@@ -137,6 +140,7 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     """
     me = current()
     key = checked_key(me, horde, child)
+    child = plain_child(child)
     body = encode(request)
     router(me.node)
     targets = me.node.own(Targets)
@@ -235,7 +239,7 @@ def new_request(
     check_timeout(timeout)
     called = "horde", function, (horde, child, *arguments, timeout)
     deadline = None if timeout is None else began + timeout
-    return KeyRequest(me.node, checked_key(me, horde, child), child, called, deadline)
+    return KeyRequest(me.node, checked_key(me, horde, child), plain_child(child), called, deadline)
 
 
 def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
