@@ -48,7 +48,7 @@ from otpy.horde._hosting.horde import Horde, KeyOptions, find
 from otpy.horde._hosting.listing import keys_everywhere
 from otpy.horde._hosting.server import HordeServer
 from otpy.horde._routing.addresses import GATEWAY, start_on_demand
-from otpy.horde._storage.table import table_at
+from otpy.horde._storage.table import FrameworkStore, table_at
 from otpy.horde._storage.turns import STORE_CONCURRENCY
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
@@ -62,7 +62,7 @@ from otpy.terms.texts import shown
 from otpy.terms.values import ByName, Seconds, all_in_seconds, in_seconds, is_seconds, is_whole
 
 CALL_TIMEOUT = 30.0  # seconds
-Store = Url | PurePath
+Store = Url | PurePath | FrameworkStore
 Status = Literal["alive", "shutting_down", "dead"]
 
 

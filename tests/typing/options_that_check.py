@@ -35,6 +35,7 @@ from otpy import (
     supervisor,
     timer,
 )
+from otpy.django import DatabaseStore
 
 MINUTE = timedelta(minutes=1)
 
@@ -181,3 +182,7 @@ async def times() -> None:
     ra.Timer("x", after=MINUTE)
     ra.Timings(heartbeat=MINUTE, election=MINUTE, disk=MINUTE, snapshot=MINUTE)
     cron.Entry(job=print, every=MINUTE, grace=MINUTE, backoff=MINUTE, timeout=MINUTE)
+
+
+horde.child_spec(name="carts", store=DatabaseStore())
+horde.dynamic_supervisor.start_link(name="carts", store=DatabaseStore("other"))

@@ -12,7 +12,7 @@ from copy import copy
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import sha256
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 import msgspec
 
@@ -260,6 +260,12 @@ def _readable(text: str, sql: Dialect) -> str:
     """Return a name for operators, with escapes if the database could not store it."""
     is_storable = text.isprintable() and (sql.has_unicode or text.isascii())
     return (text if is_storable else ascii(text))[:MAX_TEXT]
+
+
+class FrameworkStore(Protocol):
+    """A store that makes its own table, as Django's ``DatabaseStore`` does."""
+
+    def _otpy_table(self, horde: str) -> Table: ...
 
 
 def table_at(store: object, horde: str) -> Table:
