@@ -115,6 +115,11 @@ class GenServer(CallbackModule, Generic[S]):
       and ``otpy inspect``.
     - ``interrupt="never"``: do not interrupt the thread, even if it is still busy after the process
       has ended.
+
+    An ``async def`` callback may have an ordinary decorator. If all of them have one, the server
+    gets a thread, which waits while the event loop runs each callback. Such a callback cannot
+    receive, link or monitor through ``aio``, and its asyncio tasks do not act for the server. An
+    undecorated ``async def init`` lifts these limits.
     """
 
     _otpy_loop: ClassVar[type[Loop]] = Loop  # a behaviour built on this one may have another
@@ -214,7 +219,7 @@ class GenServer(CallbackModule, Generic[S]):
         """Clean up before the process ends.
 
         Called after ``Stop``, an exception or ``gen_server.stop``; if the process traps exits, also
-        after an exit signal of its parent. It may be an ``async def`` if another callback is one.
+        after an exit signal of its parent. It may be an ``async def`` in any server.
         """
 
     def code_change(self, old_vsn: Any, state: S, extra: Any, /) -> Any:
@@ -288,6 +293,9 @@ def start_link(
     ``timeout`` seconds, the process is killed and ``StartError("timeout")`` raised. In a coroutine
     it raises ``WouldBlockLoop``. ``max_queue`` and ``overflow`` limit the mailbox, and override the
     class's options: see ``process.limit_mailbox``.
+
+    As in OTP, a failed ``init`` also ends a caller that does not trap exits. A thread or task that
+    otpy did not start goes on instead, and its ``StartError`` is also a ``ProcessExit``.
     """
     return _start("start_link", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 

@@ -7,6 +7,7 @@ A subclass owns its namespace. So whatever otpy keeps in these classes for itsel
 from collections.abc import Callable, Iterable
 from typing import Any, ClassVar, Literal, Unpack, get_args
 
+from otpy.behaviours._coroutines import wraps_coroutine_function
 from otpy.behaviours._methods import Methods, methods_of
 from otpy.behaviours.child_spec import ChildOptions, ChildSpec, check, keyed, of_class
 from otpy.behaviours.isolation import Isolation
@@ -272,6 +273,9 @@ class CallbackModule(ChildClass):
             cls._otpy_kind = "kernel"
         elif green is not None:
             cls._otpy_kind = "green" if green else "thread"
+        callbacks.append(getattr(cls, "handle_alarm", None))
+        if cls._otpy_kind == "green" and any(map(wraps_coroutine_function, callbacks)):
+            cls._otpy_kind = "thread"  # the event loop cannot act for a green process
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:

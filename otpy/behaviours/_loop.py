@@ -13,11 +13,13 @@ Rules:
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
+from types import CoroutineType
 from typing import Any, ClassVar, NoReturn
 
 from otpy.behaviours import _standby, _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
+from otpy.behaviours._coroutines import run_for
 from otpy.behaviours._holders import allowance_of, is_cluster_wide
 from otpy.behaviours._lost_lease import LostLease
 from otpy.behaviours._machines.supervision import Child, is_demotion
@@ -413,7 +415,7 @@ class BehaviourLoop:
         self.begin_work()
         arg, self.arg = self.arg, None
         try:
-            result: Any = self.module.init(arg)
+            result: Any = self.completed(self.module.init(arg))
         except BaseException as error:  # noqa: BLE001 - the starter gets any failure of init
             self._init_failed(error)
         if self.is_async and is_awaitable(result):
@@ -488,6 +490,19 @@ class BehaviourLoop:
         if self.proc.limit is not None:
             self.proc.limit.settle_held()
         return later
+
+    def completed(self, result: Any) -> Any:
+        """Return a callback's result. A server that cannot await a coroutine waits for it here."""
+        if type_of(result) is not CoroutineType or self.is_async:
+            return result
+        return run_for(self.proc, type_of(self.module), result)
+
+    def completed_or_crash(self, result: Any, item: Any) -> Any:
+        """Do as ``completed``, and end the process if the coroutine raises."""
+        try:
+            return self.completed(result)
+        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
+            self.crash(error, item)
 
     def of_parent(self, item: Exit) -> bool:
         """Return whether ``item`` is the exit of the parent.

@@ -6,13 +6,14 @@ gives it to ``call_method`` or ``cast_method``, in place of ``handle_call`` or `
 
 from collections.abc import Callable, Coroutine
 from functools import partial, wraps
-from types import CoroutineType, FunctionType, MethodType
+from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType, MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 import msgspec
 
 from otpy.behaviours._requests import Request
-from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
+from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.handover import Failure, Unhandled
@@ -108,6 +109,7 @@ class RequestMethod(Generic[S, P, T_co]):
         self.known = frozenset(one.name for one in named)
         self.required = self.known.difference(self.optional)
         self.ignored: set[str] = set()  # the unknown arguments that have been logged
+        self.has_warned = False  # of its reply, in an isolated server, which has no node
         self.name = ""
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -244,17 +246,41 @@ def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> An
         result = method.function(server, state, **arguments)
     except method.raises as error:
         return Reply(Failure(error))
-    if type(result) is CoroutineType:
-        return _awaited(server, result, method.raises)
-    return result if type(result) in server._otpy_results else Reply(result)
+    kind = type_of(result)
+    if kind is CoroutineType:
+        return _awaited(host, method, result)
+    if kind is Ok or kind is GeneratorType or kind is AsyncGeneratorType:
+        _warn_of_reply(host, method, result)
+    return result if kind in server._otpy_results else Reply(result)
 
 
-async def _awaited(server: Any, result: Any, raises: Expected) -> Any:
+async def _awaited(host: Any, method: RequestMethod[Any, ..., Any], result: Any) -> Any:
     try:
         result = await result
-    except raises as error:
+    except method.raises as error:
         return Reply(Failure(error))
-    return result if type(result) in server._otpy_results else Reply(result)
+    if type(result) in (Ok, GeneratorType, AsyncGeneratorType):
+        _warn_of_reply(host, method, result)
+    return result if type(result) in host.module._otpy_results else Reply(result)
+
+
+def _warn_of_reply(host: Any, method: RequestMethod[Any, ..., Any], reply: object) -> None:
+    if type(reply) is Ok:
+        mistake = (
+            "Ok(...), which goes to the caller and does not replace the state. Return the reply "
+            "itself, or Reply(reply, new_state)"
+        )
+    else:
+        mistake = (
+            "a generator, whose code runs in the caller, where its changes are not saved. Return a "
+            "list instead"
+        )
+    text = f"The request {type(host.module).__qualname__}.{method.name} has returned {mistake}"
+    if hasattr(host, "proc"):
+        warn_once(host.proc.node, text)
+    elif not method.has_warned:
+        method.has_warned = True
+        LOG.warning("%s", text)
 
 
 def cast_method(host: Any, request: MethodCall, state: Any, /) -> Any:

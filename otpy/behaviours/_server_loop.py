@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
 from otpy.behaviours import _sys_protocol
@@ -100,7 +101,7 @@ class Loop(BehaviourLoop):
             self.begin_ticks()
 
     def run_terminate(self, reason: Any) -> Any:
-        return self.module.terminate(reason, self.state)
+        return self.completed(self.module.terminate(reason, self.state))
 
     def init_done(self, result: InitResult[Any]) -> Any:
         if isinstance(result, Ok) and _has_valid_timeout(result):
@@ -224,6 +225,8 @@ class Loop(BehaviourLoop):
             return None
         if self.is_async and is_awaitable(result):
             return self._awaited(result, item, self._call_done)
+        if type(result) is CoroutineType:
+            result = self.completed_or_crash(result, item)
         return self._call_done(result, item)
 
     def _call_done(self, result: CallResult[Any], item: Call) -> Any:
@@ -271,6 +274,8 @@ class Loop(BehaviourLoop):
     def _returned(self, result: Any, item: Any) -> Any:
         if self.is_async and is_awaitable(result):
             return self._awaited(result, item, self._done)
+        if type(result) is CoroutineType:
+            result = self.completed_or_crash(result, item)
         return self._done(result, item)
 
     async def _awaited(self, result: Any, item: Any, done: Callable[[Any, Any], Any]) -> None:

@@ -207,7 +207,7 @@ class LeaderLoop(Loop):
             return None
         self.lease = self.ticker = None
         self.proc.term.close()
-        return self.module.surrendered(self.state)
+        return self.completed(self.module.surrendered(self.state))
 
     def _keep_state(self, result: Any) -> None:
         """Take the state from the result of ``surrendered``. Raises ``BadArgument``."""

@@ -9,6 +9,7 @@ Rules:
 
 import inspect
 from functools import partial
+from types import CoroutineType
 from typing import Any, assert_never
 
 import msgspec
@@ -205,6 +206,8 @@ class StatemLoop(BehaviourLoop):
             result = self._call(event)
             if self.is_async and inspect.isawaitable(result):
                 return self._perform_async(result, event)
+            if type(result) is CoroutineType:
+                result = self.completed_or_crash(result, event)
             effects = self._returned(result)
         return None
 
@@ -290,4 +293,4 @@ class StatemLoop(BehaviourLoop):
 
     def run_terminate(self, reason: Any) -> Any:
         state, data = self.get_state()
-        return self.module.terminate(reason, state, data)
+        return self.completed(self.module.terminate(reason, state, data))
