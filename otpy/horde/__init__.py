@@ -25,6 +25,11 @@ In a long split each side runs all keys, unless the horde has a quorum. When the
   the key has moved meanwhile, or has a cluster-wide name.
 - A key that only one side has stopped lives on.
 
+A program that ends without stopping its node waits up to 8 s until stored keys have handled its
+casts, and those that they send on, and have saved their changes. It logs what is left. It does not
+wait for their tasks or timers, nor for other processes. The last node of a horde also finishes such
+casts before the horde stops: for 8 s if the starter of its tree has ended, and otherwise for 1 s.
+
 Limits of ``store=``:
 
 - A reply with ``continue_=`` ends the batch of requests that share a save.
@@ -55,12 +60,14 @@ Limits of ``load_state`` and ``save_state``:
   reachable, and otherwise ``MaybeHandled``.
 """
 
-from otpy.horde import dynamic_supervisor, registry
+from otpy.horde import _program_end, dynamic_supervisor, registry
 from otpy.horde._key_alarms import get_alarm, set_alarm
 from otpy.horde._keys import call, cast, delete, stop, stored_keys
 from otpy.horde.dynamic_supervisor import DynamicSupervisor, child_spec, handed_over
 from otpy.horde.election import Horde
 from otpy.horde.registry import Registry
+
+_program_end.register()  # this early, so that the program's own exit functions run first
 
 __all__ = [
     "DynamicSupervisor",

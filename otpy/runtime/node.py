@@ -3,6 +3,7 @@
 import itertools
 import os
 import threading
+import weakref
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar
@@ -231,6 +232,8 @@ class Node:
             self.state = "running"
             set_switch_interval(self.switch_interval)
             self.kernel.begin()
+            if not self.simulated:
+                vars(self.kernel.thread)["otpy_node"] = weakref.ref(self)  # for ``running_nodes``
             self.user.begin()
             if self.watchdog is not None:
                 self.watchdog.start()
@@ -516,3 +519,10 @@ class Node:
 
     def __repr__(self) -> str:
         return f"Node({self.name!r}, {self.state}, {len(self.procs)} processes)"
+
+
+def running_nodes() -> list[Node]:
+    """Return the real nodes that run in this OS process."""
+    marks = [getattr(thread, "otpy_node", None) for thread in threading.enumerate()]
+    nodes = [mark() for mark in marks if mark is not None]
+    return [node for node in nodes if node and node.state == "running" and not node.is_forked_child]

@@ -52,6 +52,7 @@ class Horde(Member):
         self.storage = Storage(me, self.liveness, key_options.table, key_options.store_concurrency)
         self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
+        self.watched_requests: dict[type, int] = {}  # see ``attributes.py``
         self.task_replies_lock = threading.RLock()
 
     @property
@@ -76,6 +77,7 @@ class Hordes:
 
     def __init__(self) -> None:
         self.table: WeakValueDictionary[str, Horde] = WeakValueDictionary()
+        self.has_table: dict[str, bool] = {}  # by name, also for those that have stopped
 
 
 def find(node: Node, name: Name) -> Horde:

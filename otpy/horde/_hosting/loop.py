@@ -21,6 +21,7 @@ from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_st
 from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._hosting import state_warnings
 from otpy.horde._hosting._machines.life import Ending, Life
+from otpy.horde._hosting.attributes import AttributeWatch, check_first_state
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
@@ -61,12 +62,15 @@ class KeyLoop(ChildLoop):
         "inherited",
         "init_reads_state",
         "is_blank",
+        "is_on_local_cast",
         "is_quick",
         "last_request",
         "life",
         "local",
+        "local_casts",
         "now",
         "taken",
+        "watch",
     )
 
     def __init__(
@@ -83,6 +87,9 @@ class KeyLoop(ChildLoop):
         self.is_blank = True  # True while a second process of the key would be no worse
         self.is_quick = False  # True while a call needs nothing but its callback
         self.taken: dict[Pid, int] = {}  # the latest cast of each router
+        self.local_casts = 0  # the casts that it has taken, except those of other nodes' routers
+        self.is_on_local_cast = False  # True if its latest message is one of them
+        self.watch: AttributeWatch | None = None
         self.handed_off: bytes | None = None  # empty if a successor needs nothing
         Loop.__init__(self, *arguments)
 
@@ -118,6 +125,10 @@ class KeyLoop(ChildLoop):
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
             state_warnings.check_taken_over(self.horde, self.child[0], inherited[0], self.state)
+        if self.local.saving is not None and not self.init_reads_state:
+            check_first_state(self.horde, self.module, given.state)
+            if self.state is given.state:
+                self.watch = AttributeWatch.of(self.horde, self.module, self.child[1], self.state)
         if (timeout := self.horde.key_options.idle_timeout) is not None:
             self.arm(timeout, self._stop_if_idle)
         rest = partial(Loop.init_done, self, Ok(self.state, given.timeout, given.continue_))
@@ -148,11 +159,17 @@ class KeyLoop(ChildLoop):
         if not self._is_checked():
             state_warnings.check_movable(self.horde, self.local, self.state)
 
+    def _check_request(self) -> None:
+        self._check_state()
+        if self.watch is not None and not self.watch.check(self.state):
+            self.watch = None
+
     # Messages.
 
     @handles_message
     def handle(self, item: Any) -> Any:
         kind = type_of(item)
+        self.is_on_local_cast = False
         if kind is Call and self.is_quick and not self.special:
             self.last_request = self.now()
             return self._call(item)
@@ -171,11 +188,13 @@ class KeyLoop(ChildLoop):
             return self._hold(item)
         if kind is Posted and (item := self._take(item)) is None:
             return None
+        if issubclass(kind, Cast):
+            self._note_local_cast()
         if not self.is_quick:
             self.life.has_had_request = True
             self.is_blank = False
-            if not self._is_checked():
-                return self._then(Loop.handle(self, item), self._check_state)
+            if self.watch is not None or not self._is_checked():
+                return self._then(Loop.handle(self, item), self._check_request)
             self.is_quick = not self.life.is_moving
         return Loop.handle(self, item)
 
@@ -202,12 +221,18 @@ class KeyLoop(ChildLoop):
         if post.body is None or post.previous != taken:
             return None
         self.taken[router] = post.number
+        if router.node == self.proc.pid.node:
+            self._note_local_cast()  # before the router forgets it
         process.send(router, (TAKEN, post.target, post.number, False, stated))
         try:
             return Cast(decode(post.body))
         except DecodeError as error:
             LOG.error("a cast of %s to %s is dropped: %s", router.node, self.local.title, error)
             return None
+
+    def _note_local_cast(self) -> None:
+        self.is_on_local_cast = True
+        self.local_casts += 1
 
     def kept_state(self) -> Any:
         """Return the part of the state that moves and is saved. This may wait."""

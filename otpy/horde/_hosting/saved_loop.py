@@ -254,7 +254,7 @@ class SavedKeyLoop(KeyLoop):
         async def later(result: Any) -> Any:
             return held(await result)
 
-        result = handler(request, from_, state)
+        result = self.completed(handler(request, from_, state))
         return later(result) if self.is_async and is_awaitable(result) else held(result)
 
     def holds_reply(self, from_: From, value: Any) -> bool:
@@ -309,6 +309,10 @@ class SavedKeyLoop(KeyLoop):
         if self.save_timer is not None:
             self.proc.node.timers.cancel(self.save_timer, 0.0)
         self.save_timer = self.arm(seconds, self._save_when_due)
+
+    def save_now(self, then: Callable[[], None]) -> Any:
+        """Try to save without waiting for the ``save_interval``; this is a step of the loop."""
+        return self._then(self._save(), then)
 
     def _save_when_due(self) -> Any:
         self.save_timer = None

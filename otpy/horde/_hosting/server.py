@@ -33,14 +33,19 @@ from otpy.horde._hosting.loop import loop_of
 from otpy.horde._hosting.reports import KeyReports, KeyShutdown
 from otpy.horde._hosting.shards import Shards
 from otpy.horde._hosting.start import completed
+from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, is_stored_here
 from otpy.horde._hosting.waker import Waker
 from otpy.horde._key_values import IGNORED, is_identity
 from otpy.horde._routing._machines.directory import shard_of
+from otpy.horde._routing.router import DRAIN_SHARE
 from otpy.horde._routing.targets import Targets
 from otpy.runtime._current import current
+from otpy.runtime._deadline import WORK
 from otpy.runtime.process_state import From
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
+
+LAST_CASTS_TIME = 1.0  # seconds for which casts delay a stop that is not the end of a script
 
 
 class KeySupervision(Supervision):
@@ -245,9 +250,29 @@ class KeySupervision(Supervision):
 
     def stop(self, shutdown: Shutdown) -> None:
         self.waker.stop()
+        self._finish_casts()
         super().stop(shutdown)
         self.answers.close()
         self.horde.storage.close()
+
+    def _finish_casts(self) -> None:
+        """Go on until stored keys have handled this node's casts, if no other node could."""
+        node = self.node
+        if self.horde.replica.exchange.peers or node.state != "running":
+            return
+        now = node.clock.now
+        began = now()
+        starter = current().ancestors[-1]  # such as the task of ``asyncio.run``
+        has_ended = isinstance(starter, Pid) and starter not in node.procs
+        longest = EXIT_TIME if has_ended else LAST_CASTS_TIME
+        while UnfinishedCasts(node, partial(is_stored_here, node)):
+            share = DRAIN_SHARE * (node.deadline.end_of(WORK, self.horde.pid) - began)
+            waited = now() - began
+            if waited >= min(longest, share):
+                return
+            next_check = now() + max(POLL_INTERVAL, waited / 10)  # a check visits all keys
+            while (left := next_check - now()) > 0:
+                self._serve(left)
 
 
 class HordeServer(InternalServer[KeySupervision]):
@@ -270,6 +295,7 @@ class HordeServer(InternalServer[KeySupervision]):
         if (refusal := horde.replica.start_refusal()) is not None:
             return Stop(("outdated_node", refusal))
         me.node.own(Hordes).table[horde.name] = horde
+        me.node.own(Hordes).has_table[horde.name] = horde.key_options.table is not None
         me.node.own(Targets).hosts[horde.name] = horde
         me.node.listings["horde"] = partial(list_hordes, me.node)
         state = KeySupervision(horde)

@@ -4,6 +4,7 @@
 or if the key has a route, so that no call overtakes a cast.
 """
 
+import threading
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -51,7 +52,22 @@ TICK = ("$tick",)
 
 def router(node: Node) -> Pid:
     """Return the router of a node, which starts at its first use."""
+    if ROUTER not in node.names.table:
+        node.own(Drains).hook(node)  # not in ``init``, which a stop right after a cast may precede
     return start_on_demand(node, ROUTER, Router)
+
+
+class Drains:
+    """The hooks through which a stopping node waits for its casts."""
+
+    def __init__(self) -> None:
+        self._hooked = threading.Lock()
+
+    def hook(self, node: Node) -> None:
+        """Wait before the trees stop, since this node may be a horde's last one, and after them."""
+        if self._hooked.acquire(blocking=False):
+            node.before_stop(partial(_drain, False))
+            node.stopping.before.insert(0, partial(_drain, True))
 
 
 def cause(node: Node, key: Key, earlier: str | None) -> str:
@@ -102,9 +118,6 @@ class Router(InternalServer[State]):
         machine = Routes(partial(_nodes, node, hosts), limit_of_class)
         targets.reset(machine.routes)
         process.send(process.self_pid(), CASTS)
-        # Before the trees stop, since the horde of this node may be the last one, and after them.
-        node.before_stop(partial(_drain, False))
-        node.stopping.before.insert(0, partial(_drain, True))
         return Ok(State(targets, machine, hosts))
 
     def handle_call(self, request: Any, from_: From, state: State) -> Any:

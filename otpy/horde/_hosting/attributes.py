@@ -1,0 +1,105 @@
+"""Warnings about a stored key that keeps its data in ``self``, which is not saved."""
+
+from contextlib import suppress
+from types import MemberDescriptorType
+from typing import Any
+
+from otpy.distribution.codec import encode_stored
+from otpy.gen_server import GenServer
+from otpy.horde._hosting.horde import Horde
+from otpy.runtime._mistakes import warn_once
+from otpy.terms.plain import class_name
+
+WATCHED_REQUESTS = 1_000  # the first requests of a class without a state, on one node
+MAX_WATCHED_BYTES = 10_000  # a larger attribute is compared only once
+REMEDY = (
+    "Keep the data in the state instead: return it from init, as in Ok(State()) with a dataclass, "
+    "and change it through the state parameter of each callback"
+)
+
+
+def check_first_state(horde: Horde, server: object, state: object) -> None:
+    """Warn of a mutable state that ``self`` still refers to after a saved one has replaced it."""
+    if state is server:
+        what = "self"
+    else:
+        classes = [one for one in type(server).__mro__ if one not in GenServer.__mro__]
+        scopes = [_attributes(server), *map(vars, classes)]
+        names = [name for scope in scopes for name, x in dict(scope).items() if x is state]
+        if not names or not _is_mutable(state):
+            return
+        what = f"self.{names[0]}"
+    warn_once(
+        horde.node,
+        f"{class_name(type(server))}.init returns {what} as the state, but self is not saved. At "
+        f"the next start the saved state replaces it, so changes of {what} are lost. {REMEDY}",
+    )
+
+
+class AttributeWatch:
+    """Warns of a key without a state whose attributes change.
+
+    An attribute that stays as ``init`` has set it, such as the key or a client, is no mistake.
+    """
+
+    def __init__(self, horde: Horde, server: object, state: object) -> None:
+        self.horde = horde
+        self.server = server
+        self.state = state
+        self.first = {name: _content(value) for name, value in _attributes(server).items()}
+        self.too_large: set[str] = set()
+
+    @staticmethod
+    def of(horde: Horde, server: object, key: object, state: object) -> "AttributeWatch | None":
+        """Begin to watch a key if it has no state. Without an ``init``, the state is the key."""
+        is_due = horde.watched_requests.get(type(server), 0) < WATCHED_REQUESTS
+        has_no_state = state is None or (state is key and type(key) is not int)
+        has_no_init = getattr(type(server), "init", None) is vars(GenServer)["init"]
+        if is_due and (has_no_state or has_no_init):
+            return AttributeWatch(horde, server, state)
+        return None
+
+    def check(self, state: object) -> bool:
+        """Compare the attributes after a request; return whether to go on watching."""
+        if state is not self.state:
+            return False
+        cls = type(self.server)
+        counts = self.horde.watched_requests
+        counts[cls] = counts.get(cls, 0) + 1
+        for name, value in _attributes(self.server).items():
+            if name in self.too_large or (content := _content(value)) is None:
+                continue
+            if content != self.first.get(name) and counts[cls] <= WATCHED_REQUESTS:
+                counts[cls] = WATCHED_REQUESTS + 1
+                warn_once(
+                    self.horde.node,
+                    f"A stored key of {class_name(cls)} has no state and changes self.{name}, but "
+                    f"attributes of self are not saved. {REMEDY}",
+                )
+            if len(content) > MAX_WATCHED_BYTES:
+                self.too_large.add(name)
+        return counts[cls] < WATCHED_REQUESTS
+
+
+def _attributes(server: object) -> dict[str, Any]:
+    found = dict(vars(server))
+    for cls in type(server).__mro__:
+        for name, slot in vars(cls).copy().items() if vars(cls).get("__slots__") else ():
+            if isinstance(slot, MemberDescriptorType) and hasattr(server, name):
+                found[name] = getattr(server, name)
+    return found
+
+
+def _is_mutable(value: object) -> bool:
+    hashing: object = type(value).__hash__
+    is_plain_object = hashing is object.__hash__ and hasattr(value, "__dict__")
+    return hashing is None or (is_plain_object and not callable(value))
+
+
+def _content(value: object) -> bytes | None:
+    """Return the encoded data of a value, or None for something like a connection."""
+    with suppress(Exception):  # a warning must not end the key
+        return encode_stored(value)
+    with suppress(Exception):
+        return encode_stored(vars(value))
+    return None

@@ -1,0 +1,58 @@
+"""The casts to stored keys that a node has not finished. Any thread may look for them."""
+
+from collections.abc import Callable
+
+from otpy.horde._hosting.horde import Hordes
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._key_values import KeyedChild, has_callbacks
+from otpy.horde._routing.targets import Backlog, Targets
+from otpy.runtime.mailbox import queue_length, queued
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Cast
+from otpy.terms.values import type_of
+
+EXIT_TIME = 8.0  # seconds for which the end of a script waits for its stored keys
+POLL_INTERVAL = 0.01  # seconds between two checks, at least
+
+
+def saved_loops(node: Node) -> list[SavedKeyLoop]:
+    """Return the loops of the stored keys that run on a node."""
+    loops = [proc.server for proc in list(node.procs.values())]
+    return [loop for loop in loops if isinstance(loop, SavedKeyLoop)]
+
+
+def is_stored_here(node: Node, horde: str, child: KeyedChild) -> bool:
+    """Return whether a key has a store, in a horde of this node that can still start it."""
+    is_running = node.own(Targets).host(horde) is not None
+    return is_running and (has_callbacks(child[0]) or node.own(Hordes).has_table[horde])
+
+
+class UnfinishedCasts:
+    """The casts that wait for a key or are being handled. It is false if there are none.
+
+    A handler may pass a cast on to a key that was already checked. So it is also true if any key
+    has taken a cast during the check.
+    """
+
+    def __init__(self, node: Node, is_wanted: Callable[[str, KeyedChild], bool]) -> None:
+        before = _casts_taken(node)
+        self.busy = [loop for loop in saved_loops(node) if _has_cast(loop)]
+        targets = node.own(Targets)
+        with targets.lock:
+            backlogs = [one for one in targets.backlogs.values() if one.length]
+        self.backlogs: list[Backlog] = [x for x in backlogs if is_wanted(x.key[0], x.child)]
+        self._is_outdated = before != _casts_taken(node)
+
+    def __bool__(self) -> bool:
+        return bool(self.busy or self.backlogs) or self._is_outdated
+
+
+def _casts_taken(node: Node) -> dict[SavedKeyLoop, int]:
+    return {loop: loop.local_casts for loop in saved_loops(node) if loop.local_casts}
+
+
+def _has_cast(loop: SavedKeyLoop) -> bool:
+    proc = loop.proc
+    if queue_length(proc) and any(issubclass(type_of(item), Cast) for item in queued(proc)):
+        return True
+    return loop.is_on_local_cast and proc.is_busy

@@ -1,0 +1,180 @@
+"""The end of a program that has not stopped its nodes: stored keys finish their casts, and save.
+
+No process is stopped, so no ``terminate`` runs. The program waits twice. When its main thread ends,
+executors still take work, which ``asyncio.to_thread`` in a callback needs. The second wait is for
+the requests of other threads and of exit functions, and reports what is left.
+"""
+
+import atexit
+import sys
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+from importlib import import_module
+from math import inf
+
+from otpy.horde._hosting.horde import Hordes
+from otpy.horde._hosting.loop import Step
+from otpy.horde._hosting.reports import NAMED_KEYS
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, saved_loops
+from otpy.horde._key_values import KeyedChild, described, has_callbacks
+from otpy.horde._keys import stored_keys
+from otpy.horde._routing._machines.routes import Key
+from otpy.horde._routing.addresses import ROUTER, possible_hosts
+from otpy.horde._routing.router import cause
+from otpy.horde._routing.targets import Targets
+from otpy.runtime.node import Node, running_nodes
+from otpy.terms.errors import BadArgument, OtpyError
+
+QUESTION_TIMEOUT = 1.0  # seconds in which another node must say whether its horde has a store
+
+
+def register() -> None:
+    """Have the end of this program wait for its stored keys."""
+    atexit.register(_finish, is_last=True)
+    with suppress(RuntimeError):  # the main thread has already ended
+        import_module("concurrent.futures.thread")  # first, so that its own hook runs later
+        threading._register_atexit(_after_main_thread)  # type: ignore[attr-defined]
+
+
+def _after_main_thread() -> None:
+    multiprocessing = sys.modules.get("multiprocessing")  # its children may skip ``atexit``
+    _finish(is_last=multiprocessing is not None and multiprocessing.parent_process() is not None)
+
+
+class _Progress:
+    """What the second wait of a node knows of the first."""
+
+    timed_out_at = -inf
+    is_reported = False
+
+
+def _finish(is_last: bool) -> None:
+    began = time.monotonic()
+    for node in running_nodes():
+        progress = node.own(_Progress)
+        is_web_worker = node.wait_for_tree is not None  # it stops its node itself
+        if ROUTER not in node.names.table or is_web_worker or progress.is_reported:
+            continue
+        work = _LastWork(node)
+        is_done = False
+        try:
+            is_done = work.wait(began + min(EXIT_TIME, began - progress.timed_out_at))
+        finally:  # also after Ctrl-C
+            if not is_done:
+                progress.timed_out_at = time.monotonic()
+            if is_last and node.state == "running":
+                progress.is_reported = True
+                work.report()
+
+
+class _LastWork:
+    """The casts and the changes for which one node waits."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.has_table = node.own(Hordes).has_table.copy()
+        self.asked: set[SavedKeyLoop] = set()
+        # How many casts each key had taken at its save. Later ticks must not prolong the wait.
+        self.saved: dict[SavedKeyLoop, int] = {}
+        self.unsaved: dict[Key, SavedKeyLoop] = {}
+        self.casts: UnfinishedCasts | None = None
+
+    def wait(self, until: float) -> bool:
+        """Wait until nothing more can be finished; return False if the time is over first."""
+        pause = POLL_INTERVAL
+        while self.node.state == "running":
+            time.sleep(pause)  # first, so that the last messages reach their mailboxes
+            began = time.monotonic()
+            self.casts = UnfinishedCasts(self.node, self._may_arrive)
+            self._save_changes()
+            if not (self.casts or self.unsaved):
+                break
+            if began >= until:
+                return False
+            pause = max(POLL_INTERVAL, time.monotonic() - began)  # the keys need the processor
+        return True
+
+    def _is_stored(self, horde: str, child: KeyedChild) -> bool:
+        if has_callbacks(child[0]):
+            return True
+        if horde not in self.has_table:
+            self.has_table[horde] = True  # unless a node that runs the horde denies it
+            with suppress(OtpyError), self.node.attached():
+                try:
+                    stored_keys(horde, child[0], limit=1, timeout=QUESTION_TIMEOUT)
+                except BadArgument:
+                    self.has_table[horde] = False
+        return self.has_table[horde]
+
+    def _may_arrive(self, horde: str, child: KeyedChild) -> bool:
+        node = self.node
+        has_stopped = horde in node.own(Hordes).has_table and not node.own(Targets).host(horde)
+        if has_stopped and not possible_hosts(node):
+            return False
+        return self._is_stored(horde, child)
+
+    def _save_changes(self) -> None:
+        """Find the keys with unsaved changes, and ask them to save."""
+        # The changes of an ended process go to a successor, or its horde reports them as it stops.
+        loops = {
+            key: loop
+            for key, loop in self.unsaved.items()
+            if loop.life.gate.unsaved and loop.horde.pid in self.node.procs
+        }
+        loops |= {(loop.horde.name, loop.local.identity): loop for loop in saved_loops(self.node)}
+        self.unsaved = {
+            key: loop
+            for key, loop in loops.items()
+            if self.saved.get(loop) != loop.local_casts and _may_have_changes(loop)
+        }
+        for loop in self.unsaved.values():
+            if loop not in self.asked and loop.life.phase == "running":
+                self.asked.add(loop)
+                loop.proc.put(Step(partial(loop.save_now, partial(self._note_save, loop))))
+
+    def _note_save(self, loop: SavedKeyLoop) -> None:
+        if not loop.life.gate.unsaved:
+            self.saved[loop] = loop.local_casts
+        self.asked.discard(loop)
+
+    def report(self) -> None:
+        """Log what the end of the program loses."""
+        losses = [f"the unsaved changes of {loop.local.title}" for loop in self.unsaved.values()]
+        for loop in () if self.casts is None else self.casts.busy:
+            losses.append(f"a cast that {loop.local.title} has not finished")
+        for backlog in UnfinishedCasts(self.node, self._is_lost).backlogs:
+            count = "1 cast" if backlog.length == 1 else f"{backlog.length} casts"
+            why = cause(self.node, backlog.key, None)
+            losses.append(f"{count} to {described(backlog.key[0], backlog.child)} ({why})")
+        if self.casts and not losses:
+            losses.append("the casts that stored keys are still sending to each other")
+        if len(losses) > NAMED_KEYS:
+            losses[NAMED_KEYS:] = [f"and {len(losses) - NAMED_KEYS} more"]
+        if losses:
+            LOG.error(
+                "The program has ended, and has lost %s. It waits for stored keys for at most "
+                "%g s; to wait longer, call horde.stop for each key while its horde runs",
+                "; ".join(losses),
+                EXIT_TIME,
+            )
+
+    def _is_lost(self, horde: str, child: KeyedChild) -> bool:
+        """Return whether casts count as lost. Those that were sent after the wait do not."""
+        has_finished = self.casts is not None and not self.casts
+        if has_finished and self._may_arrive(horde, child):
+            return False
+        return self._is_stored(horde, child)
+
+
+def _may_have_changes(loop: SavedKeyLoop) -> bool:
+    life = loop.life
+    if life.phase == "starting" and loop.local.data is not None:  # those of its predecessor
+        return True
+    lacks_snapshots = life.has_had_request and not loop.saving.records_each_message
+    if lacks_snapshots and not life.has_ended and (loop.proc.is_busy or loop.save_timer):
+        return True
+    return bool(life.gate.unsaved)

@@ -1,0 +1,137 @@
+"""Keys of the types that programs have, and warnings about data that would not be saved."""
+
+import asyncio
+import enum
+import threading
+from collections import namedtuple
+from dataclasses import dataclass
+from functools import wraps
+
+import pytest
+
+from otpy import GenServer, Ok, Reply, aio, gen_server, horde
+
+Room = enum.Enum("Room", {"HALL": "hall"}, type=str)
+Floor = enum.IntEnum("Floor", "FIRST")
+Place = namedtuple("Place", "floor room")
+
+
+@pytest.fixture(autouse=True)
+def keys(start_supervised, tmp_path):
+    start_supervised(horde.child_spec(name="h", store=f"sqlite:///{tmp_path}/keys.db"))
+
+
+class Named(GenServer):
+    def init(self, key):
+        self.key = key
+        return Ok([])
+
+    @gen_server.request
+    def add(self, items):
+        items.append(repr(self.key))
+        return items
+
+
+@pytest.mark.parametrize(
+    ("key", "plain"),
+    [(Room.HALL, "hall"), (Place(Floor.FIRST, (Room.HALL,)), (1, ("hall",))), (True, 1), (1.0, 1)],
+)
+def test_a_value_that_equals_a_key_is_that_key(key, plain):
+    child = Named, key
+    horde.cast("h", child, Named.add())
+    horde.stop("h", child)
+    asyncio.run(aio.horde.call("h", child, Named.add()))
+    horde.stop("h", child)
+    horde.call("h", child, Named.add())
+    assert horde.call("h", (Named, plain), Named.add()) == [repr(plain)] * 4
+    assert horde.stored_keys("h", Named, after=child) == []
+    horde.delete("h", child)
+    assert horde.stored_keys("h", Named) == []
+
+
+class Aliased(Named):
+    def init(self, key):
+        self.key = []
+        return Ok(self.key)
+
+
+class Restored(Named):
+    def init(self, key):
+        self.key = horde.handed_over(default=[])
+        return Ok(self.key)
+
+
+@dataclass
+class Stateless(GenServer):
+    count: int = 0
+
+    @gen_server.request
+    def add(self, state):
+        self.count += 1
+
+
+@dataclass
+class Itself(Stateless):
+    def init(self, key):
+        return Ok(self)
+
+
+class Proxy(GenServer):
+    def init(self, key):
+        self.url = f"/users/{key}"
+        self.client = None
+        return Ok(None)
+
+    @gen_server.request
+    def add(self, state):
+        self.client = threading.Lock()
+        return Reply(Ok(self.url))
+
+
+class ReturnsOk(Named):
+    @gen_server.request
+    async def add(self, items):
+        return Ok(items)
+
+
+class Yields(Named):
+    @gen_server.request
+    def add(self, items):
+        yield from items
+
+
+WARNINGS = {
+    Aliased: "returns self.key as",
+    Itself: "returns self as",
+    Stateless: "changes self.count",
+    ReturnsOk: "Reply(reply, new_state)",
+    Yields: "a generator",
+}
+
+
+@pytest.mark.parametrize("cls", [*WARNINGS, Named, Restored, Proxy])
+def test_a_mistake_gets_one_warning_and_a_correct_class_none(cls, caplog):
+    for key in ("ann", "bob", "ann"):
+        horde.call("h", (cls, key), cls.add())
+        horde.stop("h", (cls, key))
+    assert len(caplog.messages) == (cls in WARNINGS)
+    assert WARNINGS.get(cls, "") in caplog.text
+
+
+def logged(method):
+    return wraps(method)(lambda *args: method(*args))
+
+
+class Decorated(Named, green=True):
+    @gen_server.request
+    @logged
+    async def add(self, items):
+        horde.set_alarm(3600)
+
+    def handle_alarm(self, items):
+        pass
+
+
+def test_a_decorated_async_request_sets_an_alarm_that_is_saved_before_its_reply():
+    horde.call("h", (Decorated, 1), Decorated.add())
+    assert horde.stored_keys("h", Decorated) == [(Decorated, 1)]

@@ -1,0 +1,127 @@
+"""A script that ends delivers its casts to stored keys and saves them, or names the loss."""
+
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+from otpy.distribution.codec import decode
+
+pytestmark = pytest.mark.second_tier
+PRELUDE = """
+import asyncio, atexit, multiprocessing, os, sys, threading, time
+from otpy import GenServer, NoReply, Ok, Reply, aio, horde, node, start_node, supervisor
+
+class Count(GenServer):
+    def init(self, key):
+        self.key = key
+        time.sleep(0.05)  # the script ends first
+        return Ok(0)
+
+    def handle_call(self, request, from_, count):
+        return Reply(None, count + 1)
+
+    def handle_cast(self, request, count):
+        if request == "hang":
+            threading.Event().wait()
+        if self.key:
+            horde.cast("h", (type(self), self.key - 1), None)
+        return NoReply(count + 1)
+
+class Async(Count):
+    async def handle_cast(self, request, count):
+        await asyncio.to_thread(time.sleep, 0.05)
+        return Count.handle_cast(self, request, count)
+
+class Own(Count):
+    def load_state(self, key):
+        return None
+
+    async def save_state(self, key, count, version):
+        await asyncio.to_thread(print, "saved", count)
+        return True
+
+def tree(store="sqlite:///keys.db"):
+    return [horde.child_spec(name="h", store=store, save_interval=60)]
+
+def start():
+    return supervisor.start_link(tree())
+
+def cast(cls=Count):
+    horde.cast("h", (cls, 2), None)
+
+async def main():
+    await aio.supervisor.start_link(tree())
+    cast(Async)
+"""
+ENDS = {
+    "plain": "start(); cast()",
+    "exit": "start(); cast(Async); sys.exit()",
+    "asyncio": "asyncio.run(main())",
+    "stopped tree": "top = start(); cast(); supervisor.stop(top)",
+    "named node": "node.start('a@127.0.0.1', cookie='c' * 32); start(); cast()",
+    "block": "with start_node('a@127.0.0.1', cookie='c' * 32) as n, n.attached(): start(); cast()",
+    "exit function": "atexit.register(cast); start()",
+    "thread": "start(); threading.Thread(target=lambda: (threading.main_thread().join(), cast()))"
+    ".start()",
+    "fork": "start(); cast(); os.fork() and os.wait()",
+    "child": "multiprocessing.get_context('fork').Process(target=lambda: (start(), cast()))"
+    ".start()",
+}
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(source):
+        (tmp_path / "script.py").write_text(PRELUDE + source)
+        command = [sys.executable, "-W", "ignore", "script.py"]
+        return subprocess.run(
+            command, cwd=tmp_path, capture_output=True, text=True, timeout=50, check=True
+        )
+
+    return run
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_a_chain_of_casts_is_saved(run, tmp_path, end):
+    assert run(ENDS[end]).stderr == ""
+    with closing(sqlite3.connect(tmp_path / "keys.db")) as database:
+        rows = database.execute("SELECT state FROM otpy_keys").fetchall()
+    assert [decode(state) for (state,) in rows] == [1, 1, 1]
+
+
+def test_save_state_runs_but_terminate_does_not(run):
+    ended = run("Own.terminate = print; start(); horde.call('h', (Own, 0), None)")
+    assert (ended.stdout, ended.stderr) == ("saved 1\n", "")
+
+
+def test_neither_ticks_nor_keys_without_a_store_hold_up_the_end(run):
+    source = """
+class Ticking(Count, every=0.001):
+    def handle_tick(self, count):
+        return NoReply(count + 1)
+
+supervisor.start_link([*tree(), horde.child_spec(name="memory")])
+horde.call("h", (Ticking, 0), None)
+horde.cast("memory", (Count, 0), "hang")
+horde.cast("memory", (Count, 0), "hang")
+"""
+    assert "lost" not in run(source).stderr
+
+
+def test_each_kind_of_loss_is_named_once(run):
+    source = """
+class Away(Own):
+    def save_state(self, key, count, version):
+        raise OSError("the database is away")
+
+start()
+horde.call("h", (Away, 0), None)
+for _ in range(3):
+    horde.cast("h", (Count, 0), "hang")
+"""
+    (line,) = [line for line in run(source).stderr.splitlines() if "has lost" in line]
+    for loss in ("unsaved changes of", "Away 0", "has not finished", "2 casts to"):
+        assert loss in line
