@@ -67,6 +67,7 @@ class Horde(Member):
         )
         self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
+        self.watched_requests: dict[type, int] = {}  # see ``attributes.py``
         self.task_replies_lock = threading.RLock()
 
     @property
@@ -91,6 +92,7 @@ class Hordes:
 
     def __init__(self) -> None:
         self.table: WeakValueDictionary[str, Horde] = WeakValueDictionary()
+        self.has_table: dict[str, bool] = {}  # by name, also for those that have stopped
 
 
 def find(node: Node, name: Name) -> Horde:

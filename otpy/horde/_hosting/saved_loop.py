@@ -203,7 +203,7 @@ class SavedKeyLoop(KeyLoop):
         self, handler: Callable[..., Any], request: Any, from_: From, state: Any
     ) -> Any:
         """Call ``handle_call``, and take the reply out of its result."""
-        result = handler(request, from_, state)
+        result = self.completed(handler(request, from_, state))
         if self.is_async and is_awaitable(result):
             return self._take_awaited_reply(from_, result)
         return self._take_reply(from_, result)
@@ -245,6 +245,10 @@ class SavedKeyLoop(KeyLoop):
         if self.save_timer is not None:
             self.proc.node.timers.cancel(self.save_timer, 0.0)
         self.save_timer = self.arm(seconds, self._save_when_due)
+
+    def save_now(self, then: Callable[[], None]) -> Any:
+        """Try to save without waiting for the ``save_interval``; this is a step of the loop."""
+        return self._then(self._save(), then)
 
     def _save_when_due(self) -> Any:
         self.save_timer = None

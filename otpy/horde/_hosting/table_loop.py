@@ -27,7 +27,7 @@ from otpy.horde._storage.table_store import TableStore
 from otpy.runtime._current import current, running_task
 from otpy.runtime.mailbox import queued, unread
 from otpy.runtime.marks import handles_message
-from otpy.runtime.process_state import Call, From, System, is_task
+from otpy.runtime.process_state import Call, Cast, From, System, is_task
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import StoreError
 from otpy.terms.messages import Exit
@@ -89,6 +89,7 @@ class TableKeyLoop(SavedKeyLoop):
         now = self.now()
         if not self.life.needs_check(item, is_request, self.store.checks.valid_after(now)):
             return SavedKeyLoop.handle(self, item)
+        self.is_on_local_cast = issubclass(type_of(item), Cast)
         checking = self._or_stop(self._check_row, (item,), is_request)
         return self._then(checking, partial(SavedKeyLoop.handle, self, item))
 
