@@ -422,6 +422,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "horde_children_fail": ("the horde", "Children pause, wait for their names, or were given up"),
     "horde_children_unplaced": ("the horde", "No node has room for some children"),
     "horde_no_quorum": ("the horde", "It has reached too few nodes of its quorum for 10 s"),
+    "horde_other_store": ("the horde", "A connected node runs it with another database"),
     "horde_other_writer": ("the horde", "A program outside the cluster has changed a running key"),
     "horde_outdated_node": ("the horde or registry", "A node with an outdated otpy runs it"),
     "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),

@@ -15,7 +15,7 @@ from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity
 from otpy.horde._routing._machines.routes import Key
-from otpy.horde._routing.addresses import GATEWAY, possible_hosts
+from otpy.horde._routing.addresses import GATEWAY
 from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
 from otpy.horde._routing.router import router
 from otpy.horde._routing.targets import Targets
@@ -277,7 +277,7 @@ def _ask_table(me: Process, horde: Name, timeout: float | None, *query: Any) -> 
     why = "no connected node runs it"
     while now() < until:
         words: list[str] = []
-        for node in (me.node.name, *possible_hosts(me.node)):
+        for node in (me.node.name, *me.node.own(Targets).other_hosts(me.node, name)):
             try:
                 left = max(0.0, until - now())
                 word, value = gen_server.call(At(GATEWAY, node), ("table", name, *query), left)

@@ -17,6 +17,7 @@ from otpy import (
     task,
 )
 from otpy.distribution.codec import decode
+from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sqlite import twin_of
 from otpy.horde._storage.table import Table
 from tests.horde.carts import Cart, Store
@@ -33,7 +34,7 @@ def batches(monkeypatch):
         def request(table, *arguments):
             if Store.is_away:
                 raise StoreError("the store is away")
-            if name != "write":
+            if name != "write" or all(one.child[1] == PROOF for one in arguments[0]):
                 return method(table, *arguments)
             process.sleep(0.02)
             sizes.append(len(arguments[0]))

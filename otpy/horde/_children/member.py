@@ -8,7 +8,7 @@ from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.supervisor import Children, Distribution
 from otpy.horde._children.choosing import Function
 from otpy.horde._members._machines.liveness import Liveness
-from otpy.horde._members.outdated import HordeReplica
+from otpy.horde._members.same_store import StoreReplica
 from otpy.runtime.process_state import Process
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
@@ -44,7 +44,7 @@ class Member:
         self.pid = me.pid
         self.node = me.node
         self.name = local_key(options.name)
-        self.replica = HordeReplica(me, self.name, f"the horde {self.name}")
+        self.replica = StoreReplica(me, self.name, f"the horde {self.name}")
         given = options.distribution if options.distribute_moves else "hash"
         distribution: Distribution = "function" if callable(given) else given
         room = options.max_children if options.limit_moves else None

@@ -21,6 +21,7 @@ class Shutdown:
         self.exchange = member.replica.exchange
         self.stopped_at: float | None = None  # when the last child had stopped
         self.has_hand_offs = False
+        self.awaits_proof = False  # True if a successor has had to prove its database first
 
     def _hand_offs(self) -> int:
         return sum(entry.hand_off is not None for _, entry in self.children.entries.values())
@@ -46,10 +47,12 @@ class Shutdown:
         exchange = self.exchange
         waited = now - self.stopped_at
         peers = [peer.pid for peer in exchange.peers.values()]
-        limit = STATE_TIMEOUT if self.has_hand_offs else CONFIRM_TIMEOUT
+        waiting = self.member.replica.admission.present("waiting")
+        self.awaits_proof |= bool(waiting)
+        limit = STATE_TIMEOUT if self.has_hand_offs or self.awaits_proof else CONFIRM_TIMEOUT
         if any(pid not in self.children.leaving for pid in peers):
             return 0.0 if self._is_known(to_leaving=False) else limit - waited
-        if exchange.unanswered and self._has_children():
+        if (exchange.unanswered or waiting) and self._has_children():
             return limit - waited
         if peers:
             return 0.0 if self._is_known(to_leaving=True) else limit - waited

@@ -19,6 +19,7 @@ from otpy.horde._hosting.listing import keys_here
 from otpy.horde._hosting.loop import loop_of
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
+from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
@@ -55,7 +56,7 @@ class Gateway(InternalServer[Errands]):
     def handle_call(self, request: Any, from_: From, state: Errands) -> Any:
         match as_request(request):
             case (str("locate"), str() as name, bytes() as identity, dead, start, learns, *_):
-                if (horde := _hosted(name)) is None:
+                if (horde := _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 owners = [*horde.directory.servers] if learns else None
                 _go_on(state, Errand(from_, Search(horde.pid, identity, dead, start), owners))
@@ -64,7 +65,8 @@ class Gateway(InternalServer[Errands]):
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))
             case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
-                if (horde := _hosted(name)) is None:
+                is_proof = arguments[0] == PROOF
+                if (horde := _running(name) if is_proof else _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
@@ -91,9 +93,14 @@ class Gateway(InternalServer[Errands]):
         return None
 
 
-def _hosted(name: str) -> Horde | None:
+def _running(name: str) -> Horde | None:
     horde = current().node.own(Hordes).table.get(name)
-    return horde if horde is not None and horde.takes_questions else None
+    return horde if horde is not None and horde.pid in horde.node.procs else None
+
+
+def _hosted(name: str, asker: From) -> Horde | None:
+    horde = _running(name)
+    return None if horde is None or horde.is_leaving or asker.pid.node in horde.barred else horde
 
 
 def _go_on(errands: Errands, errand: Errand) -> None:

@@ -65,6 +65,7 @@ class Horde(Member):
             key_options.store_concurrency,
             key_options.check_validity,
         )
+        self.barred: set[str] = set()  # nodes whose servers have, or may have, another database
         self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
         self.task_replies_lock = threading.RLock()

@@ -1,7 +1,7 @@
 """The server process of a horde on one node: the supervision of children, extended by keys."""
 
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, islice
 from math import inf
@@ -30,12 +30,15 @@ from otpy.horde._hosting.key_move import KeyMove
 from otpy.horde._hosting.listing import list_hordes
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import loop_of
+from otpy.horde._hosting.prover import Prover
 from otpy.horde._hosting.reports import KeyReports, KeyShutdown
 from otpy.horde._hosting.shards import Shards
 from otpy.horde._hosting.start import completed
 from otpy.horde._hosting.waker import Waker
 from otpy.horde._key_values import IGNORED, is_identity
+from otpy.horde._members._machines.admission import Verdict
 from otpy.horde._routing._machines.directory import shard_of
+from otpy.horde._routing._machines.search import NO_ANSWER
 from otpy.horde._routing.targets import Targets
 from otpy.runtime._current import current
 from otpy.runtime.process_state import From
@@ -61,16 +64,36 @@ class KeySupervision(Supervision):
         self.row_checks = horde.storage.checks
 
     def begin(self) -> None:
+        self.keep_apart([], [])  # an earlier server may have had another database
+        if self.horde.storage.queue is not None:
+            self.horde.replica.keys = self
         super().begin()
         self.waker.start()
 
     def inspected(self) -> Iterator[Child]:
         return chain(super().inspected(), self.host.inspected())
 
+    # Servers with other databases: see ``_members/same_store.py``.
+
+    def prove(self, other: Pid, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
+        assert self.horde.storage.queue is not None
+        Prover(self.horde.name, self.horde.storage.queue, other).run(verdict, report)
+
+    def keep_apart(self, waiting: list[Pid], foreign: list[Pid]) -> None:
+        self.horde.barred = {one.node for one in (*waiting, *foreign)}
+        self.node.own(Targets).bar(self.node, self.horde.name, waiting, foreign)
+
+    def parted(self) -> None:
+        # The other side remembers the processes of these keys, and may have requests queued there.
+        self._move([key for key in self._not_stopping() if key in self.local_keys], "move")
+        self.must_compare_all = True
+
     # Messages.
 
     def handle_call(self, request: tuple[Any, ...], from_: From) -> bool:
         match request:
+            case (str("locate"), *_) if from_.pid.node in self.horde.barred:
+                reply(from_, NO_ANSWER)
             case (str("locate"), bytes() as identity, dead, start):
                 self.answers.ask(from_, identity, dead, start)
                 self.shards.announce_use()
@@ -100,8 +123,11 @@ class KeySupervision(Supervision):
                     return True
             case Down(ref, _, reason) if ref in self.answers.adders:
                 self.answers.added(ref, reason)
+            case (str("shards"), Pid() as sender, (str("store"), verdict)):
+                self.horde.replica.told(sender, verdict)
             case (str("shards"), Pid() as sender, body):
-                self.shards.inbox.append((sender, body))
+                if self.horde.replica.admission.status(sender) != "foreign":
+                    self.shards.inbox.append((sender, body))
             case (str("$askers"),):
                 self.answers.tick()
             case (str("$wake"),):
@@ -252,6 +278,7 @@ class KeySupervision(Supervision):
         self.waker.stop()
         super().stop(shutdown)
         self.answers.close()
+        self.keep_apart([], self.horde.replica.admission.present("foreign"))
         self.horde.storage.close()
 
 

@@ -102,8 +102,11 @@ class Shards:
         if may != "start":  # it may not know all members yet
             return must_enter
         for moved in self.rows.take(self.directory.ready):
+            if self._is_foreign(moved.origin[0] if moved.origin else moved.held_by):
+                if moved.data is not None:
+                    self.server.reports.lost(moved.identity, "its node has another database")
             # The majority may have used the key and stopped it. A store would refuse the old state.
-            if not moved.is_unsaved and self._was_replaced(moved.held_by):
+            elif not moved.is_unsaved and self._was_replaced(moved.held_by):
                 host.drop(moved)
             else:
                 host.receive(moved)
@@ -193,6 +196,11 @@ class Shards:
             text = "%s has lost the node %s, whose keys start again; any unsaved state is lost"
             LOG.warning(text, reports.title, pid.node)
 
+    def _is_foreign(self, node: str | None) -> bool:
+        """Return whether the latest server of a node has had another database."""
+        candidate = None if node is None else self.horde.replica.admission.candidates.get(node)
+        return candidate is not None and candidate.status == "foreign"
+
     def _was_replaced(self, node: str | None) -> bool:
         """Return whether a node has just returned from a split in which it lost its shards."""
         if node is None:
@@ -207,9 +215,14 @@ class Shards:
         new_shards = directory.ready & ~self.recovered
         self.recovered = directory.ready
         origin = None if self.last_lost_node is None else (self.last_lost_node, "node_lost")
-        for identity in self.rows.active if new_shards else ():
+        for identity in list(self.rows.active) if new_shards else ():
             is_new = new_shards >> shard_of(identity) & 1
-            if is_new and not (self.host.has(identity) or directory.hosts(identity)):
+            if not is_new or self.host.has(identity) or directory.hosts(identity):
+                continue
+            versions = self.rows.map.versions((ACTIVE, identity))
+            if any(self.horde.replica.admission.status(x.replica) == "foreign" for x in versions):
+                self.rows.clear_active(identity)
+            else:
                 self.host.receive(Moved(identity, None, False, origin))
 
     def misplaced(self, is_limited: bool) -> list[bytes]:

@@ -122,6 +122,9 @@ class KeyRequest:
         if search.owners and self.targets.host(self.key[0]) is None:
             self.targets.learn(self.key[0], search.owners)
         match search.answer:
+            case (str("found"), Pid() as pid) if self.targets.is_barred(self.key[0], pid):
+                search.answer = NO_ANSWER
+                return None
             case (str("found"), Pid() as pid):
                 self.targets.remember(self.key, self.child, pid)
                 return pid

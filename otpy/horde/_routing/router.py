@@ -28,7 +28,7 @@ from otpy.horde._routing._machines.routes import (
     Watch,
 )
 from otpy.horde._routing._machines.search import STARTING, tick_interval
-from otpy.horde._routing.addresses import GATEWAY, ROUTER, possible_hosts, start_on_demand
+from otpy.horde._routing.addresses import GATEWAY, ROUTER, start_on_demand
 from otpy.horde._routing.targets import CASTS, Targets, limit_of_class
 from otpy.runtime._current import current
 from otpy.runtime.limits import REPORT_INTERVAL
@@ -40,7 +40,7 @@ from otpy.terms.errors import CallExit
 from otpy.terms.messages import Down, Response
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import MAILBOX_FULL
+from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION
 
 LOG = logger("otpy.horde")
 AT_ONCE = 100  # casts that are handled before other processes may run
@@ -144,12 +144,12 @@ class Router(InternalServer[State]):
             case Response(ref, ok, value) if ref in state.locating:
                 self._do(state, self._located(state, state.locating.pop(ref), ok, value))
             case Down(ref, _, reason) if ref in state.watched:
-                route = state.watched.pop(ref)
-                assert route.target is not None
-                del state.monitors[route.target.number]
-                state.targets.forget(route.key, route.child)
-                self._do(state, machine.down(route, reason, _now()))
-                _update_backlog(state, route.key)
+                self._lose_target(state, ref, reason)
+            case (str("$foreign"), horde, nodes):
+                for ref, route in list(state.watched.items()):
+                    if route.key[0] == horde and route.target and route.target.pid.node in nodes:
+                        process.demonitor(ref)
+                        self._lose_target(state, ref, NOCONNECTION)
             case Down():
                 pass  # its route has been dropped
             case (str("$tick"),):
@@ -161,6 +161,14 @@ class Router(InternalServer[State]):
             case _:
                 return super().handle_info(message, state)
         return None
+
+    def _lose_target(self, state: State, ref: Ref, reason: Any) -> None:
+        route = state.watched.pop(ref)
+        assert route.target is not None
+        del state.monitors[route.target.number]
+        state.targets.forget(route.key, route.child)
+        self._do(state, state.machine.down(route, reason, _now()))
+        _update_backlog(state, route.key)
 
     def _take_casts(self, state: State) -> None:
         machine = state.machine
@@ -185,6 +193,8 @@ class Router(InternalServer[State]):
         if word != "elsewhere" and route.asked is not None:
             state.hosts[route.key[0]] = route.asked
         match word, rest:
+            case "found", [Pid() as pid, *_] if state.targets.is_barred(route.key[0], pid):
+                return machine.elsewhere(route, f"{pid.node} may have another database", now)
             case "found", [Pid() as pid, *servers]:
                 state.targets.learn(route.key[0], servers[0] if servers else [])
                 return machine.located(route, pid, now)
@@ -292,7 +302,7 @@ def _nodes(node: Node, hosts: dict[str, str], key: Key) -> list[str]:
     owner = node.own(Targets).owner(key)
     last = hosts.get(key[0])
     first = [node.name] if node.own(Targets).host(key[0]) is not None else []
-    peers = sorted(possible_hosts(node))
+    peers = sorted(node.own(Targets).other_hosts(node, key[0]))
     return first + sorted(peers, key=lambda x: (owner is None or x != owner.node, x != last))
 
 

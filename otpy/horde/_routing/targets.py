@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 from otpy.horde._key_values import KeyedChild, described
 from otpy.horde._routing._machines.directory import owners_among, shard_of
 from otpy.horde._routing._machines.routes import NO_LIMIT, Key, QueueLimit, Route
-from otpy.horde._routing.addresses import ROUTER
+from otpy.horde._routing.addresses import ROUTER, possible_hosts
 from otpy.runtime.limits import check_can_wait, must_wait
 from otpy.runtime.node import Node
 from otpy.runtime.offload import wait_until
@@ -90,6 +90,8 @@ class Targets:
         # For each horde that this node does not run: its servers, and the owner of each shard.
         self.shards: dict[str, tuple[list[Pid], list[Pid]]] = {}
         self.hosts: WeakValueDictionary[str, Host] = WeakValueDictionary()
+        # For each horde, by node: the servers that have, or may have, another database than here.
+        self.barred: dict[str, dict[str, Pid]] = {}
         self.routes: dict[Key, Route] = {}
         self.backlogs: dict[Key, Backlog] = {}
         self.changed: dict[Backlog, None] = {}  # since the router has seen them
@@ -200,7 +202,7 @@ class Targets:
     def remember(self, key: Key, child: KeyedChild, pid: Pid) -> None:
         """Let callers send to a process directly, unless they could overtake a cast."""
         with self.lock:
-            if key not in self.backlogs:
+            if key not in self.backlogs and not self.is_barred(key[0], pid):
                 self.known[key[0], child] = pid
                 if len(self.known) > MAX_KNOWN:
                     self.known.popitem(last=False)
@@ -224,7 +226,33 @@ class Targets:
     def owner(self, key: Key) -> Pid | None:
         """Return the server that owned the shard of a key when this node last heard of that."""
         shards = self.shards.get(key[0])
-        return None if shards is None else shards[1][shard_of(key[1])]
+        owner = None if shards is None else shards[1][shard_of(key[1])]
+        return None if owner is None or self.is_barred(key[0], owner) else owner
+
+    # Hordes with other databases.
+
+    def bar(self, node: Node, horde: str, waiting: list[Pid], foreign: list[Pid]) -> None:
+        """Send no requests to the nodes of these servers, even after this node's has stopped."""
+        barred = {one.node: one for one in (*waiting, *foreign)}
+        with self.lock:
+            self.barred[horde] = barred
+            if not barred:
+                del self.barred[horde]
+                return
+            for key in [key for key, pid in self.known.items() if pid.node in barred]:
+                del self.known[key]
+        if foreign and self.routes:
+            node.delivery.put_message(ROUTER, ("$foreign", horde, {one.node for one in foreign}))
+
+    def is_barred(self, horde: str, pid: Pid) -> bool:
+        """Return whether a process is on a node that must get no requests for a horde."""
+        server = self.barred.get(horde, {}).get(pid.node)
+        return server is not None and server.creation == pid.creation
+
+    def other_hosts(self, node: Node, horde: str) -> list[str]:
+        """Return the connected nodes that may be asked about a horde."""
+        barred = {one.creation for one in self.barred.get(horde, {}).values()}
+        return [x for x in possible_hosts(node) if node.connections.peers.get(x) not in barred]
 
     # Under the lock.
 

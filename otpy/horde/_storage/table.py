@@ -198,7 +198,7 @@ class Table:
             )
         return next((f"{cls} {key}, with {count} attempts" for cls, key, count in rows), None)
 
-    def keys(self, cls: type, after: bytes | None, limit: int) -> list[bytes]:
+    def keys(self, cls: type | str, after: bytes | None, limit: int) -> list[bytes]:
         """Return a page of the identities of a class, in an order that never changes."""
         prefix = self._prefix(encode_key(cls))
         where = f"id > '{prefix if after is None else self._id(after)}' AND id < '{prefix}g'"

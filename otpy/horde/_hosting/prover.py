@@ -1,0 +1,105 @@
+"""The process that finds out whether the server on another node has this node's database.
+
+It writes a row with a random key, asks the other node to list it, and removes it. So a copy of the
+database fails the proof. The question is that of ``horde.stored_keys``, which otpy 0.4 answers.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from otpy import gen_server, process
+from otpy.horde._members._machines.admission import Verdict
+from otpy.horde._routing.addresses import GATEWAY
+from otpy.horde._storage.job import Job
+from otpy.horde._storage.proof_rows import MAX_ROWS, PROOF, new_proof, removal
+from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.table import Write
+from otpy.runtime._mistakes import warn_once
+from otpy.terms._doubling import Doubling
+from otpy.terms.errors import CallExit, ReceiveTimeout, StoreError
+from otpy.terms.messages import Down
+from otpy.terms.names import At
+from otpy.terms.pid import Pid
+
+ANSWER_TIMEOUT = 15.0  # seconds; longer than a request to the table may take
+SECOND_LOOK = 0.1  # seconds for a horde to finish its start, or a row to reach another primary
+OUTAGE_PAUSE = 0.25  # seconds between two attempts while a database cannot be read
+PAUSES = Doubling(0.5, 60.0)  # seconds between them if it cannot be written, or is another one
+
+
+class Prover:
+    """The attempts for the server ``other``."""
+
+    def __init__(self, horde: str, queue: TableQueue, other: Pid) -> None:
+        self.horde = horde
+        self.queue = queue
+        self.node = queue.node
+        self.other = other
+        self.pause = 0.0
+
+    def run(self, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
+        """Report the outcome of each attempt. Return when either server is lost."""
+        process.monitor(self.queue.server)
+        process.monitor(self.other)
+        while verdict != "same":  # a failover may have made one database look like two
+            verdict = self._attempt()
+            report(verdict)
+            with suppress(ReceiveTimeout):
+                process.receive(Down, timeout=self.pause)
+                return
+        process.receive(Down)
+
+    def _attempt(self) -> Verdict:
+        word, _ = self._ask()
+        if word == "elsewhere":
+            process.sleep(SECOND_LOOK)
+            word, _ = self._ask()
+        if word == "no_store":
+            return "same"  # it writes to no other database
+        if word != "done" or not self._can_read():
+            self.pause = OUTAGE_PAUSE
+            return "unproven"
+        self.pause = PAUSES.after(self.pause)
+        try:
+            return self._prove()
+        except StoreError as error:
+            if self.pause == PAUSES.longest:
+                warn_once(
+                    self.node,
+                    f"the horde {self.horde} cannot check that {self.other.node} has the same "
+                    f"database, because this node may not add and delete rows: {error}",
+                )
+            return "unproven"
+
+    def _can_read(self) -> bool:
+        try:
+            self.queue.query(lambda table: table.keys(PROOF, None, 1))
+        except StoreError:
+            return False
+        return True
+
+    def _prove(self) -> Verdict:
+        proof = new_proof(self.node.clock.wall(), self.node.entropy.getrandbits(128))
+        self.queue.ask("write", Job(proof))
+        verdict = self._look_for(proof)
+        if verdict == "other":
+            process.sleep(SECOND_LOOK)
+            verdict = self._look_for(proof)
+        was_still_there = False
+        with suppress(StoreError):
+            was_still_there = self.queue.ask("write", Job(removal(proof)))
+        return verdict if was_still_there or verdict == "same" else "unproven"
+
+    def _look_for(self, proof: Write) -> Verdict:
+        word, identities = self._ask()
+        if word != "done":
+            return "unproven"
+        return "same" if proof.identity in identities else "other"
+
+    def _ask(self) -> Any:
+        question = "table", self.horde, "keys", PROOF, None, MAX_ROWS
+        try:
+            return gen_server.call(At(GATEWAY, self.other.node), question, ANSWER_TIMEOUT)
+        except CallExit:
+            return "failed", None

@@ -1,0 +1,179 @@
+"""The replica of a horde, which neither greets nor answers a server with another database.
+
+``_machines/admission.py`` has the rules. Two members part as in a split, but their nodes stay
+connected.
+"""
+
+import logging
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from otpy import erpc, process
+from otpy.crdt._machines.messages import Received
+from otpy.crdt._machines.replicated_map import Key
+from otpy.distribution._outdated import is_recent
+from otpy.horde._members._machines.admission import Admission, Status, Verdict
+from otpy.horde._members.outdated import LOG, HordeReplica
+from otpy.runtime.problems import Problem
+from otpy.runtime.process_state import DownSignal, Process
+from otpy.terms.errors import RemoteError
+from otpy.terms.node_messages import Unwatch
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import NOCONNECTION
+
+PATIENCE = 3.0  # seconds for a first attempt; less than others wait for the answer to a greeting
+LOOKUP_PAUSE = 1.0  # seconds after which a connected node is asked for its server again
+
+
+class Keys(Protocol):
+    """The part of a server that has the database."""
+
+    def prove(self, other: Pid, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
+        """Make attempts in a process of their own, and return when either server is lost."""
+
+    def keep_apart(self, waiting: list[Pid], foreign: list[Pid]) -> None:
+        """Let no request cross between this server and these."""
+
+    def parted(self) -> None:
+        """Handle the loss of a member that has turned out to have another database."""
+
+
+class StoreReplica(HordeReplica):
+    """The replica. It admits all servers unless ``keys`` is set before its start."""
+
+    def __init__(self, me: Process, name: str, title: str) -> None:
+        super().__init__(me, name, title)
+        self.keys: Keys | None = None
+        self.admission = Admission()
+        self.other_store = Problem(me.node, LOG, "horde_other_store", name)
+
+    def handle(self, message: Any) -> list[Key] | None:
+        match message:
+            case (str("$server"), str() as node, None):
+                if all(one.node != node for one in self.admission.present("waiting")):
+                    self.exchange.nobody_on(node)
+            case (str("$server"), _, Pid() as pid):
+                self._meet(pid)
+                self._follow(pid, None)
+            case (str("$proof"), Pid() as pid, verdict):
+                before = self.admission.status(pid)
+                if self.admission.found(pid, verdict):
+                    self._tell(pid, verdict)
+                    self._follow(pid, before)
+            case (str("$server_lost"), Pid() as pid):
+                self.admission.lost(pid)
+                self._publish()
+                self.exchange.nobody_on(pid.node)
+                if pid.node in self.me.node.connections.visible():  # it may be back already
+                    self._greet(pid.node)
+            case _:
+                return super().handle(message)
+        return []
+
+    def told(self, pid: Pid, verdict: Verdict) -> None:
+        """Handle the verdict of another server."""
+        if self.keys is not None:
+            self._meet(pid)
+            before = self.admission.status(pid)
+            self.admission.told(pid, verdict)
+            self._follow(pid, before)
+
+    def _tell(self, pid: Pid, verdict: Verdict) -> None:
+        # Among these messages, otpy 0.4 ignores those that it does not know.
+        process.send(pid, ("shards", self.me.pid, ("store", verdict)))
+
+    def _greet(self, node: str) -> None:
+        if self.keys is None:
+            super()._greet(node)
+        elif is_recent(self.me.node, node):
+            self.exchange.expect(node, self.me.node.clock.now())
+            self.me.node.make("green", self._look_up, (node,)).start()
+
+    def _apply(self, message: Received, connected: bool, now: float) -> list[Key]:
+        pid = message.pid
+        if self.keys is None or (connected and not is_recent(self.me.node, pid.node)):
+            return super()._apply(message, connected, now)
+        if connected:
+            self._meet(pid)
+        status = self.admission.status(pid)
+        if status == "foreign":
+            self._turn_away(pid)
+        if status == "admitted" or (status is None and self.map.seen(pid)):
+            return super()._apply(message, connected, now)
+        return []
+
+    def _meet(self, pid: Pid) -> None:
+        candidate = self.admission.met(pid)
+        if candidate is None:
+            return
+        self._tell(pid, candidate.found)  # so that both sides make their attempts at once
+        self.me.node.make("green", self._prove, (pid, candidate.found)).start()
+        if candidate.found == "pending":
+            process.send_after(self.me.pid, ("$proof", pid, "unproven"), PATIENCE)
+        self._publish()
+
+    def _follow(self, pid: Pid, before: Status | None) -> None:
+        """Act on the status of a server, if that has changed."""
+        status = self.admission.status(pid)
+        if status == before:
+            return
+        self._publish()
+        if status == "admitted":
+            self.exchange.nobody_on(pid.node)  # the wait for its answer begins now
+            super()._greet(pid.node)
+        elif status == "foreign":
+            self._turn_away(pid)
+
+    def _turn_away(self, pid: Pid) -> None:
+        """Let both servers see each other as out of reach."""
+        assert self.keys is not None
+        me = self.me
+        with me.owned:
+            monitors = me.monitored_by or {}
+            refs = [ref for ref, (holder, _) in monitors.items() if holder == pid]
+            for ref in refs:
+                del monitors[ref]
+        for ref in refs:  # nothing else makes a server of otpy 0.4 give up a member
+            me.node.delivery.send_signal(me, DownSignal(pid, ref, NOCONNECTION, me.pid))
+        self._demonitor(pid.node)
+        self.exchange.nobody_on(pid.node)
+        if pid in self.watched.values():
+            self.do([Unwatch(pid)])
+            with self.lock:
+                self.exchange.lost(pid, False, me.node.clock.now())
+            self.keys.parted()
+
+    def _publish(self) -> None:
+        assert self.keys is not None
+        foreign = self.admission.present("foreign")
+        self.keys.keep_apart(self.admission.present("waiting"), foreign)
+        if not foreign:
+            self.other_store.clear(f"no connected node runs {self.title} with another database")
+            return
+        nodes = ", ".join(sorted(one.node for one in foreign))
+        self.other_store.report(
+            f"{self.title} has another database on {nodes}, so it is divided: each side runs its "
+            "own keys and children, and the same child may run on both. Give all nodes the same "
+            "store=, or give separate programs their own cookies. Children that need no database "
+            "can have a horde without store=",
+            logging.ERROR,
+        )
+
+    # These run in processes of their own.
+
+    def _look_up(self, node: str) -> None:
+        here = self.me.node
+        pid = None
+        while self.me.pid in here.procs and node in here.connections.peers:
+            try:
+                pid = erpc.call(node, process.whereis, self.name, timeout=None, green=True)
+                break
+            except RemoteError:
+                if node in here.connections.peers:
+                    process.sleep(LOOKUP_PAUSE)
+        process.send(self.me.pid, ("$server", node, pid))
+
+    def _prove(self, pid: Pid, verdict: Verdict) -> None:
+        assert self.keys is not None
+        self.keys.prove(pid, verdict, lambda x: process.send(self.me.pid, ("$proof", pid, x)))
+        process.send(self.me.pid, ("$server_lost", pid))
