@@ -35,6 +35,7 @@ from otpy.terms.errors import NodeError, NodeNameTaken
 from otpy.terms.secrets import trimmed
 
 DIRECTORY_VARIABLE = "OTPY_DIRECTORY"
+TEST_RUN_VARIABLE = "OTPY_TEST_RUN"  # see ``testing/_own_cluster.py``
 LONGEST_FILE_NAME = 200  # characters of a file's name; a longer node name is hashed
 # Seconds after which another change gives the directory another modification time.
 MTIME_RESOLUTION = 1.0
@@ -55,6 +56,22 @@ class NoDirectory(NodeError):
 
 
 def user_paths() -> list[Path]:
+    """The directories of this user's nodes, or those that replace them in a run of pytest."""
+    suffix, *places = os.environ.get(TEST_RUN_VARIABLE, "").split(os.pathsep)
+    return [x.with_name(x.name + suffix) if str(x.parent) in places else x for x in _usual_paths()]
+
+
+def outside_test_run(name: str) -> Entry | None:
+    """The entry of a node in the directories that a run of pytest has replaced, if there is one."""
+    if os.environ.get(TEST_RUN_VARIABLE):
+        for path in sorted({*_usual_paths()} - {*user_paths()}):
+            with contextlib.suppress(OSError, NodeError):
+                if path.is_dir() and (entry := Directory(path).get(name)) is not None:
+                    return entry
+    return None
+
+
+def _usual_paths() -> list[Path]:
     """The directories of this user's nodes. The one that earlier releases use comes first.
 
     Login sessions have a runtime directory, which cron, ``su`` and system services do not know.

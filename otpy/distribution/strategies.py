@@ -7,7 +7,7 @@ from typing import Any, Protocol, runtime_checkable
 from msgspec.structs import replace
 
 from otpy.distribution._machines.dialing import MAX_PORT, Entry, bare, merged, wrong
-from otpy.distribution.directory import Directory, user_directories
+from otpy.distribution.directory import Directory, outside_test_run, user_directories
 from otpy.distribution.transport import Transport
 from otpy.runtime.arguments import checked_path
 from otpy.runtime.ports import Clock
@@ -112,6 +112,7 @@ class OpenDirectory:
 
     def __init__(self, path: str | Path | None, me: Entry) -> None:
         self.me = me
+        self.is_default = path is None
         self.tables = user_directories() if path is None else [Directory(path)]
         try:
             for table in self.tables:
@@ -139,7 +140,7 @@ class OpenDirectory:
             entry = table.get(name)
             if entry is not None:
                 return entry
-        return None
+        return outside_test_run(name) if self.is_default else None
 
     def leave(self) -> None:
         """Do nothing, because the node keeps its name while it drains."""

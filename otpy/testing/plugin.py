@@ -21,6 +21,10 @@ The ini option ``otpy_shutdown_timeout`` is the number of seconds that the super
 to stop. ``otpy_assert_receive_timeout``, ``otpy_refute_receive_timeout`` and
 ``otpy_eventually_timeout`` are the seconds for which these assertions wait by default.
 
+The nodes of a test run, and of the programs that it starts, find each other but not the nodes that
+you run beside it. A test still reaches those if it connects to one by name, or names a directory or
+another discovery. To turn this off, set the variable ``OTPY_TEST_RUN`` to an empty text.
+
 Threads and processes that are left running fail the test; ``@pytest.mark.otpy_leaves_processes``,
 or the ini option of that name, allows processes.
 """
@@ -34,6 +38,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
+from otpy.testing._own_cluster import keep_apart
 from otpy.testing.logs import Reports as Reports
 from otpy.testing.logs import listening
 
@@ -74,8 +79,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Keep the run out of the user's cluster, before a ``conftest.py`` can start a node."""
+    early_config.add_cleanup(keep_apart())
+
+
 def pytest_configure(config: pytest.Config) -> None:
     """Register the markers, and set the time for which assertions wait."""
+    config.add_cleanup(keep_apart())  # if only a ``conftest.py`` loads this plugin
     text = f"{MARKER}: processes that the test leaves running on its node are no failure"
     config.addinivalue_line("markers", text)
     text = f"{NODE_MARKER}(**options): start the test's node with these options of start_node"

@@ -1,0 +1,33 @@
+"""Keeps the nodes of a test run from finding those that its user is running.
+
+``distribution/directory.py`` reads the variable, so this covers the programs that tests start, too.
+"""
+
+import os
+import secrets
+import shutil
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+VARIABLE = "OTPY_TEST_RUN"  # a suffix for the directories of nodes, and the places where it applies
+
+
+def keep_apart() -> Callable[[], None]:
+    """Give this program its own directories of nodes; return the function that undoes that."""
+    if VARIABLE in os.environ or not hasattr(os, "getuid"):
+        return lambda: None
+    suffix = f"-test-{secrets.token_hex(4)}"
+    places = ["/tmp", f"/run/user/{os.getuid()}", os.environ.get("XDG_RUNTIME_DIR", "")]
+    with suppress(OSError):  # no directory is writable
+        places.append(tempfile.gettempdir())
+    places = [str(Path(place)) for place in places if place]
+    os.environ[VARIABLE] = os.pathsep.join([suffix, *places])
+
+    def undo() -> None:
+        os.environ.pop(VARIABLE, None)
+        for place in places:
+            shutil.rmtree(Path(place, f"otpy-nodes-{os.getuid()}{suffix}"), ignore_errors=True)
+
+    return undo
