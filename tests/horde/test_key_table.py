@@ -14,6 +14,7 @@ import pytest
 
 from otpy import GenServer, formerly
 from otpy.horde._key_values import identity
+from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
 from otpy.horde._storage.sql import MySQL, Postgres
 from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.simulation.cluster import ClusterSimulation
@@ -428,3 +429,16 @@ def test_the_nodes_of_a_simulation_share_a_twin_that_outlasts_them(tmp_path):
                 assert sim.call(node, lambda: table().load([of("a")])) == [write.row]
                 assert len(sim.call(node, lambda: table().due(1.0, None, 9))) == 1
     assert not list(tmp_path.iterdir())
+
+
+def test_the_samples_have_one_row_of_each_class_of_the_horde(db, table):
+    table.write([put("a"), put("b"), put("a", tag="2", cls=Other)])
+    db.table("lists").write([put("a", tag="3")])
+    assert sorted(tag for _, tag in table.samples()) == ["1", "2"]
+
+
+def test_only_old_rows_of_proofs_are_removed(table):
+    young = new_proof(1000.0, 2)
+    assert table.write([new_proof(0.0, 1), young]) == [True, True]
+    remove_leftovers(table, 1001.0)
+    assert table.keys(PROOF, None, 10) == [young.identity]

@@ -5,10 +5,10 @@ import sqlite3
 import threading
 import time
 from collections import defaultdict
-from contextlib import closing
+from contextlib import closing, suppress
 from uuid import UUID
 
-from otpy import GenServer, Ok, Reply, horde, self_pid, supervisor
+from otpy import GenServer, Ok, OtpyError, Reply, horde, self_pid, supervisor
 from otpy.horde import dynamic_supervisor
 from otpy.testing import eventually
 
@@ -91,6 +91,20 @@ def close_horde():
 
 def has_members(count):
     eventually(lambda: len(dynamic_supervisor.members("lists")) == count, TIMEOUT)
+
+
+def homes(count):
+    """The nodes of so many keys. A key that does not start within a second has none."""
+    found = set()
+    for key in range(count):
+        with suppress(OtpyError):
+            found.add(horde.call("lists", (Moving, key), "node", 1.0))
+    return sorted(found)
+
+
+def runs_all_keys(count):
+    eventually(lambda: homes(count) == [self_pid().node], TIMEOUT)
+    assert {call("Moving", key, "node") for key in range(count)} == {self_pid().node}
 
 
 def has_running(count):

@@ -148,3 +148,21 @@ def test_the_last_new_nodes_stop_right_after_the_first_old_one_has_joined(
     assert cluster.nodes["x"].answer() == [2]
     assert cluster.append_to_many("x", keys) == [3]
     cluster.check("x")
+
+
+@pytest.mark.parametrize("away", ["", "a", "B"])
+def test_an_old_node_with_another_database_keeps_its_keys_apart(keys_cluster, tmp_path, away):
+    cluster = keys_cluster
+    cluster.connect("aB")
+    for letter in "aB":
+        if letter != away:
+            (tmp_path / f"db {letter}").mkdir()
+        cluster.options = {"store": f"sqlite:///{tmp_path}/db {letter}/x.db", "takeover_after": 0.5}
+        cluster.open_horde(letter)
+    if away:
+        cluster.ask("aB", "mixed_keys:has_members", 2)
+        (other,) = {*"aB"} - {away}
+        assert cluster.ask(away, "mixed_keys:homes", 12) == [[cluster.nodes[other].name]]
+        (tmp_path / f"db {away}").mkdir()
+    cluster.ask("aB", "mixed_keys:runs_all_keys", 12)
+    assert "has another database on a@" in cluster.nodes["B"].complaints()

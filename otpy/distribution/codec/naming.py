@@ -39,6 +39,11 @@ def former_names(value: Any) -> tuple[str, ...]:
     return names
 
 
+def former_modules() -> list[str]:
+    """The modules in the former names of all classes and functions."""
+    return [name.partition(":")[0] for name in list(_renamed)]
+
+
 def names_of(value: Any) -> str:
     """The name of a class or function, with its former names. Raises ``Unfit``."""
     module, name = value.__module__, value.__qualname__

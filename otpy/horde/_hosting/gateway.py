@@ -5,7 +5,6 @@ does not run the horde, it answers ``("elsewhere", None)``.
 """
 
 from collections.abc import Callable
-from operator import methodcaller
 from typing import Any, NamedTuple
 
 from otpy import gen_server, process
@@ -65,12 +64,13 @@ class Gateway(InternalServer[Errands]):
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))
             case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
-                is_proof = arguments[0] == PROOF
+                is_proof = arguments[:1] == [PROOF]
                 if (horde := _running(name) if is_proof else _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
-                process.spawn(_query, queue, methodcaller(method, *arguments), from_, green=True)
+                query = getattr(Table if is_proof else horde.storage.names, method)
+                process.spawn(_query, queue, query, arguments, from_, green=True)
             case _:
                 return super().handle_call(request, from_, state)
         return NoReply()
@@ -113,8 +113,8 @@ def _go_on(errands: Errands, errand: Errand) -> None:
         reply(errand.router, search.answer)
 
 
-def _query(queue: TableQueue, query: Callable[[Table], Any], from_: From) -> None:
+def _query(queue: TableQueue, query: Callable[..., Any], arguments: list[Any], from_: From) -> None:
     try:
-        reply(from_, ("done", queue.query(query)))
+        reply(from_, ("done", queue.query(lambda table: query(table, *arguments))))
     except StoreError as error:
         reply(from_, ("failed", str(error)))

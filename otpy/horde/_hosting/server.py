@@ -34,6 +34,7 @@ from otpy.horde._hosting.prover import Prover
 from otpy.horde._hosting.reports import KeyReports, KeyShutdown
 from otpy.horde._hosting.shards import Shards
 from otpy.horde._hosting.start import completed
+from otpy.horde._hosting.stray_rows import StrayRows
 from otpy.horde._hosting.waker import Waker
 from otpy.horde._key_values import IGNORED, is_identity
 from otpy.horde._members._machines.admission import Verdict
@@ -62,12 +63,14 @@ class KeySupervision(Supervision):
         self.answers = Answers(self.host)
         self.waker = Waker(horde)
         self.row_checks = horde.storage.checks
+        self.stray_rows = StrayRows(horde)
 
     def begin(self) -> None:
         self.keep_apart([], [])  # an earlier server may have had another database
         if self.horde.storage.queue is not None:
             self.horde.replica.keys = self
         super().begin()
+        self.stray_rows.start()
         self.waker.start()
 
     def inspected(self) -> Iterator[Child]:
@@ -278,6 +281,7 @@ class KeySupervision(Supervision):
         self.waker.stop()
         super().stop(shutdown)
         self.answers.close()
+        self.stray_rows.finish()
         self.keep_apart([], self.horde.replica.admission.present("foreign"))
         self.horde.storage.close()
 

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from operator import methodcaller
 
 from otpy import process, task
-from otpy.distribution.codec import decode
 from otpy.horde._hosting._machines.life import ALARM_PAUSES
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.saving import LOG
@@ -116,6 +115,7 @@ class Waker:
             page: list[Due] = queue.query(
                 methodcaller("due", until, due[-1] if due else None, PAGE)
             )
+            page = [*map(self.horde.storage.names.as_known_here, page)]
             due += page
             wanted = [one for one in page if self._is_wanted(one)]
             tasks = [task.async_(self._wake, one, green=True) for one in wanted]
@@ -164,7 +164,7 @@ class Waker:
 
     def _find(self, due: Due) -> Pid | None:
         name = self.horde.name
-        child = decode(due.identity)
+        child = self.horde.storage.names.child_of(due)
         has_run = self._runs(due)
         called = "horde", "call", (name, child, None)
         pid = KeyRequest(self.node, (name, due.identity), child, called, None).find("alarm")

@@ -15,11 +15,12 @@ from otpy.distribution._outdated import is_recent
 from otpy.horde._members._machines.admission import Admission, Status, Verdict
 from otpy.horde._members.outdated import LOG, HordeReplica
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import DownSignal, Process
+from otpy.runtime.process_state import Process
 from otpy.terms.errors import RemoteError
 from otpy.terms.node_messages import Unwatch
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NOCONNECTION
+from otpy.terms.signals import DownSignal
 
 PATIENCE = 3.0  # seconds for a first attempt; less than others wait for the answer to a greeting
 LOOKUP_PAUSE = 1.0  # seconds after which a connected node is asked for its server again
@@ -174,6 +175,9 @@ class StoreReplica(HordeReplica):
         process.send(self.me.pid, ("$server", node, pid))
 
     def _prove(self, pid: Pid, verdict: Verdict) -> None:
+        def report(outcome: Verdict) -> None:
+            process.send(self.me.pid, ("$proof", pid, outcome))
+
         assert self.keys is not None
-        self.keys.prove(pid, verdict, lambda x: process.send(self.me.pid, ("$proof", pid, x)))
+        self.keys.prove(pid, verdict, report)
         process.send(self.me.pid, ("$server_lost", pid))

@@ -5,7 +5,7 @@ Their identities have a string in place of a class, so no listing of a class has
 
 from otpy.distribution.codec import decode, encode_key, encode_stored
 from otpy.gen_server import GenServer
-from otpy.horde._storage.table import Row, Table, Write
+from otpy.horde._storage.table import PARTS, Row, Table, Write
 
 PROOF = "otpy proof"
 LIFETIME = 20.0  # seconds after which a row counts as left behind
@@ -17,6 +17,11 @@ def new_proof(wall: float, random: int) -> Write:
     tag = f"{random:032x}"
     row = Row(encode_stored(None), tag, None, 0)
     return Write(encode_key((PROOF, (int(wall), tag))), (GenServer, PROOF), None, row)
+
+
+def is_proof(identity: bytes) -> bool:
+    """Return whether a row belongs to a proof, not to a key."""
+    return bytes(PARTS.decode(identity)[1]) == encode_key(PROOF)
 
 
 def removal(proof: Write) -> Write:

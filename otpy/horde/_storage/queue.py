@@ -21,8 +21,9 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import text_of, type_name
 
 T = TypeVar("T")
-Kind = Literal["tags", "load", "write", "query"]
-BATCHES: dict[Kind, int] = {"tags": 500, "load": 500, "write": 500, "query": 1}  # the most jobs
+Kind = Literal["tags", "find", "load", "write", "query"]
+# The most jobs in one batch.
+BATCHES: dict[Kind, int] = {"tags": 500, "find": 200, "load": 500, "write": 500, "query": 1}
 FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
 
 

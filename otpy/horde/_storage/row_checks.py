@@ -46,12 +46,12 @@ class RowChecks:
             return now
         return max(self.doubted_at, now - self.validity)
 
-    def tag(self, identity: bytes) -> str | None:
-        """Return the tag of a row, or None if there is none. Raises ``StoreError``."""
+    def tag(self, *identities: bytes) -> str | None:
+        """Return the tag of the first of some rows that exists, or None. Raises ``StoreError``."""
         queue = self.queue
         if self.failed_after == queue.answers:
             raise StoreError("the database is away")
-        job = Job(identity)
+        job = Job(identities)
         with queue.lock:
             self.pending[job] = None
             was_watching, self.is_watching = self.is_watching, True

@@ -5,9 +5,9 @@ from math import inf
 from otpy.horde._key_values import KeyedChild, has_callbacks
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._storage.callback_store import CallbackStore
-from otpy.horde._storage.job import Job
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_checks import RowChecks
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.store import Store
 from otpy.horde._storage.table import Table
 from otpy.horde._storage.table_store import TableStore
@@ -32,6 +32,7 @@ class Storage:
         self.queue = None if table is None else TableQueue(server, table, concurrency)
         self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
         self.turns = Turns(concurrency, self.now)
+        self.names = RowNames("" if table is None else table.horde)
         self.saved_at = -inf  # when the latest save of any key succeeded
         self.callback_saved_at = -inf  # the same without the table, which may be another database
 
@@ -39,12 +40,14 @@ class Storage:
         """Return the store for a new process of a key, or None if its state is not saved."""
         if has_callbacks(child[0]):
             return CallbackStore(self.turns, self.liveness, child)
-        return None if self.checks is None else TableStore(self.checks, child, identity)
+        return None if self.checks is None else TableStore(self.checks, child, identity, self.names)
 
     def has_row(self, identity: bytes) -> bool:
         """Return whether the table has a row of a key, readable or not. Raises ``StoreError``."""
+        if self.queue is None:
+            return False
         try:
-            return self.queue is not None and self.queue.ask("load", Job(identity)) is not None
+            return bool(self.queue.query(lambda table: self.names.rows_of(table, identity)))
         except StoreRefused:  # the start of the key will say why
             return True
 

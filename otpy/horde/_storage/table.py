@@ -20,6 +20,7 @@ from otpy._stores import address, mysql, postgres
 from otpy._stores.tables import report_vanished
 from otpy.distribution.codec import encode_key
 from otpy.horde._key_values import MAX_TEXT, KeyedChild, key_text
+from otpy.horde._storage.scripts import owner_marks
 from otpy.horde._storage.sql import (
     FORMAT,
     TIMEOUT,
@@ -64,6 +65,7 @@ class Due(NamedTuple):
     alarm: float  # 0.0 if it is damaged, and ``load`` then refuses the row
     text: str  # the class and the key, for messages
     cursor: tuple[Any, Any]
+    marks: frozenset[str]  # of the script that defines the class
 
 
 class Table:
@@ -134,14 +136,15 @@ class Table:
         }
         return [found.get(one) for one in ids]
 
-    def tags(self, identities: Sequence[bytes]) -> list[str | None]:
-        """Return the tag of each key's row, or None if it has none."""
-        ids = [self._id(one) for one in identities]
+    def tags(self, groups: Sequence[Sequence[bytes]]) -> list[str | None]:
+        """Return the tag of each key's row, which may have one of several identities, or None."""
+        grouped = [[*map(self._id, group)] for group in groups]
+        ids = [one for group in grouped for one in group]
         with self._request() as sql:
             found: dict[str, str] = dict(
                 sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(ids)}")
             )
-        return [found.get(one) for one in ids]
+        return [next((found[x] for x in group if x in found), None) for group in grouped]
 
     def write(self, writes: Sequence[Write]) -> list[bool | StoreError]:
         """Change the rows that have the expected tags; return for each whether it was changed."""
@@ -178,13 +181,19 @@ class Table:
                 values["alarm"], values["id"] = after.cursor
                 where += f" AND {sql.after_cursor}"
             rows = sql.ask(
-                f"SELECT identity, {sql.alarm}, class_name, key_text, id FROM otpy_keys "
+                f"SELECT identity, {sql.alarm}, class_name, key_text, id, tag FROM otpy_keys "
                 f"{sql.by_alarm} WHERE {where} ORDER BY alarm, id LIMIT {limit:d}",
                 **values,
             )
         return [
-            Due(_intact(identity, id_), _seconds(at) or 0.0, f"{cls} {key}", (at, id_))
-            for identity, at, cls, key, id_ in rows
+            Due(
+                _intact(identity, id_),
+                _seconds(at) or 0.0,
+                f"{cls} {key}",
+                (at, id_),
+                owner_marks(tag),
+            )
+            for identity, at, cls, key, id_, tag in rows
         ]
 
     def failing(self, until: float, attempts: int) -> str | None:
@@ -198,9 +207,28 @@ class Table:
             )
         return next((f"{cls} {key}, with {count} attempts" for cls, key, count in rows), None)
 
-    def keys(self, cls: type | str, after: bytes | None, limit: int) -> list[bytes]:
-        """Return a page of the identities of a class, in an order that never changes."""
-        prefix = self._prefix(encode_key(cls))
+    def find(self, groups: Sequence[Sequence[bytes]]) -> list[list[Row | StoreError | None]]:
+        """Load several identities for each key, all in one request."""
+        rows = iter(self.load([one for group in groups for one in group]))
+        return [[next(rows) for _ in group] for group in groups]
+
+    def samples(self) -> list[tuple[bytes, str]]:
+        """Return the identity and tag of one row of each class, skipping along the primary key."""
+        query = "SELECT id, identity, tag FROM otpy_keys WHERE id > :after AND id < :end"
+        query += " ORDER BY id LIMIT 1"
+        found: list[tuple[bytes, str]] = []
+        after = self._horde_id
+        with self._request() as sql:
+            while rows := sql.ask(query, after=after, end=f"{self._horde_id}g"):
+                ((id_, identity, tag),) = rows
+                after = max(id_, f"{id_[:32]}g")
+                if _intact(identity, id_):
+                    found.append((identity, tag))
+        return found
+
+    def keys(self, cls: type | str | bytes, after: bytes | None, limit: int) -> list[bytes]:
+        """Return a page of the identities of a class, or of its encoding, in a stable order."""
+        prefix = self._prefix(cls if isinstance(cls, bytes) else encode_key(cls))
         where = f"id > '{prefix if after is None else self._id(after)}' AND id < '{prefix}g'"
         query = f"SELECT identity, id FROM otpy_keys WHERE {where} ORDER BY id LIMIT {limit:d}"
         with self._request() as sql:

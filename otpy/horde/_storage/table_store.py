@@ -5,6 +5,7 @@ says whether that write has arrived.
 """
 
 from collections.abc import Iterable
+from operator import methodcaller
 from typing import Any
 
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
@@ -12,9 +13,10 @@ from otpy.horde._key_values import KeyedChild
 from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
 from otpy.horde._storage.queue import Kind
 from otpy.horde._storage.row_checks import RowChecks
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.store import Known, Loaded, Maybe, Refused, Resumed, Store, Superseded
 from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write
-from otpy.terms.errors import NotSendable
+from otpy.terms.errors import NotSendable, StoreError
 
 
 class TableStore(Store):
@@ -22,24 +24,31 @@ class TableStore(Store):
 
     is_table = True
 
-    def __init__(self, checks: RowChecks, child: KeyedChild, identity: bytes) -> None:
+    def __init__(
+        self, checks: RowChecks, child: KeyedChild, identity: bytes, names: RowNames
+    ) -> None:
         super().__init__(Known(None))
         self.checks = checks
         self.queue = checks.queue
         self.child = child
-        self.identity = identity
+        self.names = names
+        self.own_identity = identity
+        self.identity = identity  # that of the row, which may have another name of the class
+        self.unused: tuple[bytes, ...] = ()  # further rows of the key, under yet other names
+        self.vacant: tuple[bytes, ...] = ()  # further identities that its first row may get
         self.tag = ""  # the tag of this process's attempts on the known version
 
     def load(self) -> Loaded | None:
-        row = self._read()
+        row = self._find()
         if row is None:
             return None
         try:
-            state = decode_exact(row.state)
+            data = self.names.state(self.child[0], self.identity, row)
+            state = decode_exact(data)
         except DecodeError as error:
             raise Refused(f"the stored state cannot be read: {error}") from None
         self.known = Known(row.tag)
-        return Loaded(state, Alarm(row.alarm, row.failures), row.state)
+        return Loaded(state, Alarm(row.alarm, row.failures), data)
 
     def encoded(self, state: Any) -> bytes:
         try:
@@ -54,29 +63,39 @@ class TableStore(Store):
         self._write(snapshot.data, snapshot.alarm)
 
     def delete(self) -> None:
+        for identity in self.unused:  # or the key would go on with one of those
+            self._ask("query", methodcaller("remove", identity))
         self._write(None, NO_ALARM)
 
     def is_outdated(self) -> bool:
         """Return whether another process has changed the row. Raises ``StoreError``."""
-        return self.checks.tag(self.identity) not in (self.known.version, *self.known.attempts)
+        has_row = self.known.version is not None
+        tag = self.checks.tag(self.identity, *(() if has_row else self.vacant))
+        return tag not in (self.known.version, *self.known.attempts)
 
     def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
-        return None, (*known, *alarm)
+        if self.identity == self.own_identity and not self.unused:
+            return None, (*known, *alarm)
+        return None, (*known, *alarm, (self.identity, self.unused))
 
     def resume(self, knowledge: tuple[Any, ...]) -> Resumed | None:
         match knowledge:
-            case (None, (tag, attempts, at, failures, *_)):
+            case (None, (tag, attempts, at, failures, *more)):
+                if more:
+                    self.identity, self.unused = more[0]
                 self.known = Known(tag, attempts)
                 return Resumed(Alarm(at, failures))
             case _:
                 return None
 
     def _write(self, data: bytes | None, alarm: Alarm) -> None:
+        marks = self.names.suffix(self.child[0], self.own_identity, self.identity, data or b"")
         while True:
             version, attempts = self.known
-            if self.tag not in attempts:
-                last = int(self.tag, 16) if self.tag else self.queue.node.entropy.getrandbits(127)
-                self.tag = f"{last + 1:032x}"
+            number = self.tag[:32]
+            if self.tag not in attempts or self.tag != number + marks:
+                last = int(number, 16) if number else self.queue.node.entropy.getrandbits(127)
+                self.tag = f"{last + 1:032x}{marks}"
                 self.known = Known(version, (*attempts, self.tag))
             row = None if data is None else Row(data, self.tag, *alarm)
             if self._ask("write", Write(self.identity, self.child, version, row)):
@@ -88,6 +107,23 @@ class TableStore(Store):
                 raise Superseded(f"its row was {'deleted' if found is None else 'changed'}")
             self.known = Known(found.tag)  # only the answer to an earlier attempt was lost
         self.known = Known(row and row.tag)
+        self.vacant = ()
+
+    def _find(self) -> Row | None:
+        """Read the row under all names of the class, and note which one it has."""
+        identities = self.names.identities(self.child[0], self.own_identity)
+        found = self._ask("find", identities)
+        rows = self.names.owned(self.child[0], identities, found)
+        if not rows:
+            self.vacant = tuple(x for x, row in zip(identities, found, strict=True) if row is None)[
+                1:
+            ]
+        self.identity = next(iter(rows), self.own_identity)
+        self.unused = tuple(rows)[1:]
+        row = rows.get(self.identity)
+        if isinstance(row, StoreError):
+            raise Refused(str(row))
+        return row
 
     def _read(self) -> Row | None:
         row: Row | None = self._ask("load", self.identity)

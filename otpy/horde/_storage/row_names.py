@@ -1,0 +1,261 @@
+"""Which row belongs to a key, given that its class has several names.
+
+The class ``Cart`` of cart.py is ``__main__:Cart`` in a script, and ``cart:Cart`` otherwise. A key
+takes the row with its own name, or else one with another name, which the row then keeps. It takes
+a row of ``__main__`` in that way only if the row has the mark of its file (``scripts.py``).
+"""
+
+import sys
+from collections import OrderedDict
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from otpy.distribution.codec import DecodeError, decode, decoding, function_text
+from otpy.distribution.codec._renaming import with_modules
+from otpy.distribution.codec.format import NAMED, read, write
+from otpy.distribution.codec.naming import former_modules, loaded, module_name
+from otpy.horde._children.reports import LOG
+from otpy.horde._key_values import KeyedChild
+from otpy.horde._storage.scripts import (
+    MAIN,
+    import_names,
+    marks_of,
+    owner_marks,
+    tag_suffix,
+    writer_marks,
+)
+from otpy.horde._storage.table import PARTS, Due, Row, Table
+from otpy.terms.errors import NotSendable, StoreError
+
+MAX_CURSORS = 1_000  # ends of pages for which a node remembers the name of the row
+MAX_PAGE = 200  # rows with another name that are examined at a time
+Found = Row | StoreError | None
+
+
+def name_in(identity: bytes) -> str:
+    """Return the ``module:qualname`` in the identity of a key."""
+    name: str = read(PARTS.decode(identity)[1])[1]
+    return name
+
+
+def renamed(identity: bytes, name: str) -> bytes:
+    """Return the identity of the same key under another name of its class."""
+    code, _, key = PARTS.decode(identity)
+    return write((code, (NAMED, name), key))
+
+
+def is_of_script(name: str) -> bool:
+    """Return whether the name of a class does not say which file defines it."""
+    return name.partition(":")[0] in MAIN
+
+
+class ClassNames(NamedTuple):
+    """The names under which the keys of a class may have rows, the own one first."""
+
+    names: list[str]
+    marks: frozenset[str]
+
+    def owns(self, name: str, marks: frozenset[str]) -> bool:
+        """Return whether a row with this name and these owner's marks belongs to the class."""
+        if name == self.names[0]:
+            return True
+        return name in self.names and (not is_of_script(name) or bool(marks & self.marks))
+
+
+class RowNames:
+    """The names of one horde on one node. Any process may use them."""
+
+    def __init__(self, horde: str) -> None:
+        self.horde = horde
+        # A child of ``multiprocessing`` has only the second name while it loads its script.
+        self.script = import_names("__main__") or import_names("__mp_main__")
+        self.classes: dict[type, ClassNames] = {}
+        self.warned: set[str] = set()
+        self.cursors: OrderedDict[bytes, str] = OrderedDict()
+        self.by_mark: dict[str, str] = {}
+        self.indexed = 0  # the number of loaded modules when ``by_mark`` was made
+
+    def of(self, cls: type) -> ClassNames:
+        """Return the names of a class. Raises ``NotSendable``."""
+        if cls not in self.classes:
+            own = function_text(cls)
+            module, _, qualname = own.partition(":")
+            modules = self._file_of(cls)
+            if module not in (*modules, *MAIN):  # ``@formerly`` names another file
+                modules = [module]
+            names = dict.fromkeys([own, *(f"{one}:{qualname}" for one in (*modules, *MAIN))])
+            self.classes[cls] = ClassNames([*names], marks_of(*modules))
+        return self.classes[cls]
+
+    def _file_of(self, cls: type) -> list[str]:
+        return self.script if cls.__module__ in MAIN else import_names(cls.__module__)
+
+    def warn(self, subject: str, text: str) -> None:
+        """Log one warning for a subject, in a sentence that begins with the horde."""
+        if subject not in self.warned:
+            self.warned.add(subject)
+            LOG.warning("the horde %s %s", self.horde, text)
+
+    # The row of one key.
+
+    def identities(self, cls: type, identity: bytes) -> list[bytes]:
+        """Return the identities that the row of a key may have, beginning with the given one."""
+        return [*dict.fromkeys([identity, *(renamed(identity, x) for x in self.of(cls).names)])]
+
+    def owned(
+        self, cls: type, identities: Sequence[bytes], rows: Sequence[Found]
+    ) -> dict[bytes, Row | StoreError]:
+        """Return those of the rows of ``identities`` that belong to the key. The first counts."""
+        names = self.of(cls)
+        owned: dict[bytes, Row | StoreError] = {}
+        for identity, row in zip(identities, rows, strict=True):
+            if row is None:
+                continue
+            name = name_in(identity)
+            marks = owner_marks(row.tag if isinstance(row, Row) else "")
+            if identity == identities[0] or names.owns(name, marks):
+                owned[identity] = row
+                if marks and cls.__module__ in MAIN and not marks & names.marks:
+                    self._warn_of_shared(name)
+            else:
+                self._warn_of_uncertain(name, names.names[0])
+        if len(owned) > 1:
+            self._warn_of_both(*owned)
+        return owned
+
+    def _warn_of_shared(self, name: str) -> None:
+        self.warn(
+            f"shared {name}",
+            f"uses rows of {name} that a script with another file name has saved. If that is "
+            "another program, give the two hordes different names",
+        )
+
+    def _warn_of_uncertain(self, name: str, own: str) -> None:
+        self.warn(
+            name,
+            f"has rows of {name}, which may belong to another script, so {own} does not use them. "
+            f'If they are its own, put @formerly("{name}") above the class',
+        )
+
+    def _warn_of_both(self, used: bytes, unused: bytes, *_: bytes) -> None:
+        self.warn(
+            f"both {name_in(used)}",
+            f"has rows of both {name_in(used)} and {name_in(unused)} for the same keys, such as "
+            f"{read(PARTS.decode(used)[2])!r:.200}, because the file was run in two ways. This "
+            "program uses the first. Delete the row that you do not need from the table otpy_keys",
+        )
+
+    def suffix(self, cls: type, own: bytes, identity: bytes, state: bytes) -> str:
+        """Return the marks for the tag of a write by the key ``own`` to the row ``identity``."""
+        has_owner = b"_main__:" in identity and is_of_script(name_in(identity))
+        # With ``python -m``, the alarm of a row without marks starts a key under the row's name.
+        has_owner = has_owner and name_in(own) == self.of(cls).names[0]
+        owner = self.of(cls).marks if has_owner else frozenset[str]()
+        return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())
+
+    def state(self, cls: type, identity: bytes, row: Row) -> bytes:
+        """Return a row's state with this program's names of classes. Raises ``DecodeError``."""
+        modules = {one: "__main__" for one in self.script if one not in sys.modules}
+        modules |= dict.fromkeys(self._file_of(cls), cls.__module__)
+        if b"_main__:" in row.state:
+            modules |= dict.fromkeys(MAIN, self._writer(cls, identity, row.tag))
+        changed = {old: new for old, new in modules.items() if old != new}
+        data: bytes = decoding(partial(with_modules, changed), row.state)
+        return data
+
+    def _writer(self, cls: type, identity: bytes, tag: str) -> str:
+        """Return the module that stands for the script which has saved a row."""
+        marks = writer_marks(tag)
+        if is_of_script(name_in(identity)) and marks == owner_marks(tag):
+            return cls.__module__
+        if marks & self.of(cls).marks:
+            return cls.__module__
+        return next(iter(self._modules(marks)), "__main__")
+
+    # From a row to its class.
+
+    def _modules(self, marks: frozenset[str]) -> list[str]:
+        """Return the names that the file with these marks has in this program."""
+        if marks and self.indexed != len(sys.modules):
+            count = len(sys.modules)
+            names = [*sys.modules.copy(), *former_modules()]
+            self.by_mark = {mark: name for name in sorted(names) for mark in marks_of(name)}
+            self.indexed = count
+        found = [self.by_mark[mark] for mark in sorted(marks) if mark in self.by_mark]
+        return [module_name("__main__"), *found] if marks & marks_of(*self.script) else found
+
+    def class_of(self, name: str, marks: frozenset[str]) -> type | None:
+        """Return the loaded class to which a row with this name and these marks belongs."""
+        module, _, qualname = name.partition(":")
+        for one in (module, *self._modules(marks if module in MAIN else marks_of(module))):
+            with suppress(DecodeError, NotSendable):
+                cls = loaded(f"{one}:{qualname}")
+                if isinstance(cls, type) and self.of(cls).owns(name, marks):
+                    return cls
+        return None
+
+    def as_known_here(self, due: Due) -> Due:
+        """Return an alarm with the identity that its key has in this program."""
+        cls = self.class_of(name_in(due.identity), due.marks) if due.identity else None
+        if cls is None:
+            return due
+        return due._replace(identity=renamed(due.identity, self.of(cls).names[0]))
+
+    def child_of(self, due: Due) -> KeyedChild:
+        """Return the key of an alarm. Raises ``DecodeError``."""
+        child: KeyedChild = decode(due.identity)
+        if due.marks and not self.of(child[0]).owns(name_in(due.identity), due.marks):
+            raise DecodeError("it belongs to another script; give each horde a name of its own")
+        return child
+
+    # Queries, which a worker of the queue runs.
+
+    def rows_of(self, table: Table, identity: bytes) -> list[bytes]:
+        """Return the identities of a key's rows. Without its class only the own name counts."""
+        cls = self.class_of(name_in(identity), frozenset())
+        if cls is None:
+            return [identity] if table.load([identity]) != [None] else []
+        identities = self.identities(cls, identity)
+        return [*self.owned(cls, identities, table.load(identities))]
+
+    def remove(self, table: Table, identity: bytes) -> None:
+        """Delete the rows of a key, whatever they hold."""
+        for one in reversed(self.rows_of(table, identity)):
+            table.remove(one)
+
+    def keys(self, table: Table, cls: type, after: bytes | None, limit: int) -> list[bytes]:
+        """Return a page of the keys of a class, under its own name. It lists name after name."""
+        names = self.of(cls).names
+        first = names[0] if after is None else self._name_of_cursor(table, after)
+        cursor = None if after is None else renamed(after, first)
+        keys: list[bytes] = []
+        for name in names[names.index(first) if first in names else 0 :]:
+            size = limit if name == names[0] else min(limit, MAX_PAGE)
+            while len(keys) < limit and (page := table.keys(write((NAMED, name)), cursor, size)):
+                cursor = page[-1]
+                used = page if name == names[0] else self._used(table, cls, page)
+                keys += used[: limit - len(keys)]
+                if used:
+                    self._remember_cursor(keys[-1], name)
+            cursor = None
+        return keys
+
+    def _used(self, table: Table, cls: type, page: list[bytes]) -> list[bytes]:
+        """Return the keys that would load these rows."""
+        own = self.of(cls).names[0]
+        groups = [self.identities(cls, renamed(one, own)) for one in page]
+        return [
+            group[0]
+            for one, group, rows in zip(page, groups, table.find(groups), strict=True)
+            if next(iter(self.owned(cls, group, rows)), None) == one
+        ]
+
+    def _remember_cursor(self, identity: bytes, name: str) -> None:
+        self.cursors[identity] = name  # the caller may delete that row before the next page
+        if len(self.cursors) > MAX_CURSORS:
+            self.cursors.popitem(last=False)
+
+    def _name_of_cursor(self, table: Table, identity: bytes) -> str:
+        return self.cursors.get(identity) or name_in([*self.rows_of(table, identity), identity][0])
