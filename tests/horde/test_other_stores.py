@@ -54,7 +54,7 @@ def homes(s, node):
 def assert_apart(s):
     assert s.problems() == ["horde_other_store"] * 3
     assert homes(s, C) == {C}
-    assert homes(s, A) == {A, B}
+    assert homes(s, A) <= {A, B}
 
 
 def test_each_database_gets_only_the_keys_of_its_own_nodes(shop, databases, caplog):
@@ -64,6 +64,7 @@ def test_each_database_gets_only_the_keys_of_its_own_nodes(shop, databases, capl
     assert_apart(s)
     s.sim.wait(lambda: (databases[A].rows(), databases[C].rows()) == ([], sorted(KEYS)))
     assert "the same child may run on both" in errors(caplog)[0]
+    assert homes(s, A) == {A, B}
     s.sim.kill(C)
     s.sim.wait(lambda: not s.problems())
 

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from otpy.horde._children.shutdown import CONFIRM_TIMEOUT, RETURN_TIMEOUT, STATE_TIMEOUT, Shutdown
+from otpy.horde._members._machines.admission import Admission
 
 STOPPED, CHANGES = 100.0, 1
 
@@ -26,7 +27,7 @@ def time_left(hand_off, peers=(), informed=(), leaving=(), unanswered=(), lost_a
         unanswered=unanswered,
         away={ago: (None, STOPPED - ago) for ago in lost_ago},
     )
-    replica = SimpleNamespace(exchange=exchange)
+    replica = SimpleNamespace(exchange=exchange, admission=Admission())
     horde = SimpleNamespace(children=children, replica=replica)
     shutdown = Shutdown(horde)
     shutdown.time_left(STOPPED)

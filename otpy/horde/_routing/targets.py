@@ -246,7 +246,7 @@ class Targets:
 
     def is_barred(self, horde: str, pid: Pid) -> bool:
         """Return whether a process is on a node that must get no requests for a horde."""
-        server = self.barred.get(horde, {}).get(pid.node)
+        server = barred.get(pid.node) if (barred := self.barred.get(horde)) else None
         return server is not None and server.creation == pid.creation
 
     def other_hosts(self, node: Node, horde: str) -> list[str]:
