@@ -97,6 +97,11 @@ def test_an_unsaved_change_stays_on_its_side(shop, databases):
     s.sim.call(C, lambda: start(store=URL))
     s.sim.let_pass(2)
     databases[A].fault = None
+    s.sim.wait(lambda: s.problems().count("horde_other_store") == 3)
+    databases[A].fault = "away"
+    s.stop_node(B)
+    s.sim.let_pass(20)
+    databases[A].fault = None
     s.sim.let_pass(40)
     assert C not in dict(processes(s.sim)).values()
     assert (databases[A].rows(), databases[C].rows()) == (sorted(KEYS), [])
@@ -126,6 +131,7 @@ def test_nodes_share_a_database_that_none_can_write(shop, databases, caplog):
 
 def test_hordes_unite_when_their_databases_turn_out_to_be_one(shop, databases):
     s = shop(store=URL)
+    assert s.problems()
     databases[C]._connection = databases[A]._connection
     s.sim.let_pass(20)
     assert (s.problems(), homes(s, C)) == ([], {*NODES})
