@@ -5,7 +5,6 @@ does not run the horde, it answers ``("elsewhere", None)``.
 """
 
 from collections.abc import Callable
-from operator import methodcaller
 from typing import Any, NamedTuple
 
 from otpy import gen_server, process
@@ -19,6 +18,7 @@ from otpy.horde._hosting.listing import keys_here
 from otpy.horde._hosting.loop import loop_of
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
+from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
@@ -55,7 +55,7 @@ class Gateway(InternalServer[Errands]):
     def handle_call(self, request: Any, from_: From, state: Errands) -> Any:
         match as_request(request):
             case (str("locate"), str() as name, bytes() as identity, dead, start, learns, *_):
-                if (horde := _hosted(name)) is None:
+                if (horde := _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 owners = [*horde.directory.servers] if learns else None
                 _go_on(state, Errand(from_, Search(horde.pid, identity, dead, start), owners))
@@ -64,11 +64,13 @@ class Gateway(InternalServer[Errands]):
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))
             case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
-                if (horde := _hosted(name)) is None:
+                is_proof = arguments[:1] == [PROOF]
+                if (horde := _running(name) if is_proof else _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
-                process.spawn(_query, queue, methodcaller(method, *arguments), from_, green=True)
+                query = getattr(Table if is_proof else horde.storage.names, method)
+                process.spawn(_query, queue, query, arguments, from_, green=True)
             case _:
                 return super().handle_call(request, from_, state)
         return NoReply()
@@ -91,9 +93,14 @@ class Gateway(InternalServer[Errands]):
         return None
 
 
-def _hosted(name: str) -> Horde | None:
+def _running(name: str) -> Horde | None:
     horde = current().node.own(Hordes).table.get(name)
-    return horde if horde is not None and horde.takes_questions else None
+    return horde if horde is not None and horde.pid in horde.node.procs else None
+
+
+def _hosted(name: str, asker: From) -> Horde | None:
+    horde = _running(name)
+    return None if horde is None or horde.is_leaving or asker.pid.node in horde.barred else horde
 
 
 def _go_on(errands: Errands, errand: Errand) -> None:
@@ -106,8 +113,8 @@ def _go_on(errands: Errands, errand: Errand) -> None:
         reply(errand.router, search.answer)
 
 
-def _query(queue: TableQueue, query: Callable[[Table], Any], from_: From) -> None:
+def _query(queue: TableQueue, query: Callable[..., Any], arguments: list[Any], from_: From) -> None:
     try:
-        reply(from_, ("done", queue.query(query)))
+        reply(from_, ("done", queue.query(lambda table: query(table, *arguments))))
     except StoreError as error:
         reply(from_, ("failed", str(error)))
