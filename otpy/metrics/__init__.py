@@ -11,6 +11,9 @@ has at most 100 values, and further ones are added up as ``other``. The series a
 gone end after 5 minutes. ``otpy_child_restarts_total``, ``otpy_leader_changes_total`` and
 ``otpy_cron_runs_total`` start at 0, so that ``increase()`` sees the first event. A series of
 ``otpy_crashes_total`` begins with the first crash of its class.
+
+The keys of a horde are labelled by their class, never by the key. The histograms of a class begin
+with its first save or alarm.
 """
 
 import asyncio

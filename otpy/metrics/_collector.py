@@ -15,11 +15,12 @@ from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.terms.errors import NodeError
 from otpy.terms.names import Global
-from otpy.terms.plain import name_text, reason_text
+from otpy.terms.plain import class_name, name_text, reason_text
 
 LOG = logger("otpy.metrics")
 GONE_PEER_TIME = 300.0  # seconds for which the series of a peer stay after its session has ended
 DELAY_BUCKETS = (0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0, 3600.0)  # seconds
+SAVE_BUCKETS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)  # seconds
 KINDS = ("thread", "green", "async")
 CHANGES = (
     "elected",
@@ -73,6 +74,18 @@ METRICS = {
     ),
     "otpy_child_moves_total": Metric(
         "counter", "Children of a horde that have changed the node", ("supervisor", "reason")
+    ),
+    "otpy_key_save_seconds": Metric(
+        "histogram",
+        "Time of an attempt to save a key, with the wait for its turn",
+        ("class",),
+        SAVE_BUCKETS,
+    ),
+    "otpy_key_alarm_late_seconds": Metric(
+        "histogram",
+        "Delay between the planned and the real start of an alarm's attempt",
+        ("class",),
+        DELAY_BUCKETS,
     ),
     "otpy_leader": Metric(
         "gauge", "1 if a process of this node leads, 0 if it is a candidate", ("election",)
@@ -157,6 +170,10 @@ class Metrics:
             self._add("otpy_messages_lost_total", reason, by=0)
         for event in (*COUNTED, *self._special):
             node.events.attach("otpy.metrics", event, self._count, often=False)
+        node.counts.on_time.append(self._key_timed)
+
+    def _key_timed(self, what: str, cls: type, seconds: float) -> None:
+        self.series[f"otpy_key_{what}_seconds"].observe(class_name(cls), value=max(0.0, seconds))
 
     def _add(self, name: str, *labels: str | None, by: float = 1) -> None:
         self.series[name].add(*labels, by=by)
@@ -181,7 +198,8 @@ class Metrics:
 
     def _child_started(self, data: Data) -> None:
         supervisor, child = data["supervisor"], data["child"]
-        if type(child) is not str:  # a number or tuple may come from data
+        is_key = (supervisor, str(data["class"])) in self.node.counts.key_classes
+        if is_key or type(child) is not str:  # a number or tuple may come from data
             child = data["class"]
         self._add("otpy_child_restarts_total", supervisor, child, by=data["restart"])
         self._add("otpy_supervisor_gave_up_total", supervisor, by=0)

@@ -24,13 +24,13 @@ from otpy.runtime.mailbox import commonest
 from otpy.runtime.offload import wait_until
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Call, Overflowed, Process, System, failed_call
-from otpy.runtime.reports import called, initial_call, name_of, note_crash
+from otpy.runtime.reports import called, class_of, initial_call, name_of, note_crash
 from otpy.runtime.threads import NOTHING, LockedProcess
 from otpy.terms._overflow import admission
 from otpy.terms.errors import BadArgument, Busy
 from otpy.terms.handover import unhandled
 from otpy.terms.messages import NOTICES
-from otpy.terms.plain import name_text
+from otpy.terms.plain import class_name, name_text
 from otpy.terms.reasons import MAILBOX_FULL, NOPROC
 from otpy.terms.signals import ReplySignal, Signal
 from otpy.terms.texts import shown
@@ -358,6 +358,8 @@ class Limit:
             if lost == before:
                 self._lost = 0
         subject = name_text(name_of(proc)) or initial_call(proc) or "a process"
+        if proc.name is None and hasattr(proc.server, "key_text"):  # a subject labels a metric
+            subject = class_name(class_of(proc))
         problem = Problem(proc.node, LOG, MAILBOX_FULL, subject, outlives=True)
         verb = "dropped" if self.overflow == "drop_oldest" else "refused"
         mailbox = f"The mailbox of {described(proc)}"

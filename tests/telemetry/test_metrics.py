@@ -128,7 +128,7 @@ def test_met_02_names_have_the_prefix_and_their_kind_shows():
     for name, metric in metrics.METRICS.items():
         assert re.fullmatch(r"otpy_[a-z_]+", name)
         assert name.endswith("_total") == (metric.kind == "counter")
-        assert (name == "otpy_cron_late_seconds") == (metric.kind == "histogram")
+        assert name.endswith(("_late_seconds", "_save_seconds")) == (metric.kind == "histogram")
 
 
 def test_met_02_the_table_of_events_names_these_metrics():

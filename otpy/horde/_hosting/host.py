@@ -44,6 +44,7 @@ from otpy.runtime._current import current
 from otpy.terms.errors import ReceiveTimeout, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
 from otpy.terms.reasons import KILL, SHUTDOWN
 from otpy.terms.values import same
 
@@ -85,6 +86,7 @@ class KeyHost:
         known = self.classes.get(child[0])
         if known is None:
             known = self.classes[child[0]] = KeyClass.of(self.horde.name, child[0])
+            self.node.counts.key_classes.add((self.horde.name, class_name(child[0])))
         return known
 
     def inspected(self) -> Iterator[Child]:

@@ -469,6 +469,9 @@ class SavedKeyLoop(KeyLoop):
     def _ring(self, attempt: Attempt) -> Any:
         if not self.life.ring(attempt):
             return None
+        if attempt.due is not None:
+            node = self.proc.node
+            node.counts.time("alarm_late", self.child[0], node.clock.wall() - attempt.due)
         outcome = self._run(lambda _, state: self.module.handle_alarm(state), None, Ringing())
         return self._then(outcome, self._save)
 

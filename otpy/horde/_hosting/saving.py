@@ -99,6 +99,7 @@ class Saving:
         life = self.life
         storage = self.storage
         others_saved_at = storage.callback_saved_at
+        began = storage.now()
         try:
             self.store.save(snapshot, live)
         except Rejected as error:
@@ -118,6 +119,7 @@ class Saving:
             life.drop_changes()
             raise
         finally:
+            storage.counts.time("save", self.child[0], storage.now() - began)
             if self.store.doubt is not None:
                 self._pass_on_doubt()
         storage.saved_at = storage.now()

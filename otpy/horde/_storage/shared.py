@@ -22,6 +22,7 @@ class Storage:
         self, server: Process, liveness: Liveness, table: Table | None, concurrency: int
     ) -> None:
         self.liveness = liveness
+        self.counts = server.node.counts
         self.now = server.node.clock.now
         self.queue = None if table is None else TableQueue(server, table, concurrency)
         self.turns = Turns(concurrency, self.now)
