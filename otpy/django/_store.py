@@ -23,7 +23,9 @@ class DatabaseStore:
 
     def _otpy_table(self, horde: str) -> Table:
         if is_testing():
-            return _TableOfTest(horde, self._of_test, 1)
+            table = _TableOfTest(horde, self._of_test, 1)
+            table.risks = None  # the database of a test need not survive a crash
+            return table
         return Table(horde, lambda: _dialect(address_of(self.using)))
 
     def _of_test(self) -> Dialect:

@@ -95,7 +95,8 @@ def test_a_deploy_to_changed_classes_and_back_loses_nothing_and_fails_no_call(dr
     d.roll_back()
     d.settle()
     count(d, clients).check()
-    assert not [one for one in d.notices() if "the horde carts" in one.text]
+    texts = [one.text for one in d.notices() if "fsync = off" not in one.text]
+    assert not [text for text in texts if "the horde carts" in text]
 
 
 @in_each_store("callbacks")

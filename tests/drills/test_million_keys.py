@@ -27,7 +27,7 @@ pytestmark = [
 ]
 COPY = """COPY otpy_keys (id, horde_id, identity, key_text, state, horde, class_name, tag, saved_at,
 failures) FROM STDIN"""
-HARMLESS = re.compile(r"^ |WARNING.*(holds the scheduler|requests wait for)")
+HARMLESS = re.compile(r"^ |WARNING.*(holds the scheduler|requests wait for|fsync = off)")
 GROWTH = 1.25  # the most memory of a node, as a multiple of that before the deploy
 
 

@@ -67,6 +67,7 @@ class Dialect(ABC):
     columns: str  # the query for the names and defaults of the table's columns
     comment: str  # the query for a text that contains the table's comment
     alarm = "alarm"  # the expression for the alarm as text, in ISO 8601
+    saved_at = "saved_at"  # the same for the time of the last save
     after_cursor = "(alarm, id) > (:alarm, :id)"
     by_alarm = ""  # the hint to read a range of the index of alarms
     zone = ""  # the suffix of a time in UTC
@@ -87,6 +88,10 @@ class Dialect(ABC):
     @abstractmethod
     def commented(self, comment: str) -> str:
         """Return the statements that create the table with a comment."""
+
+    def risks(self) -> list[str]:
+        """Return the settings with which the database may lose or refuse a save, with remedies."""
+        return []
 
     def creation(self) -> str | None:
         """Return what tells this table from an earlier one, or None if it has no such comment."""
@@ -129,6 +134,7 @@ class Postgres(Dialect):
     WHERE attrelid = to_regclass('otpy_keys') AND attnum > 0"""
     comment = "SELECT obj_description(to_regclass('otpy_keys'), 'pg_class')"
     alarm = "to_json(alarm) #>> '{}'"
+    saved_at = "to_json(saved_at) #>> '{}'"
     zone = "+00"
     # With outdated statistics, the planner would read the whole table for each batch.
     BEGIN = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL timezone = 'UTC';
@@ -150,6 +156,9 @@ class Postgres(Dialect):
     CONTENDED = ("55P03", "40P01")  # the SQLSTATEs of a lock's timeout and of a deadlock
     # The classes of SQLSTATE that no single row causes. A trigger may raise any other.
     GENERAL = ("08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX")
+    SWITCHED_OFF = """SELECT name FROM pg_settings
+    WHERE name IN ('fsync', 'synchronous_commit') AND setting = 'off'"""
+    PERSISTENCE = "SELECT relpersistence FROM pg_class WHERE oid = to_regclass('otpy_keys')"
 
     def __init__(self, url: object) -> None:
         self._database = postgres.database_of(url)
@@ -160,6 +169,15 @@ class Postgres(Dialect):
     def check(self, may_create: bool) -> None:
         super().check(may_create)
         self.has_unicode = self.ask("SHOW server_encoding") == [("UTF8",)]
+
+    def risks(self) -> list[str]:
+        risks = [
+            f"with {name} = off a crash may undo commits; set it to on"
+            for (name,) in self.ask(self.SWITCHED_OFF)
+        ]
+        if self.ask(self.PERSISTENCE) == [("u",)]:
+            risks.append("a crash empties an unlogged table; run ALTER TABLE otpy_keys SET LOGGED")
+        return risks
 
     def ask(self, sql: str, **values: Any) -> Rows:
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
@@ -194,6 +212,7 @@ class MySQL(Dialect):
     comment = """SELECT table_comment FROM information_schema.tables
     WHERE table_schema = DATABASE() AND table_name = 'otpy_keys'"""
     alarm = "CAST(alarm AS CHAR)"
+    saved_at = "CAST(saved_at AS CHAR)"
     after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"  # only this uses the index
     by_alarm = "FORCE INDEX (otpy_keys_alarm)"
     BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # this level locks no gaps
@@ -207,9 +226,39 @@ class MySQL(Dialect):
     DUPLICATE = 1062
     CONTENDED = (1205, 1213)
     REFUSED = (1366, 1644, 3819)
+    PACKET = 16 * 2**20  # bytes that the largest batch needs
+    PACKET_MARGIN = 16  # bytes of a packet beside the statements
 
     def __init__(self, url: object) -> None:
         self._primary = mysql.primary_of(url)
+        self._packet = self.PACKET  # the server's ``max_allowed_packet``
+
+    def check(self, may_create: bool) -> None:
+        super().check(may_create)
+        self._packet = self.ask("SELECT @@max_allowed_packet")[0][0]
+
+    def risks(self) -> list[str]:
+        risks = self._primary.risks(time.monotonic() + TIMEOUT)
+        if self._packet < self.PACKET:
+            risks.append(self._small_packet())
+        return risks
+
+    def _small_packet(self) -> str:
+        return (
+            f"with max_allowed_packet = {self._packet} a state may be too large to save from half "
+            "that size on; set it to 16M or more"
+        )
+
+    def _check_size(self, message: str) -> None:
+        """Roll back a write for which the server would drop the connection, again and again."""
+        if self._packet >= self.PACKET:
+            return
+        if len(message.encode(errors="surrogateescape")) + self.PACKET_MARGIN <= self._packet:
+            return
+        undo = "ROLLBACK; SET wait_timeout = DEFAULT"
+        if self.ask(f"{undo}; SELECT @@global.max_allowed_packet")[0][0] > self._packet:
+            raise StoreError("max_allowed_packet has grown, which needs a new connection")
+        raise RowRefused(self._small_packet())
 
     def commented(self, comment: str) -> str:
         return f"{self.schema} COMMENT '{comment}'"
@@ -235,10 +284,10 @@ class MySQL(Dialect):
         connection = self._primary.dialer.connection  # a new one would not be in the transaction
         assert connection is not None
         statements = [connection.bound(_for_driver(one.statement()), one._asdict()) for one in free]
+        message = ";".join([*statements, "COMMIT; SET wait_timeout = DEFAULT"])
+        self._check_size(message)
         try:
-            results = connection.ask(
-                ";".join([*statements, "COMMIT; SET wait_timeout = DEFAULT"]), until
-            )
+            results = connection.ask(message, until)
         except Error as error:
             code = error.args[0]
             failure = self._primary.error(error)

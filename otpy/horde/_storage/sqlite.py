@@ -55,6 +55,10 @@ class Sqlite(SqliteFile, Dialect):
 class Memory(SqliteMemory, Sqlite):
     """A database in memory that somebody else keeps open, as Django does in tests."""
 
+    def risks(self) -> list[str]:
+        is_in_memory = "mode=memory" in self.path or self.path.startswith("file::memory:")
+        return ["it is in memory; give it a file"] if is_in_memory else []
+
 
 class Twin(Memory):
     """The database of a simulation. No request yields, so all nodes can share one connection."""

@@ -20,6 +20,7 @@ from otpy._stores import address, mysql, postgres
 from otpy._stores.tables import report_vanished
 from otpy.distribution.codec import encode_key
 from otpy.horde._key_values import MAX_TEXT, KeyedChild, key_text
+from otpy.horde._storage.risks import Risks
 from otpy.horde._storage.sql import (
     FORMAT,
     TIMEOUT,
@@ -73,6 +74,7 @@ class Table:
         self.horde = horde
         self._new_dialect = dialect
         self.connections = connections
+        self.risks: Risks | None = Risks(horde)
         self._dialect: Dialect | None = None
         self._horde_id = _digest(horde.encode(errors="surrogatepass"), 16)
         # Where this object or a copy has found the table, with its ``Dialect.creation``.
@@ -97,6 +99,8 @@ class Table:
             if self._dialect is None:
                 self._dialect = self._new_dialect()
                 self._dialect.check(may_create=self._dialect.path not in self._seen)
+                if self.risks is not None:
+                    self.risks.check(self._dialect)
                 self._compare(self._dialect)
             elif time.monotonic() - self._compared_at >= COMPARE_INTERVAL:
                 self._compare(self._dialect)
