@@ -230,6 +230,10 @@ class GenServer(CallbackModule, Generic[S]):
         ``why`` is "normal" for ``sys.get_status`` and "terminate" for a crash report. ``status``
         has the keys state and log; for a crash also message and reason. A key that is missing from
         the result keeps its value.
+
+        To show the stored state of a horde's key, the tools call this on an instance whose
+        ``__init__`` and ``init`` have not run. They hide that state if this raises, or if the class
+        also has ``hand_off``.
         """
         return status
 

@@ -335,9 +335,9 @@ MODULES = [
     (suites, "ElectionSuite LedgerSuite StoreServer"),
     (
         horde,
-        "DynamicSupervisor Horde Registry "
+        "DynamicSupervisor Horde Registry StoredKey "
         "call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
-        "set_alarm stop stored_keys",
+        "set_alarm stop stored_keys stored_states",
     ),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (
@@ -373,7 +373,8 @@ MODULES = [
     ),
     (
         aio.horde,
-        "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys",
+        "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys "
+        "stored_states",
     ),
     (aio.beam, "global_ pg"),
     (
@@ -666,7 +667,8 @@ def test_what_waits_is_seen() -> None:
 def test_whatever_waits_can_be_awaited_under_the_same_path_in_aio(path: str) -> None:
     value = operator.attrgetter(path_in_aio(path))(aio)
     # That of a stream is an iterator for ``async for``.
-    assert inspect.iscoroutinefunction(value) or "async_stream" in path
+    is_iterator = "async_stream" in path or path == "horde.stored_states"
+    assert inspect.iscoroutinefunction(value) or is_iterator
 
 
 # These wait only in a horde with keys, and released programs call them in coroutines.

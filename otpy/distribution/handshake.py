@@ -39,6 +39,7 @@ T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
 WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
 DIGESTS = "digests"  # it reads the frames N, S and L
+BROWSES = "browses"  # its hordes answer the queries of ``horde/_storage/browsing.py``
 SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_routing/_machines/directory.py``
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
@@ -48,6 +49,7 @@ UNDERSTOOD = (
     DRAINS,
     DIGESTS,
     LIMITS,
+    BROWSES,
     SHARDS,
     WHOLE_VALUES,
     IDLE_CALLS,

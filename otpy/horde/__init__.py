@@ -57,7 +57,9 @@ Limits of ``load_state`` and ``save_state``:
 
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._key_alarms import get_alarm, set_alarm
-from otpy.horde._keys import call, cast, delete, stop, stored_keys
+from otpy.horde._keys import call, cast, delete, stop
+from otpy.horde._storage.stored_key import StoredKey
+from otpy.horde._stored_keys import stored_keys, stored_states
 from otpy.horde.dynamic_supervisor import DynamicSupervisor, child_spec, handed_over
 from otpy.horde.election import Horde
 from otpy.horde.registry import Registry
@@ -66,6 +68,7 @@ __all__ = [
     "DynamicSupervisor",
     "Horde",
     "Registry",
+    "StoredKey",
     "call",
     "cast",
     "child_spec",
@@ -77,5 +80,6 @@ __all__ = [
     "set_alarm",
     "stop",
     "stored_keys",
+    "stored_states",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

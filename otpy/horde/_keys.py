@@ -1,27 +1,25 @@
-"""A process for each key: ``horde.call``, ``cast``, ``stop``, ``delete`` and ``stored_keys``."""
+"""A process for each key: ``horde.call``, ``cast``, ``stop`` and ``delete``."""
 
 from contextlib import suppress
-from math import inf
 from typing import Any, TypeVar, overload
 
 from otpy import gen_server
 from otpy.behaviours._handover import call_once, call_waiting
 from otpy.behaviours._requests import Request, Untyped
-from otpy.distribution.codec import decode, encode
+from otpy.distribution.codec import encode
 from otpy.horde._children.member import Name
 from otpy.horde._hosting.horde import find
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity
 from otpy.horde._routing._machines.routes import Key
-from otpy.horde._routing.addresses import GATEWAY, possible_hosts
 from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
 from otpy.horde._routing.router import router
+from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._routing.targets import Targets
 from otpy.horde._storage.turns import LENDABLE_TURN, lending
 from otpy.runtime._current import THREAD, current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
-from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import (
     BadArgument,
@@ -29,19 +27,16 @@ from otpy.terms.errors import (
     ChildError,
     NotHandled,
     StartError,
-    StoreError,
     maybe_handled,
     with_request,
 )
-from otpy.terms.names import At, local_key
+from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import NOPROC, NORMAL, is_word
-from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_whole
+from otpy.terms.reasons import NORMAL
+from otpy.terms.values import Seconds, in_seconds
 
 R = TypeVar("R")
 TIMEOUT = 30.0  # seconds; longer than the takeover of a node's children, also with a quorum
-HOST_PAUSE = 0.2  # seconds between two searches for a node that has the store
 DELETE_ATTEMPTS = 2  # processes that may crash before a row is removed without one
 Timeout = Seconds | None
 
@@ -170,7 +165,7 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     """
     me = current_for_blocking("horde.delete")
     request = new_request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
-    _check_stored("delete", child[0])
+    check_stored("delete", child[0])
     if isinstance(me.server, SavedKeyLoop) and _is_process_of(me, request.key):
         if me.server.life.ending is not None:
             raise BadArgument("horde.delete comes too late in terminate: the last save is over")
@@ -182,7 +177,7 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
                 return
     gen_server.call(router(me.node), ("discard", request.key), None)
     with suppress(BadArgument):  # the horde has no store, so the key has no row
-        _ask_table(me, horde, request.left(), "remove", request.key[1])
+        ask_table(me, horde, request.left(), "remove", request.key[1])
     with suppress(StartError, ChildError):
         _has_deleted(request)  # a process may have loaded the row, or wait for its restart
 
@@ -195,31 +190,6 @@ def _has_deleted(request: KeyRequest) -> bool:
     except KeyCrashed:
         return False
     return True
-
-
-def stored_keys(
-    horde: Name,
-    cls: type[gen_server.GenServer[Any]],
-    *,
-    after: KeyedChild | None = None,
-    limit: int = 100,
-    timeout: Timeout = TIMEOUT,
-) -> list[KeyedChild]:
-    """Return up to ``limit`` keys of a class that the horde's ``store`` has, as ``(class, key)``.
-
-    For the next page, pass the last one as ``after``. An empty list is the end. The order is
-    stable, but not that of the keys. No process starts, and this node need not run the horde.
-
-    Raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
-    """
-    me = current_for_blocking("horde.stored_keys")
-    timeout = check_timeout(timeout)
-    checked_key(me, horde, (cls, None))
-    _check_stored("stored_keys", cls)
-    if not is_whole(limit, 1):
-        raise BadArgument(f"limit={shown(limit)}; expected an int above 0")
-    last = None if after is None else identity(after)
-    return [*map(decode, _ask_table(me, horde, timeout, "keys", cls, last, limit))]
 
 
 def new_request(
@@ -251,34 +221,9 @@ def _is_process_of(me: Process, key: Key) -> bool:
     return isinstance(loop, KeyLoop) and (loop.horde.name, loop.local.identity) == key
 
 
-def _check_stored(function: str, cls: type) -> None:
+def check_stored(function: str, cls: type) -> None:
+    """Raise ``BadArgument`` for a class that does not use the horde's table."""
     if has_callbacks(cls):
         raise BadArgument(
             f"horde.{function}: {cls.__qualname__} has save_state, so otpy does not know its table"
         )
-
-
-def _ask_table(me: Process, horde: Name, timeout: float | None, *query: Any) -> Any:
-    """Return the result of a method of the table, from the first node that has the store."""
-    name = local_key(horde)
-    now = me.node.clock.now
-    until = now() + (inf if timeout is None else timeout)
-    why = "no connected node runs it"
-    while now() < until:
-        words: list[str] = []
-        for node in (me.node.name, *possible_hosts(me.node)):
-            try:
-                left = max(0.0, until - now())
-                word, value = gen_server.call(At(GATEWAY, node), ("table", name, *query), left)
-            except CallExit as error:
-                why = why if is_word(error.reason, NOPROC) else str(error)
-                continue
-            if word == "done":
-                return value
-            if word == "failed":
-                raise StoreError(value)
-            words.append(word)
-        if "no_store" in words:
-            raise BadArgument(f"the horde {name} has no store=")
-        wait_until(me, lambda _: None, min(until, now() + HOST_PAUSE))
-    raise StoreError(f"the store of the horde {name} was not reached: {why}")

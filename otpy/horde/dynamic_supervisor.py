@@ -50,6 +50,7 @@ from otpy.horde._hosting.server import HordeServer
 from otpy.horde._routing.addresses import GATEWAY, start_on_demand
 from otpy.horde._storage.table import table_at
 from otpy.horde._storage.turns import STORE_CONCURRENCY
+from otpy.horde._tools.questions import add_questions
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
@@ -259,6 +260,8 @@ def start_link(
         recover_keys=recover_keys,
     )
     start_on_demand(me.node, GATEWAY, Gateway)
+    if store is not None:
+        add_questions(me.node)
     return gen_server.start_link(HordeServer, (options, key_options), name=name)
 
 

@@ -5,13 +5,14 @@
 | ``b.40``, ``b@10.0.0.2.40``     | the process with this number, alive or dead    |
 | ``orders``, ``shop:Orders``     | the process with this name, local or global,   |
 |                                 | or the owner of the table with this name       |
-| ``ann``                         | all processes with this key                    |
+| ``ann``, ``'7'``                | all processes with this key                    |
 | ``Orders``, ``shop.Orders``     | all processes of this class                    |
 """
 
 from collections.abc import Callable
 from typing import Any
 
+from otpy.inspection._key_labels import key_from, label_of, label_of_process
 from otpy.inspection.rows import in_parts, living, process_class_text
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -37,14 +38,19 @@ def find(node: Node, text: str) -> list[Process]:
         return [named]
     known: dict[int, bool] = {}  # by class, because many processes have the same one
     found: list[Process] = []
+    key = key_from(text)
     for part in in_parts(living(node), PROCESSES_AT_ONCE):
         for proc in part:
             if number is not None:
                 if proc.pid.number == number:
                     return [proc]
                 continue
-            if key_of(proc) == text or is_of_class(
-                proc, known, lambda name: name == text or name.endswith(f".{text}")
+            own = key_of(proc)
+            is_quoted = own == key and label_of_process(proc) == label_of(key)
+            if (
+                own == text
+                or is_quoted
+                or is_of_class(proc, known, lambda name: name == text or name.endswith(f".{text}"))
             ):
                 found.append(proc)
     return found[:MAX_MATCHES]

@@ -161,6 +161,16 @@ def restarts(node: Node, proc: Process) -> int:
     return 0 if child is None else child.starts - 1
 
 
+def about_key(proc: Process) -> dict[str, Any]:
+    """Return the ``key`` of a process that has one, and the label that tells 7 from "7"."""
+    key = key_of(proc)
+    if key is None:
+        return {}
+    from otpy.inspection._key_labels import label_of_process  # most nodes never need ``ast``
+
+    return {"key": key, "key_label": label_of_process(proc) or key}
+
+
 def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
     """Return the row of a process. Without an ``interval`` its rates are None."""
     busy = rate = change = None
@@ -169,8 +179,8 @@ def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
         busy = None if activity.busy is None else min(1.0, activity.busy / interval.seconds)
         rate = activity.handled / interval.seconds
         change = activity.change
-    did, key = work(node, proc), key_of(proc)
-    return ({} if key is None else {"key": key}) | {
+    did = work(node, proc)
+    return about_key(proc) | {
         "pid": pid_text(proc.pid),
         "name": name_text(name_of(proc)),
         "class": process_class_text(proc),

@@ -9,7 +9,15 @@ from typing import Any
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child, Restarts
 from otpy.inspection.finding import PROCESSES_AT_ONCE, find
-from otpy.inspection.rows import in_parts, is_idle, living, os_process, process_class_text, work
+from otpy.inspection.rows import (
+    about_key,
+    in_parts,
+    is_idle,
+    living,
+    os_process,
+    process_class_text,
+    work,
+)
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -91,8 +99,7 @@ def _item(
         "queued": queue_length(proc),
         **os_process(proc),
     }
-    if (key := key_of(proc)) is not None:
-        item["key"] = key
+    item |= about_key(proc)
     if supervises(proc):
         item["kind"] = "supervisor"
         state: Any = getattr(proc.server, "state", None)

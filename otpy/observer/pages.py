@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from otpy.inspection._stored import merged_stored
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
 from otpy.observer.cron_page import cron
@@ -126,22 +127,31 @@ def _failed(answers: Iterable[Data]) -> list[Data]:
 
 
 def process(poller: ClusterPoller, query: Query, first: bool) -> Data:
-    """Return all about the process that ``of`` stands for, or the rows of those that fit."""
+    """Return the process that ``of`` stands for, or the rows of several, and its stored keys."""
     text = query.get("of", "").strip()
     if not text:
-        return {"text": "", "found": [], "process": None, "failed": []}
+        return {"text": "", "found": [], "process": None, "stored": merged_stored([]), "failed": []}
     place = text.rpartition(".")[0]
     present = poller.present()
     nodes = [name for name in present if place in (name, short_node(name))] or present
     # A server that is stuck gets a message with each question for its state, so it gets few.
     states = begin(partial(poller.ask, "process", nodes, costly=True, text=text, rates=False))
+    keys = begin(partial(poller.ask, "stored_key", costly=True, text=text))
     answers = poller.ask("process", nodes, text=text, rates=not first, state=False)
     found = [{**row, "node": one["node"]} for one in answers for row in one.get("found", ())]
     known = [one for one in answers if one.get("process") and (one["found"] or not found)]
     one = None
     if known and len(found) < 2:
         one = _with_state(max(known, key=_latest), states.result())
-    return {"text": text, "found": found, "process": one, "failed": _failed(answers)}
+    may_be_key = one is None or "key" in one or not one["alive"]
+    stored = merged_stored(keys.result() if may_be_key else [], one)
+    return {
+        "text": text,
+        "found": found,
+        "process": one,
+        "stored": stored,
+        "failed": _failed(answers),
+    }
 
 
 def _latest(answer: Data) -> float:

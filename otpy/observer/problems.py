@@ -14,6 +14,7 @@ from otpy.runtime.problems import NUMBER
 
 Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # items
+MANY_CRASHES = 3  # in an hour; fewer are only worth knowing
 
 
 def list_problems(
@@ -30,6 +31,7 @@ def list_problems(
         *_disputed((one for one in names if one["name"] not in twice), hangs(rows, silent)),
         *_problems(rows),
         *_warnings(rows),
+        *_crashes(rows),
     ]
     return [*found, *_changing(rows)][:MAX_SHOWN_ITEMS]
 
@@ -133,6 +135,16 @@ def _warnings(rows: list[Item]) -> Iterator[Item]:
                 link = _link("process", f"Inspect {short_pid(pid)}", of=pid)
             place = "" if about == node else f"on {node}"
             yield _item(about, f"{place}: {one['text']}.".strip(), link=link)
+
+
+def _crashes(rows: list[Item]) -> Iterator[Item]:
+    """Yield the recent crashes, because those of keys and tasks make no loop of restarts."""
+    crashed = [row for row in rows if row["silent_since"] is None and row.get("crashes_last_hour")]
+    if total := sum(row["crashes_last_hour"] for row in crashed):
+        nodes = listed([short_node(row["node"]) for row in crashed])
+        about = f"{number(total)} {'process' if total == 1 else 'processes'}"
+        link = _link("events", "See why", event="process_crashed")
+        yield _item(about, f"crashed on {nodes} in the last hour.", total < MANY_CRASHES, link)
 
 
 def _changing(rows: list[Item]) -> Iterator[Item]:

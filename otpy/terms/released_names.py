@@ -361,6 +361,7 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ("otpy.ra._applier", "otpy.ra._applier_messages", "AuxCommand"),
     ("otpy.ra._applier", "otpy.ra._effects", "MachineEvent"),
     ("otpy.horde._key_loop", "otpy.horde._hosting.start", "start_key"),
+    ("otpy.horde._keys", "otpy.horde._stored_keys", "stored_keys"),
     ("otpy.runtime.belongings", "otpy.runtime.resources", "controlling_process disown own"),
     ("otpy.runtime.dictionary", "otpy.process", "delete get get_keys put"),
     ("otpy.runtime.info", "otpy.process", "alive info list_"),

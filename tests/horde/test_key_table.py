@@ -1,5 +1,6 @@
 """The table of keys, in each database."""
 
+import re
 import sqlite3
 import sys
 import threading
@@ -12,8 +13,10 @@ from uuid import UUID
 
 import pytest
 
-from otpy import GenServer, formerly
+from otpy import GenServer, formerly, horde
+from otpy.distribution.codec import encode_stored
 from otpy.horde._key_values import identity
+from otpy.horde._storage import browsing
 from otpy.horde._storage.sql import MySQL, Postgres
 from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.simulation.cluster import ClusterSimulation
@@ -128,6 +131,61 @@ def db(request, tmp_path):
 @pytest.fixture
 def table(db):
     return db.table()
+
+
+def test_stored_states_has_each_key_of_a_class_once(db, table, start_supervised):
+    table.write([put(key, state=encode_stored([key]), alarm=4e9) for key in range(150)])
+    table.write([put(7, cls=Other), put((UUID(int=7), "7", 2**70), cls=Other)])
+    db.table("others").write([put(7), put(200)])
+    start_supervised(horde.child_spec(name="carts", store=db.url))
+    found = sorted(horde.stored_states("carts", Cart), key=lambda one: one.key)
+    assert [one.state for one in found] == [[key] for key in range(150)]
+    assert (found[0].alarm.timestamp(), found[0].failures) == (4e9, 0)
+    assert found[0].saved_at.timestamp() == pytest.approx(time.time(), abs=600)
+    assert horde.dynamic_supervisor.which_children("carts") == []
+    assert browsing.count(table, *browsing.prefixes(table, Other)) == 2
+    assert [browsing.Columns(*row).state for row in browsing.first_rows(table)] == [b"", b""]
+    assert len(browsing.rows_of_keys(table, [7, "7", (UUID(int=7), "7", 2**70)])) == 3
+
+
+def test_a_page_has_only_one_large_state(table):
+    table.write([put(key, state=bytes(browsing.PAGE_BYTES)) for key in range(2)])
+    cursor = None
+    for expected in (1, 1, 0):
+        rows, cursor = browsing.page(table, *browsing.prefixes(table, Cart), cursor, True)
+        assert len(rows) == expected
+    assert cursor is None
+
+
+@only("postgres")
+def test_postgres_warns_once_of_each_way_to_lose_commits(db, table, caplog):
+    table.load([])
+    assert re.findall(r"unsafe: with (\w+)", caplog.text) == ["fsync"]
+    caplog.clear()
+    db.sql("ALTER TABLE otpy_keys SET UNLOGGED")
+    lazy = db.table(url=db.server.url(database="postgres", options="-csynchronous_commit%3Doff"))
+    for one in (lazy, db.closed_later(lazy.again())):
+        one.load([])
+    assert caplog.text.count("synchronous_commit = off") == caplog.text.count("SET LOGGED") == 1
+
+
+@only("mariadb", "mysql")
+def test_mysql_warns_of_its_settings_and_a_small_packet_fails_only_large_rows(db, table, caplog):
+    settings = "SET GLOBAL max_allowed_packet = {}, GLOBAL innodb_flush_log_at_trx_commit = {}"
+    (before,) = db.sql("SELECT @@max_allowed_packet, @@innodb_flush_log_at_trx_commit")
+    large = put("large", state=bytes(2**20))
+    db.sql(settings.format(2**20, 0))
+    try:
+        *others, refusal = table.write([*(put(n, state=bytes(400_000)) for n in range(3)), large])
+    finally:
+        db.sql(settings.format(*before))
+    assert kinds([*others, refusal]) == [True, True, True, RowRefused]
+    assert "max_allowed_packet = 1048576" in str(refusal)
+    for text in ("max_allowed_packet = 1048576", "innodb_flush_log_at_trx_commit = 0"):
+        assert caplog.text.count(text) == 1
+    with pytest.raises(StoreError, match="has grown"):
+        table.write([large])
+    assert table.write([large]) == [True]
 
 
 def test_a_write_changes_only_a_row_with_the_expected_tag(table):

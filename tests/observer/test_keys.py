@@ -1,6 +1,9 @@
 """The pages show the children of a horde with their keys."""
 
-from otpy import GenServer, Reply, horde
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from otpy import GenServer, MaybeHandled, Reply, horde
 
 
 class Room(GenServer, green=True):
@@ -19,3 +22,47 @@ def test_the_tree_and_the_processes_show_keys(page, observe, cluster):
     page.wait_text("Room garden")
     page.click("Processes", "nav")
     page.wait("[...document.querySelectorAll('table b')].some((b) => b.innerText === 'garden')")
+
+
+class Trial(GenServer, green=True):
+    def handle_call(self, plan, from_, state):
+        horde.set_alarm(datetime(2077, 6, 15, 12, tzinfo=UTC))
+        return Reply(None, {"plan": plan.lower(), "token": "hunter2"})
+
+    def handle_alarm(self, state):
+        pass
+
+
+def fill():
+    horde.call("trials", (Trial, 7), "running")
+    horde.call("trials", (Trial, "7"), "<b>idle</b>")
+    horde.stop("trials", (Trial, "7"))
+    for _ in range(4):
+        with suppress(MaybeHandled):
+            horde.call("trials", (Trial, "crashes"), None)
+
+
+def test_the_search_shows_stored_keys(page, observe, cluster, tmp_path):
+    def search(text):
+        page.press("/")
+        page.send("Input.insertText", text=text)
+        page.press("Enter", "\r")
+
+    nodes = cluster(2, modules=[__name__])
+    nodes.start_all([horde.child_spec(name="trials", store=f"sqlite:///{tmp_path}/keys.db")])
+    nodes.call("a", fill)
+    page.look()
+    page.open(observe(nodes).link)
+    page.wait_text("Four processes crashed on")
+    assert "All is well" not in page.run("document.body.innerText")
+    search("'7'")
+    page.wait_text("{'plan': '<b>idle</b>', 'token': '***'}")
+    for text in ("stored in the horde trials", "/06/2077", "Failures of the alarm", "Last save"):
+        assert page.run("document.body.innerText").count(text) == 1
+    search("7")
+    for text in ("'plan': 'running'", "In the store", "<b>idle</b>"):
+        page.wait_text(text)
+    assert page.run("document.body.innerText").count("/06/2077") == 2
+    page.picture(tmp_path / "stored.png")
+    search("8")
+    page.wait_text("No process 8")

@@ -8,7 +8,7 @@ from collections import defaultdict
 from contextlib import closing
 from uuid import UUID
 
-from otpy import GenServer, Ok, Reply, horde, self_pid, supervisor
+from otpy import GenServer, Ok, Reply, StoreError, horde, self_pid, supervisor
 from otpy.horde import dynamic_supervisor
 from otpy.testing import eventually
 
@@ -131,6 +131,13 @@ def has_stored():
     """Wait until the horde's own store has the busy keys."""
     keys = {child("Moving", key) for key in BUSY_KEYS}
     eventually(lambda: {*horde.stored_keys("lists", Moving)} == keys, TIMEOUT)
+
+
+def stored_states(timeout=TIMEOUT):
+    try:
+        return [one.state for one in horde.stored_states("lists", Moving, timeout=timeout)]
+    except StoreError as error:
+        return str(error)
 
 
 def use_keys(item):

@@ -96,6 +96,18 @@ def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new
     assert old.complaints() == new.complaints() == ""
 
 
+@pytest.mark.parametrize("release", ["55a48abe"])
+def test_stored_states_does_not_ask_a_node_of_04(old_and_new):
+    old, new = old_and_new
+    options = {"store": f"sqlite:///{new.folder}/store.db"}
+    old.ask("mixed_keys:open_horde", str(old.folder), options)
+    old.ask("mixed_keys:append", "Moving", "ann", "first")
+    assert "before it is upgraded" in new.ask("mixed_keys:stored_states", 1.0)
+    new.ask("mixed_keys:open_horde", str(new.folder), options)
+    assert new.ask("mixed_keys:stored_states") == [["first"]]
+    assert old.complaints() == new.complaints() == ""
+
+
 @pytest.mark.parametrize(("one", "other"), [(LATEST, "current"), ("current", LATEST)])
 def test_the_other_version_counts_deletes_and_takes_over_stored_keys(start_members, one, other):
     a, b = both = start_members()({"imports": "mixed_keys"}, a=one, b=other)

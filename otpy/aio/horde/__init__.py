@@ -3,6 +3,7 @@
 from otpy import horde as _sync
 from otpy.aio import _wrappers
 from otpy.aio._keys import call
+from otpy.aio._stored_keys import stored_states
 from otpy.aio.horde import dynamic_supervisor, registry
 from otpy.horde import cast, get_alarm, set_alarm
 
@@ -27,5 +28,6 @@ __all__ = [
     "set_alarm",
     "stop",
     "stored_keys",
+    "stored_states",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

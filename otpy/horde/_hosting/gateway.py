@@ -4,8 +4,6 @@ It runs searches for routers, lists keys, and queries the table for nodes that l
 does not run the horde, it answers ``("elsewhere", None)``.
 """
 
-from collections.abc import Callable
-from operator import methodcaller
 from typing import Any, NamedTuple
 
 from otpy import gen_server, process
@@ -19,6 +17,7 @@ from otpy.horde._hosting.listing import keys_here
 from otpy.horde._hosting.loop import loop_of
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
+from otpy.horde._storage import browsing
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
@@ -28,6 +27,7 @@ from otpy.terms.messages import Response
 from otpy.terms.pid import Pid, Ref
 
 ELSEWHERE = ("elsewhere", None)
+QUERIES = ("keys", "remove", *browsing.QUERIES)  # the first two are methods of the table
 
 
 class Errand(NamedTuple):
@@ -63,12 +63,12 @@ class Gateway(InternalServer[Errands]):
                 return Reply(("elsewhere", refusal(from_.pid.node, "a horde")))
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))
-            case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
+            case (str("table"), str() as name, str() as query, *arguments) if query in QUERIES:
                 if (horde := _hosted(name)) is None:
                     return Reply(ELSEWHERE)
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
-                process.spawn(_query, queue, methodcaller(method, *arguments), from_, green=True)
+                process.spawn(_query, queue, query, arguments, from_, green=True)
             case _:
                 return super().handle_call(request, from_, state)
         return NoReply()
@@ -106,8 +106,9 @@ def _go_on(errands: Errands, errand: Errand) -> None:
         reply(errand.router, search.answer)
 
 
-def _query(queue: TableQueue, query: Callable[[Table], Any], from_: From) -> None:
+def _query(queue: TableQueue, name: str, arguments: list[Any], from_: From) -> None:
+    query = browsing.QUERIES.get(name) or getattr(Table, name)
     try:
-        reply(from_, ("done", queue.query(query)))
+        reply(from_, ("done", queue.query(lambda table: query(table, *arguments))))
     except StoreError as error:
         reply(from_, ("failed", str(error)))

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { change, to } from "./address.js";
-import { memory, number, percent, rate, shortNode, shortPid } from "./words.js";
+import { memory, number, percent, rate, shortKey, shortNode, shortPid } from "./words.js";
 
 export const link = (address, text, attributes = {}) => h("a", { href: address, ...attributes }, text);
 export const pid = (text) => (text ? link(to("process", { of: text }), shortPid(text), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
@@ -11,6 +11,10 @@ export const holder = (one) => (one.holder === one.node ? shortNode(one.holder) 
 // A name that may be broken over lines between its words.
 export const breakable = (name) => (name == null ? name : String(name).split(/(?<=[.:_])(?=[^.:_])|(?<=[a-z])(?=[A-Z])/).map((part, at) => [at > 0 && h("wbr"), part]));
 export const soft = (...children) => h("span", { class: "soft" }, ...children);
+export const text = (value) => h("pre", { class: "sheet", tabindex: 0 }, value);
+export const figures = (pairs) => h("dl", { class: "sheet figures" }, pairs.map(([name, value]) => h("div", { key: name }, h("dt", {}, name), h("dd", {}, value))));
+// The name of a process. That of a key tells 7 from '7'.
+export const nameOf = (one) => (one.key != null && one.name === one.key ? shortKey(one.key_label ?? one.key) : one.name);
 
 const ICONS = {
   warn: [h("path", { d: "M9 2.2 16.4 15.4H1.6zM9 7v4M9 12.9v.4" })],
@@ -93,7 +97,7 @@ export function processTable(items, sorted, sort) {
     return [h("button", { type: "button", onclick: () => sort(key) }, text + arrow), { ...attributes, "aria-sort": own ? (at < 3 ? "ascending" : "descending") : "none" }];
   });
   return table(columns, items.map((one) => [
-    one.pid, pid(one.pid), one.name ? h("b", {}, breakable(one.name)) : soft("–"), h("span", {}, breakable(one.class) ?? soft("–")), share(one.busy_ratio),
+    one.pid, pid(one.pid), one.name ? h("b", {}, breakable(nameOf(one))) : soft("–"), h("span", {}, breakable(one.class) ?? soft("–")), share(one.busy_ratio),
     rate(one.messages_per_second), waiting(one.queued, one.queued_change), number(one.restarts), h("span", {}, doing(one), osProcess(one)),
   ]));
 }

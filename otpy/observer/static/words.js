@@ -27,6 +27,7 @@ export function clock(at) {
   return time.toDateString() === new Date().toDateString() ? text : `${time.toLocaleDateString("en-GB")} ${text}`;
 }
 
+export const shortKey = (label) => (label.length > 80 ? `${label.slice(0, 79)}…` : label);
 export const shortNode = (name) => name.split("@")[0];
 export const hostOf = (name) => name.slice(shortNode(name).length);
 export const shortPid = (pid) => `${shortNode(pid)}.${pid.slice(pid.lastIndexOf(".") + 1)}`;

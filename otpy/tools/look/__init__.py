@@ -9,6 +9,7 @@ LOOKS = {
     "tree": "the supervision trees, with their restarts",
     "top": "the busiest processes, live",
     "inspect": "the details of one process, alive or dead",
+    "keys": "the stored keys of hordes, to list, export or delete",
     "names": "the holder of each name, lease or election",
     "events": "recent events, such as crashes and elections",
     "trace": "the messages of one process, live",

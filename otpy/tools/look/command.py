@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from otpy.tools.look import LOOKS, eval, events, inspect, ls, names, top, trace, tree
+from otpy.tools.look import LOOKS, _keys, eval, events, inspect, ls, names, top, trace, tree
 from otpy.tools.look.arguments import seconds
 from otpy.tools.look.errors import CLOSED, INTERRUPTED, MISUSED, CommandError
 from otpy.tools.look.output import complain, standard
@@ -17,6 +17,7 @@ COMMANDS: dict[str, Any] = {
     "tree": tree,
     "top": top,
     "inspect": inspect,
+    "keys": _keys,
     "names": names,
     "events": events,
     "trace": trace,

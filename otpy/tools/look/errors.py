@@ -22,6 +22,10 @@ class CommandError(Exception):
     code = MISUSED
 
 
+class NoProcess(CommandError):
+    """No process fits a text."""
+
+
 class Unreached(CommandError):
     """No node of the cluster was reached."""
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look.errors import CommandError, NoAnswer
+from otpy.tools.look.errors import CommandError, NoAnswer, NoProcess
 from otpy.tools.look.text import clean, joined
 
 if TYPE_CHECKING:  # the mesh takes long to import, and ``otpy --help`` needs none
@@ -117,7 +117,7 @@ def the_process(cluster: "Cluster", text: str) -> Found:
     if silent:
         raise NoAnswer(f"no process {clean(text)} was found, but {joined(silent)} did not answer")
     where = "" if node is None else f" on {short.node(node)}"
-    raise CommandError(f"there is no process {clean(text)}{where}{_hint(cluster, text, short)}")
+    raise NoProcess(f"there is no process {clean(text)}{where}{_hint(cluster, text, short)}")
 
 
 def _on_older(cluster: "Cluster", nodes: list[str], text: str) -> list[dict[str, Any]]:
@@ -142,7 +142,7 @@ def _on_older(cluster: "Cluster", nodes: list[str], text: str) -> list[dict[str,
 def _several(text: str, rows: list[dict[str, Any]], short: Short) -> str:
     listed = [
         f"  {short.pid(row['pid'])}  {clean(row['class'] or '-')}"
-        + (f"  {clean(row['name'])}" if row["name"] else "")
+        + (f"  {clean(row.get('key_label', row['name']))}" if row["name"] else "")
         for row in rows[:MAX_MATCHES]
     ]
     rest = ["  ..."] if len(rows) > MAX_MATCHES else []

@@ -1,11 +1,13 @@
-"""``otpy inspect``: all about one process, also after its end."""
+"""``otpy inspect``: all about one process, also after its end, or about a stored key."""
 
 import argparse
 from collections.abc import Iterator
 from operator import add
 from typing import TYPE_CHECKING, Any
 
-from otpy.tools.look.errors import PROBLEM, SUCCESS, NoAnswer
+from otpy.inspection._stored import merged_stored
+from otpy.tools.look._stored import Part, described_key, row_of_process
+from otpy.tools.look.errors import PROBLEM, SUCCESS, NoAnswer, NoProcess
 from otpy.tools.look.events import described, places
 from otpy.tools.look.finding import Found, Short, the_process
 from otpy.tools.look.output import BOLD, Output
@@ -30,26 +32,55 @@ STATE_TIMEOUT = 1.0  # seconds in which the process must answer with its state
 MAX_EVENTS = 5  # the latest events of the process that are shown
 MAX_PREDECESSORS = 3  # the latest predecessors of the process that are shown
 LABEL_WIDTH = 12  # columns
-Part = tuple[str, str]  # a label and a text
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the process."""
-    parser.add_argument("process", metavar="PROCESS", help="b.40, or a name or class")
+    parser.add_argument("process", metavar="PROCESS", help="b.40, or a name, key or class")
 
 
 def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
-    """Print what is known of the process."""
-    found = the_process(cluster, options.process)
+    """Print what is known of the process, and of the stored keys that the text stands for."""
+    try:
+        found = the_process(cluster, options.process)
+    except (NoProcess, NoAnswer) as error:
+        return _without_process(cluster, options.process, error, output)
     about, answer = details(cluster, found)
+    keys: list[dict[str, Any]] = []
+    if "key" in about or not about["alive"]:
+        keys = merged_stored(cluster.ask("stored_key", text=options.process), about)["items"]
     if output.json:
-        output.document([answer], [{"node": found.node, **about}])
+        output.document([answer], [{"node": found.node, **about}], stored=keys)
     else:
-        head, *parts = described_process(about, Short(cluster.known))
-        output.line(head[1], BOLD, whole=True)
-        for label, text in parts:
-            output.line(f"{pad(label, LABEL_WIDTH)} {text}")
+        print_parts(described_process(about, Short(cluster.known)), output)
+        for key in keys:
+            output.line()
+            print_parts(described_key(key), output)
     return SUCCESS if about["alive"] else PROBLEM
+
+
+def _without_process(cluster: "Cluster", text: str, error: Exception, output: Output) -> int:
+    """Print the stored keys that a text stands for, or raise ``error`` if there is none."""
+    answers = cluster.ask("stored_key", text=text, seconds=0.8 * cluster.timeout)
+    stored = merged_stored(answers)
+    keys = stored["items"]
+    if not keys:
+        if stored["failed"] and isinstance(error, NoProcess):
+            raise NoAnswer(clean(f"{text} has no process, but may be stored: {stored['failed']}"))
+        raise error
+    if output.json:
+        output.document(answers, [], stored=keys)
+    else:
+        for key in keys:
+            print_parts(described_key(key), output)
+    return PROBLEM if any(key["error"] for key in keys) else SUCCESS
+
+
+def print_parts(parts: Iterator[Part], output: Output) -> None:
+    """Print a description."""
+    output.line(next(parts)[1], BOLD, whole=True)
+    for label, text in parts:
+        output.line(f"{pad(label, LABEL_WIDTH)} {text}")
 
 
 def details(cluster: "Cluster", found: Found) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -72,6 +103,8 @@ def details(cluster: "Cluster", found: Found) -> tuple[dict[str, Any], dict[str,
 def described_process(about: dict[str, Any], short: Short) -> Iterator[Part]:
     """Yield the parts of a description, the first one without a label."""
     name = f' "{clean(about["name"])}"' if about.get("name") else ""
+    if "key_label" in about and about["name"] == about["key"]:
+        name = f" {clean(about['key_label'])}"
     who = f"{short.pid(about['pid'])} {clean(about['class'] or '')}{name}"
     if not about["alive"]:
         yield "", f"{who}  has ended"
@@ -80,6 +113,7 @@ def described_process(about: dict[str, Any], short: Short) -> Iterator[Part]:
         yield "", f"{who}  {about['kind']}, {clean(doing(about))}"
         yield from (("isolated", text) for text in os_process(about))
         yield from _living(about, short)
+        yield from row_of_process(about)
     for event in (about.get("events") or ())[-MAX_EVENTS:]:
         text = described({**event["data"], "pid": None, "class": None, "name": None}, short)
         yield "event", f"{clock(event['at'])} {event['event']} {text}"

@@ -14,6 +14,7 @@ MINUTE, HOUR, DAY = 60, 3600, 86400  # seconds
 UNITS = ("B", "kB", "MB", "GB", "TB")
 UNKNOWN = "-"
 HIDDEN = ("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp")  # categories without a sign of their own
+MAX_KEY_WIDTH = 48  # columns of a key beside its class, also in a pipe
 MAX_CELL_WIDTH = 60  # columns of a cell that is not the last one, on a terminal
 
 
@@ -93,7 +94,7 @@ def called(row: Mapping[str, Any]) -> str:
     """Return the class and key of a process, or the name of one of otpy's own."""
     kind = row["class"]
     if row.get("key") is not None:
-        return f"{kind} {row['key']}"
+        return f"{kind} {cut(clean(row.get('key_label', row['key'])), MAX_KEY_WIDTH)}"
     return str(kind if kind and "." in kind else row["name"] or kind or UNKNOWN)
 
 

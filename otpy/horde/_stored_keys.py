@@ -1,0 +1,108 @@
+"""Read a horde's store without starting keys: ``horde.stored_keys`` and ``stored_states``."""
+
+from collections.abc import Iterator
+from itertools import chain
+from typing import Any
+
+from otpy import gen_server
+from otpy.distribution.codec import decode
+from otpy.horde._children.member import Name
+from otpy.horde._key_values import KeyedChild, identity
+from otpy.horde._keys import TIMEOUT, Timeout, check_stored, checked_key
+from otpy.horde._routing.table_questions import ask_table
+from otpy.horde._storage.browsing import Columns
+from otpy.horde._storage.sql import RowRefused, Rows
+from otpy.horde._storage.stored_key import StoredKey, stored_key
+from otpy.runtime._current import current_for_blocking
+from otpy.runtime.arguments import check_timeout
+from otpy.terms.errors import BadArgument, StoreRefused
+from otpy.terms.plain import class_name
+from otpy.terms.texts import shown
+from otpy.terms.values import is_whole
+
+NAMED_ROWS = 5  # unreadable rows that an error names
+
+
+def stored_keys(
+    horde: Name,
+    cls: type[gen_server.GenServer[Any]],
+    *,
+    after: KeyedChild | None = None,
+    limit: int = 100,
+    timeout: Timeout = TIMEOUT,
+) -> list[KeyedChild]:
+    """Return up to ``limit`` keys of a class that the horde's ``store`` has, as ``(class, key)``.
+
+    For the next page, pass the last one as ``after``. An empty list is the end. The order is
+    stable, but not that of the keys. No process starts, and this node need not run the horde.
+    To visit all keys, use ``stored_states``.
+
+    Raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
+    """
+    me = current_for_blocking("horde.stored_keys")
+    timeout = check_timeout(timeout)
+    checked_key(me, horde, (cls, None))
+    check_stored("stored_keys", cls)
+    if not is_whole(limit, 1):
+        raise BadArgument(f"limit={shown(limit)}; expected an int above 0")
+    last = None if after is None else identity(after)
+    return [*map(decode, ask_table(me, horde, timeout, "keys", cls, last, limit))]
+
+
+def stored_states(
+    horde: Name, cls: type[gen_server.GenServer[Any]], *, timeout: Timeout = TIMEOUT
+) -> Iterator[StoredKey]:
+    """Yield a ``StoredKey`` for every key of a class that the horde's ``store`` has.
+
+    No process starts, and this node need not run the horde. The rows are read about a megabyte at
+    a time, each page within ``timeout``. No transaction stays open, so the loop may call or delete
+    keys. A key that exists throughout the loop comes exactly once, with the state that was saved
+    when its page was read. The order is not that of the keys.
+
+    If rows cannot be read, the iterator yields all others, and then raises ``StoreRefused`` with
+    the keys and the causes. It also raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
+    """
+    return chain.from_iterable(stored_pages(horde, cls, timeout))
+
+
+def stored_pages(
+    horde: Name, cls: type[gen_server.GenServer[Any]], timeout: Timeout
+) -> Iterator[list[StoredKey]]:
+    """Check the arguments of ``stored_states`` at once, and return its pages."""
+    timeout = check_timeout(timeout)
+    checked_key(current_for_blocking("horde.stored_states"), horde, (cls, None))
+    check_stored("stored_states", cls)
+    return _decoded(cls, _pages(horde, cls, timeout))
+
+
+def _pages(horde: Name, cls: type, timeout: float | None) -> Iterator[Rows]:
+    def ask(*query: Any) -> Any:
+        return ask_table(current_for_blocking("horde.stored_states"), horde, timeout, *query)
+
+    for prefix in ask("prefixes", cls):
+        cursor = None
+        while True:
+            rows, cursor = ask("page", prefix, cursor, True)
+            yield rows
+            if cursor is None:
+                break
+
+
+def _decoded(cls: type, pages: Iterator[Rows]) -> Iterator[list[StoredKey]]:
+    unreadable = 0
+    causes: list[str] = []
+    for rows in pages:
+        page: list[StoredKey] = []
+        for row in map(Columns._make, rows):
+            try:
+                page.append(stored_key(row))
+            except RowRefused as error:
+                unreadable += 1
+                if unreadable <= NAMED_ROWS:
+                    causes.append(f"{row.key_text} ({error})")
+        yield page
+    if unreadable:
+        raise StoreRefused(
+            f"horde.stored_states has left out {unreadable:,} of the keys of {class_name(cls)}, "
+            f"including {', '.join(causes)}. Deploy code that can read them, or use horde.delete"
+        )

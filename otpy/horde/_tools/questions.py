@@ -1,0 +1,138 @@
+"""The questions about stored keys that a node with a ``store`` adds to those of inspection.
+
+Each answer has ``items`` and ``failed``, which is None or says why items may be missing.
+``seconds`` limits each wait for the database.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from otpy.horde._hosting.horde import Hordes
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._key_values import described
+from otpy.horde._keys import delete
+from otpy.horde._routing.table_questions import ask_table
+from otpy.horde._storage.browsing import Columns, Cursor
+from otpy.horde._storage.stored_key import class_in, key_in
+from otpy.horde._storage.table_store import TableStore
+from otpy.horde._tools import views
+from otpy.inspection._key_labels import key_from
+from otpy.runtime._current import current
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.terms.errors import OtpyError
+from otpy.terms.texts import text_of
+
+Answer = dict[str, Any]
+SHORT_WAIT = 1.5  # seconds; in an outage, a process can still be inspected
+
+
+def add_questions(node: Node) -> None:
+    """Let a node answer for the stored keys of its hordes."""
+    node.questions.update(
+        stored_classes=_classes,
+        stored_count=_count,
+        stored_key=_find,
+        stored_page=_page,
+        stored_delete=_delete,
+    )
+    node.details["stored"] = _of_process
+
+
+def _answer(hordes: Iterable[str], items_of: Callable[[str], Iterable[Any]]) -> Answer:
+    items: list[Any] = []
+    failed = None
+    for horde in hordes:
+        try:
+            items += items_of(horde)
+        except OtpyError as error:
+            failed = text_of(error)
+    return {"items": items, "failed": failed}
+
+
+def _hordes(node: Node, only: str | None) -> dict[str, list[str]]:
+    """Return the nodes of each horde that has a store."""
+    return {
+        name: [member.node for member in horde.members()]
+        for name, horde in list(node.own(Hordes).table.items())
+        if horde.storage.queue is not None and horde.takes_questions and only in (None, name)
+    }
+
+
+def _rows(horde: str, seconds: float, *query: Any) -> list[Columns]:
+    return [Columns(*row) for row in ask_table(current(), horde, seconds, *query)]
+
+
+def _of_process(proc: Process) -> Answer | None:
+    loop: object = proc.server
+    if not (isinstance(loop, SavedKeyLoop) and isinstance(store := loop.saving.store, TableStore)):
+        return None
+    identity = store.identity
+
+    def items(horde: str) -> Iterator[views.View]:
+        for row in _rows(horde, SHORT_WAIT, "rows_of_identity", identity):
+            yield views.detailed(horde, row)
+
+    return _answer([loop.horde.name], items)
+
+
+def _classes(node: Node, horde: str | None, seconds: float) -> Answer:
+    """Return the classes that have rows, and the nodes of all ``hordes`` with a store."""
+
+    def items(name: str) -> list[views.View]:
+        return [views.of_class(name, row) for row in _rows(name, seconds, "first_rows")]
+
+    return _answer(_hordes(node, horde), items) | {"hordes": _hordes(node, None)}
+
+
+def _count(node: Node, horde: str, prefix: str, seconds: float) -> Answer:
+    return _answer([horde], lambda _: [ask_table(current(), horde, seconds, "count", prefix)])
+
+
+def _find(node: Node, text: str, horde: str | None = None, seconds: float = SHORT_WAIT) -> Answer:
+    """Return the keys that have a text as their label, or are that very string."""
+    keys = [*dict.fromkeys((key_from(text), text))]
+
+    def items(name: str) -> list[views.View]:
+        return [views.detailed(name, row) for row in _rows(name, seconds, "rows_of_keys", keys)]
+
+    return _answer(_hordes(node, horde), items)
+
+
+def _page(
+    node: Node,
+    horde: str,
+    prefix: str,
+    cursor: Cursor | None,
+    seconds: float,
+    exports: bool,
+    with_secrets: bool,
+    asker: str,
+) -> Answer:
+    """Return the next keys of a class, and the ``cursor`` for those after them, or None."""
+    if with_secrets and cursor is None:
+        LOG.warning("%s: %s exports states of the horde %s with secrets", node.name, asker, horde)
+    try:
+        rows, cursor = ask_table(current(), horde, seconds, "page", prefix, cursor, exports)
+    except OtpyError as error:
+        return {"items": [], "failed": text_of(error)}
+    items = [
+        views.exported(horde, row, with_secrets) if exports else views.listed(horde, row)
+        for row in map(Columns._make, rows)
+    ]
+    return {"items": items, "failed": None, "cursor": cursor}
+
+
+def _delete(node: Node, horde: str, prefix: str, text: str, seconds: float, asker: str) -> Answer:
+    """Delete the key of a class that has a text as its label, and return it."""
+
+    def items(_: str) -> Iterator[views.View]:
+        for row in _rows(horde, seconds, "rows_of_keys", [key_from(text)]):
+            if row.id.startswith(prefix):
+                child = class_in(row), key_in(row)
+                LOG.warning("%s: %s deletes %s", node.name, asker, described(horde, child))
+                delete(horde, child, seconds)
+                yield views.listed(horde, row)
+
+    return _answer([horde], items)

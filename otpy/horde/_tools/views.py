@@ -1,0 +1,106 @@
+"""The views of a stored key: in a list, on its own, and in an export.
+
+They are plain data, because the program that asks lacks the user's classes. A row that cannot be
+read has the reason in ``error``, and None for what is unknown.
+"""
+
+import json
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any
+
+from otpy.gen_server import GenServer
+from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
+from otpy.horde._storage.sql import RowRefused
+from otpy.horde._storage.stored_key import class_in, key_in, stored_key
+from otpy.horde._tools.json_form import JsonForm
+from otpy.inspection._key_labels import label_of
+from otpy.terms.plain import class_name, error_name, sendable
+from otpy.terms.secrets import HIDDEN_STATE
+from otpy.terms.texts import shown
+
+View = dict[str, Any]
+MAX_TEXT = 4_000  # characters of a state
+
+
+def of_class(horde: str, row: Columns) -> View:
+    """Describe the class of a row. It has its present name if this node has loaded it."""
+    view = {"horde": horde, "prefix": row.id[:PREFIX_DIGITS]}
+    try:
+        return view | {"class": class_name(class_in(row)), "is_loaded": True}
+    except RowRefused:
+        return view | {"class": str(row.class_name), "is_loaded": False}
+
+
+def listed(horde: str, row: Columns) -> View:
+    """Describe a key without its state. Times are seconds since 1970."""
+    view: View = {
+        "id": row.id,
+        "horde": horde,
+        "class": of_class(horde, row)["class"],
+        "key_label": str(row.key_text),
+        **dict.fromkeys(("alarm", "failures", "saved_at", "error")),
+    }
+    try:
+        view["key_label"] = label_of(key_in(row))
+        stored = stored_key(row, with_state=False)
+    except RowRefused as error:
+        return view | {"error": str(error)}
+    return view | {
+        "alarm": stored.alarm and stored.alarm.timestamp(),
+        "failures": stored.failures,
+        "saved_at": stored.saved_at and stored.saved_at.timestamp(),
+    }
+
+
+def detailed(horde: str, row: Columns) -> View:
+    """Describe a key with the text of its state."""
+    view = listed(horde, row) | {"state": None, "state_bytes": None}
+    try:
+        state = _visible(class_in(row), stored_key(row).state)
+    except RowRefused as error:
+        return view | {"error": str(error)}
+    return view | {"state": sendable(shown(state, MAX_TEXT)), "state_bytes": len(row.state)}
+
+
+def exported(horde: str, row: Columns, with_secrets: bool) -> View:
+    """Return the ``line`` of a key, its ``error``, and whether it ``lacks_secrets``."""
+    line: View = listed(horde, row) | {"key": None}
+    del line["id"]
+    for name in ("alarm", "saved_at"):
+        if line[name] is not None:
+            line[name] = datetime.fromtimestamp(line[name], UTC).isoformat()
+    with suppress(RowRefused):
+        line["key"] = JsonForm(with_secrets=True).of(key_in(row))
+    form = JsonForm(with_secrets)
+    try:
+        state = stored_key(row).state
+        if not with_secrets:
+            cls = class_in(row)
+            form.has_hidden = cls._otpy_hides_state or _formats_status(cls)
+            state = _visible(cls, state)
+        line["state"] = form.of(state)
+    except RowRefused as error:
+        line["error"] = str(error)
+    except RecursionError:
+        line["error"] = "JSON has no form for a state that contains itself; use horde.stored_states"
+    return {"line": json.dumps(line), "error": line["error"], "lacks_secrets": form.has_hidden}
+
+
+def _formats_status(cls: Any) -> bool:
+    return cls.format_status is not vars(GenServer)["format_status"]
+
+
+def _visible(cls: Any, state: Any) -> Any:
+    """Return what a class lets tools see of a state. Neither ``__init__`` nor ``init`` runs."""
+    if cls._otpy_hides_state:
+        return HIDDEN_STATE
+    if not _formats_status(cls):
+        return state
+    if hasattr(cls, "hand_off"):  # ``format_status`` may not find the secrets in what that returns
+        return HIDDEN_STATE
+    try:
+        status = object.__new__(cls).format_status("normal", {"state": state, "log": []})
+        return status.get("state", state)
+    except Exception as error:  # noqa: BLE001 - it may need what ``init`` sets
+        return f"{HIDDEN_STATE}: format_status raised {error_name(error)} without a process"

@@ -1,0 +1,262 @@
+"""``otpy keys``: list, export and delete the stored keys of hordes."""
+
+import argparse
+from collections.abc import Iterator
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any
+
+from otpy.tools.look._progress import Progress
+from otpy.tools.look._stored import described_key, moment, title
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer, unanswered
+from otpy.tools.look.eval import _asker
+from otpy.tools.look.inspect import print_parts
+from otpy.tools.look.output import BOLD, RED, Output, complain
+from otpy.tools.look.text import clean, count, joined, plural, table
+
+if TYPE_CHECKING:
+    from otpy.inspection.cluster import Cluster
+
+Item = dict[str, Any]
+WORK_TIME = 30.0  # seconds that a node has beyond its wait for the database
+ROW = "{:<23}  {:<23}  {:>8}  {}"  # fixed widths, because rows are printed as they arrive
+DESCRIPTION = """\
+List, export or delete the stored keys of hordes. A node of the horde must be running.
+
+  otpy keys                              the classes that have stored keys
+  otpy keys carts Cart                   the keys of a class
+  otpy keys carts Cart ann               one key with its state
+  otpy keys carts Cart ann --delete      delete it, as horde.delete does
+  otpy keys carts --export > carts.jsonl
+
+Write a key as the list shows it: 7 is a number, and "'7'" a string.
+
+An export has one JSON object for each key. Data classes become objects, bytes base64, times
+ISO 8601, and durations seconds. A dict whose keys do not become distinct strings is a list of
+pairs. A row that cannot be read has an "error" and no "state", and the exit code is then 1.
+An export is no backup: keys may change while it runs, and otpy cannot import it.
+"""
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the keys, and what to do with them."""
+    parser.description = DESCRIPTION
+    parser.add_argument("horde", metavar="HORDE", nargs="?", help="the name of a horde")
+    parser.add_argument("cls", metavar="CLASS", nargs="?", help="Cart, or shop.Cart")
+    parser.add_argument("key", metavar="KEY", nargs="?", help="one key of that class")
+    action = parser.add_mutually_exclusive_group().add_argument
+    action("--all", action="store_true", help="list all keys, also on a terminal")
+    action("--export", action="store_true", help="print the keys and their states as JSON lines")
+    action("--delete", action="store_true", help="delete KEY with its state and its alarm")
+    parser.add_argument(
+        "--with-secrets", action="store_true", help="also export secrets and hidden states"
+    )
+
+
+def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+    """Do what the command line asks for."""
+    if options.delete and options.key is None:
+        raise CommandError("--delete needs a horde, a class and a key")
+    if options.export and options.key is not None:
+        raise CommandError("--export takes all keys of a class; leave out the key")
+    if options.with_secrets and not options.export:
+        raise CommandError("--with-secrets needs --export")
+    keys = Keys(cluster, options, output)
+    if options.export:
+        return keys.export()
+    if options.key is not None:
+        return keys.show_or_delete()
+    return keys.list_classes() if options.cls is None else keys.list_keys()
+
+
+class Keys:
+    """The stored keys that a command line has chosen."""
+
+    def __init__(self, cluster: "Cluster", options: argparse.Namespace, output: Output) -> None:
+        self.cluster = cluster
+        self.options = options
+        self.output = output
+        self.answers = cluster.ask(
+            "stored_classes", horde=options.horde, seconds=0.8 * cluster.timeout
+        )
+        self.answers = _of_one_group(self.answers, options.horde, options.node)
+        self.classes = _classes_in(self.answers, options.horde)
+        if options.cls is not None:
+            self.classes = _called(options.cls, self.classes)
+
+    def _ask(self, question: str, cls: Item, **options: Any) -> Item:
+        """Ask the first node of a class. Raises ``NoAnswer``."""
+        seconds = self.cluster.timeout
+        options |= {"horde": cls["horde"], "prefix": cls["prefix"], "seconds": seconds}
+        (answer,) = self.cluster.ask(
+            question, cls["nodes"][:1], seconds + WORK_TIME, asker=_asker(), **options
+        )
+        if failure := _failure(answer):
+            raise NoAnswer(failure)
+        return answer
+
+    def _count(self, cls: Item) -> int | None:
+        try:
+            return int(self._ask("stored_count", cls)["items"][0])
+        except NoAnswer:  # a table that is too large to count can still be read
+            return None
+
+    def _total(self) -> int | None:
+        counts = [self._count(cls) for cls in self.classes]
+        return None if None in counts else sum(filter(None, counts))
+
+    def _pages(self) -> Iterator[list[Item]]:
+        """Yield all keys. If a node fails, as in a deploy, the next one goes on."""
+        options = {"exports": self.options.export, "with_secrets": self.options.with_secrets}
+        for cls in self.classes:
+            cursor = None
+            while True:
+                try:
+                    answer = self._ask("stored_page", cls, cursor=cursor, **options)
+                except NoAnswer as error:
+                    del cls["nodes"][0]
+                    if cls["nodes"]:
+                        continue
+                    raise NoAnswer(f"the output is incomplete: {error}") from None
+                yield answer["items"]
+                if (cursor := answer["cursor"]) is None:
+                    break
+
+    def list_classes(self) -> int:
+        """Print each class with the number of its keys."""
+        items: list[Item] = [
+            {"horde": cls["horde"], "class": cls["class"], "keys": self._count(cls)}
+            for cls in self.classes
+        ]
+        if self.output.json:
+            self.output.document(self.answers, items)
+        else:
+            rows = [(one["horde"], one["class"], count(one["keys"])) for one in items]
+            self.output.table(table(("HORDE", "CLASS", "KEYS"), rows, "  >", self.output.width))
+        return SUCCESS
+
+    def list_keys(self) -> int:
+        """Print the keys without their states."""
+        output = self.output
+        keys = chain.from_iterable(self._pages())
+        if output.json:
+            items = [*keys]
+            output.document(self.answers, items)
+            return PROBLEM if any(key["error"] for key in items) else SUCCESS
+        code = SUCCESS
+        most = None if self.options.all else output.rows
+        output.line(ROW.format("LAST SAVE", "ALARM", "FAILURES", "KEY"), BOLD)
+        for key in islice(keys, most):
+            times = moment(key["saved_at"]), moment(key["alarm"])
+            output.line(ROW.format(*times, count(key["failures"]), clean(key["key_label"])))
+            if key["error"]:
+                output.line(f"! {clean(key['error'])}", RED)
+                code = PROBLEM
+        if next(keys, None) is not None:
+            output.line("There are more keys; --all shows the rest")
+        return code
+
+    def export(self) -> int:
+        """Print a line of JSON for each key, and then say what the lines lack."""
+        progress = Progress("key", self._total())
+        done = unreadable = hidden = 0
+        try:
+            progress.show(done)
+            for page in self._pages():
+                progress.clear()
+                self.output.stream.writelines(f"{key['line']}\n" for key in page)
+                self.output.stream.flush()
+                done += len(page)
+                unreadable += sum(key["error"] is not None for key in page)
+                hidden += sum(key["lacks_secrets"] for key in page)
+                progress.show(done)
+        finally:
+            progress.clear()
+        complain("keys", f"exported {plural(done, 'key')}")
+        if hidden:
+            complain("keys", f"hid secrets of {plural(hidden, 'key')}; --with-secrets exports them")
+        if unreadable:
+            complain("keys", f'could not read {plural(unreadable, "state")}; see the field "error"')
+        return PROBLEM if unreadable else SUCCESS
+
+    def show_or_delete(self) -> int:
+        """Print one key, or delete it."""
+        deletes = self.options.delete
+        keys = self._about_key("stored_delete" if deletes else "stored_key")
+        if not keys:
+            text = f"{self.classes[0]['class']} has no stored key {self.options.key}"
+            if deletes and (similar := self._about_key("stored_key")):
+                text += f'; for the string, write "{similar[0]["key_label"]}"'
+            raise CommandError(clean(text))
+        if self.output.json:
+            self.output.document(self.answers, keys)
+        elif deletes:
+            self.output.line(f"Deleted {title(keys[0])}.")
+        else:
+            for key in keys:
+                print_parts(described_key(key), self.output)
+        return PROBLEM if not deletes and any(key["error"] for key in keys) else SUCCESS
+
+    def _about_key(self, question: str) -> list[Item]:
+        return [
+            key
+            for cls in self.classes
+            for key in self._ask(question, cls, text=self.options.key)["items"]
+            if key["id"].startswith(cls["prefix"])
+        ]
+
+
+def _failure(answer: Item) -> str | None:
+    if answer["error"]:
+        return f"{clean(answer['node'])} {unanswered(answer['error'])}"
+    return clean(answer["failed"]) if answer["failed"] else None
+
+
+def _of_one_group(answers: list[Item], horde: str | None, node: str | None) -> list[Item]:
+    """Return only the answer of ``node`` if hordes of one name may have different databases."""
+    first: dict[str, Item] = {}
+    for answer in answers:
+        for name, members in answer.get("hordes", {}).items():
+            other = first.setdefault(name, answer)
+            if (
+                other is answer
+                or horde not in (None, name)
+                or {*members} & {*other["hordes"][name]}
+            ):
+                continue
+            if chosen := [one for one in answers if f"{node}:".startswith(f"{one['node']}:")]:
+                return chosen
+            text = f"{other['node']} and {answer['node']} run separate hordes called {name}"
+            raise CommandError(f"{clean(text)}; choose one with --node")
+    return answers
+
+
+def _classes_in(answers: list[Item], horde: str | None) -> list[Item]:
+    """Return each class once, with its ``nodes``. Those that have loaded it come first."""
+    answers = [one for one in answers if one["error"] != "unknown_question"]
+    failures = [*filter(None, map(_failure, answers))]
+    known = {name for one in answers for name in one.get("hordes", ())}
+    read = {name for one in answers if not _failure(one) for name in one["hordes"]}
+    wanted = known if horde is None else {horde}
+    if not wanted or not wanted <= read:
+        if failures:
+            raise NoAnswer(failures[0])
+        if not known:
+            raise CommandError("no node of otpy 0.5 or later runs a horde with store=")
+        raise CommandError(clean(f"no horde {horde} has a store; try {joined(sorted(known))}"))
+    pairs = [(one["node"], cls) for one in answers for cls in one.get("items", ())]
+    found: dict[str, Item] = {}
+    for node, cls in sorted(pairs, key=lambda pair: not pair[1]["is_loaded"]):
+        found.setdefault(cls["prefix"], {**cls, "nodes": []})["nodes"].append(node)
+    return sorted(found.values(), key=lambda cls: (cls["horde"], cls["class"]))
+
+
+def _called(text: str, classes: list[Item]) -> list[Item]:
+    """Return the entries of the class that a text stands for. Raises ``CommandError``."""
+    names = sorted({cls["class"] for cls in classes})
+    fitting = [text] if text in names else [name for name in names if name.endswith(f".{text}")]
+    if len(fitting) > 1:
+        raise CommandError(clean(f"{text} may be {' or '.join(fitting)}; give the complete name"))
+    if not fitting:
+        others = f", only of {joined(names)}" if names else ""
+        raise CommandError(clean(f"the horde has no stored keys of {text}{others}"))
+    return [cls for cls in classes if cls["class"] == fitting[0]]

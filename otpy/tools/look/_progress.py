@@ -1,0 +1,39 @@
+"""A progress bar on the standard error output."""
+
+import shutil
+import sys
+import time
+
+from otpy.tools.look.text import cut, period, plural
+
+WIDTH = 24  # columns of the bar itself
+
+
+class Progress:
+    """The bar for about ``total`` things, or a counter if that is unknown."""
+
+    def __init__(self, thing: str, total: int | None) -> None:
+        self.thing = thing
+        self.total = total
+        self.began = time.monotonic()
+        self.columns = 0  # of the text on the screen
+
+    def show(self, done: int) -> None:
+        """Draw the bar."""
+        text = plural(done, self.thing)
+        if self.total:
+            total = max(self.total, done)
+            bar = "#" * (WIDTH * done // total)
+            text = f"[{bar:-<{WIDTH}}] {done / total:4.0%}  {done:,} of {plural(total, self.thing)}"
+            if 0 < done < total:
+                text += f", {period((time.monotonic() - self.began) * (total / done - 1))} left"
+        self._draw(cut(text, shutil.get_terminal_size().columns - 1))
+
+    def clear(self) -> None:
+        """Remove the bar, so that other output can take its line."""
+        self._draw("")
+
+    def _draw(self, text: str) -> None:
+        if sys.stderr.isatty():
+            print(f"\r{text.ljust(self.columns)}\r", end="", file=sys.stderr, flush=True)
+            self.columns = len(text)
