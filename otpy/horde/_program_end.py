@@ -21,11 +21,11 @@ from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, saved_loops
 from otpy.horde._key_values import KeyedChild, described, has_callbacks
-from otpy.horde._keys import stored_keys
 from otpy.horde._routing._machines.routes import Key
 from otpy.horde._routing.addresses import ROUTER, possible_hosts
 from otpy.horde._routing.router import cause
 from otpy.horde._routing.targets import Targets
+from otpy.horde._stored_keys import stored_keys
 from otpy.runtime.node import Node, running_nodes
 from otpy.terms.errors import BadArgument, OtpyError
 

@@ -18,6 +18,7 @@ from otpy.horde._hosting.listing import keys_here
 from otpy.horde._hosting.loop import loop_of
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
+from otpy.horde._storage import browsing
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
@@ -28,6 +29,7 @@ from otpy.terms.messages import Response
 from otpy.terms.pid import Pid, Ref
 
 ELSEWHERE = ("elsewhere", None)
+QUERIES = ("keys", "remove", *browsing.QUERIES)  # the first two are methods of the table
 
 
 class Errand(NamedTuple):
@@ -63,13 +65,14 @@ class Gateway(InternalServer[Errands]):
                 return Reply(("elsewhere", refusal(from_.pid.node, "a horde")))
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))
-            case (str("table"), str() as name, str("keys" | "remove") as method, *arguments):
+            case (str("table"), str() as name, str() as method, *arguments) if method in QUERIES:
                 is_proof = arguments[:1] == [PROOF]
                 if (horde := _running(name) if is_proof else _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
-                query = getattr(Table if is_proof else horde.storage.names, method)
+                owner = Table if is_proof else horde.storage.names
+                query = browsing.QUERIES.get(method) or getattr(owner, method)
                 process.spawn(_query, queue, query, arguments, from_, green=True)
             case _:
                 return super().handle_call(request, from_, state)

@@ -28,6 +28,7 @@ class Storage:
         check_validity: float,
     ) -> None:
         self.liveness = liveness
+        self.counts = server.node.counts
         self.now = server.node.clock.now
         self.queue = None if table is None else TableQueue(server, table, concurrency)
         self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
