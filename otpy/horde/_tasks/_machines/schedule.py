@@ -1,0 +1,275 @@
+"""When the saved tasks of a key are attempted, and what becomes of each attempt.
+
+A task first *runs*, until it has an outcome. That is then *delivered* to a method of the key. Both
+steps are attempts, which the key puts at its gate. Rules:
+
+1. An attempt is saved before it begins, with the time of the next one. So a replaced process begins
+   none, and attempts that kill their node are counted, have growing pauses, and end.
+2. While a task runs, its time moves on like a lease, so that no other program attempts it.
+3. A task leaves the books in the same snapshot as the changes of the method that got its outcome.
+4. A result is saved before its delivery, so a method that crashes does not make its task run again.
+   A task that has succeeded never reaches ``on_error``.
+5. A task ends only by its delivery, by a success that nobody waits for, or on request. If it fails
+   without ``on_error``, or its deliveries do, it is kept.
+6. Requests to one key are sent in their order, by one attempt at a time. Only the receiver's answer
+   ends one, because the sender cannot know whether it was handled.
+7. An attempt that a graceful move interrupts does not count, and neither does a blocked one.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any, Protocol
+
+from msgspec.structs import replace
+
+from otpy.horde._storage._machines.books import Books, Task
+from otpy.terms.backoff import Backoff
+
+MAX_TASKS = 1_000  # of one key
+MAX_BYTES = 2**20  # of their arguments and outcomes
+MAX_UNFINISHED = 10  # attempts in a row that may end with their process or node
+WINDOW = 50  # requests that one attempt sends
+LEASE = 10.0  # seconds; it is renewed when half of that is left
+PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of attempts that do not finish
+BLOCKED_PAUSES = Backoff(1.0, 30.0)
+
+
+@dataclass(frozen=True, slots=True)
+class Ended:
+    """The result of a task, or its final error. ``data`` is empty if that cannot be stored."""
+
+    is_success: bool
+    value: Any
+    data: bytes
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Failed:
+    """An attempt that is to be repeated after a pause. Without one, only an operator can help."""
+
+    error: str
+    pause: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Blocked:
+    """An attempt that lacked its code, or did not reach its receiver."""
+
+    error: str
+
+
+Outcome = Ended | Failed | Blocked
+
+
+class Holder(Protocol):
+    """The owner of the books, which takes its snapshots from them."""
+
+    books: Books
+
+
+class Schedule:
+    """The machine of one process. ``draw`` returns a random number from 0 to 1."""
+
+    def __init__(self, holder: Holder, draw: Callable[[], float]) -> None:
+        self.holder = holder
+        self.draw = draw
+        self.running: set[str] = set()  # from the start of the attempt's save
+        self.delivering: set[str] = set()
+        self.results: dict[str, Ended] = {}  # outcomes that could not be saved
+        self.lacks_room: set[str] = set()  # due tasks that wait for others of the node
+
+    def _change(self, task: Task, **changes: Any) -> None:
+        self.holder.books = self.holder.books.with_tasks([replace(task, **changes)])
+
+    # What callbacks and operators ask for.
+
+    def add(self, task: Task) -> bool:
+        """Add a task, unless the key has too many."""
+        books = self.holder.books
+        if len(books.tasks) >= MAX_TASKS or not self._fits(task.size):
+            return False
+        self.holder.books = books.with_tasks([task]).edited()
+        return True
+
+    def _fits(self, size: int) -> bool:
+        return size + sum(one.size for one in self.holder.books.tasks.values()) <= MAX_BYTES
+
+    def remove(self, id_: str) -> Task | None:
+        """Remove a task and return it, if it is there."""
+        task = self.holder.books.tasks.get(id_)
+        if task is not None:
+            self.holder.books = self.holder.books.with_tasks(removed=[id_]).edited()
+        self.results.pop(id_, None)
+        return task
+
+    def retry(self, task: Task, wall: float) -> None:
+        """Let a task begin anew, with the outcome that it may have."""
+        if task.id not in self.running | self.delivering:
+            self._change(
+                task, at=wall, began=None, failures=0, unfinished=0, blocks=0, deliveries=0
+            )
+
+    def prepare_deletion(self, wall: float) -> list[Task]:
+        """Mark the key, and remove and return the tasks for which its deletion does not wait."""
+        books = self.holder.books
+        dropped = [
+            task
+            for task in books.tasks.values()
+            if (not books.is_deleting if task.at is None else _is_delayed(task, wall))
+        ]
+        if dropped or not books.is_deleting:
+            rest = books.with_tasks(removed=[task.id for task in dropped])
+            self.holder.books = replace(rest, is_deleting=True).edited()
+        return dropped
+
+    # Attempts.
+
+    def begin(self, wall: float, reserve: Callable[[list[Task]], bool]) -> list[str]:
+        """Begin the attempts that are due; return the ids of the deliveries among them.
+
+        ``reserve`` gets the tasks of each run, and returns whether the node has room for it.
+        """
+        changed = self._renewed(wall)
+        deliveries: list[Task] = []
+        self.lacks_room.clear()
+        for line in self.holder.books.lines:
+            task = line[0]
+            if self._is_busy(line) or _time(task) > wall:
+                continue
+            if (exhausted := self._exhausted(task)) is not None:
+                changed.append(exhausted)
+            elif task.outcome is not None or task.id in self.results:
+                deliveries.append(task)
+            else:
+                changed += self._begin_run(line, wall, reserve)
+        # A method that has crashed before must not use up the attempts of the others.
+        again = sorted((task for task in deliveries if task.deliveries), key=_time)
+        deliveries = [task for task in sorted(deliveries, key=_time) if not task.deliveries]
+        if not self.delivering:
+            deliveries += again[:1]
+        changed += [self._begin_delivery(task, wall) for task in deliveries]
+        if changed:
+            self.holder.books = self.holder.books.with_tasks(changed)
+        return [task.id for task in deliveries]
+
+    def _is_busy(self, line: list[Task]) -> bool:
+        first = line[0]
+        is_behind = bool(first.deliveries and self.delivering)
+        return is_behind or first.id in self.running or first.id in self.delivering
+
+    def _leased(self) -> list[Task]:
+        return [line[0] for line in self.holder.books.lines if line[0].id in self.running]
+
+    def _renewed(self, wall: float) -> list[Task]:
+        leased = self._leased()
+        if all(wall < _time(task) - LEASE / 2 for task in leased):
+            return []
+        return [replace(task, at=max(_time(task), wall + LEASE)) for task in leased]
+
+    def _exhausted(self, task: Task) -> Task | None:
+        if task.deliveries >= MAX_UNFINISHED:
+            error = f"the method that gets its outcome has crashed {task.deliveries} times"
+            return replace(task, at=None, error=error)
+        if task.unfinished >= MAX_UNFINISHED and task.receiver is None:
+            error = f"{task.unfinished} attempts in a row have ended with their process or node"
+            return _given_up(replace(task, unfinished=0, error=error), b"")
+        return None
+
+    def _begin_run(
+        self, line: list[Task], wall: float, reserve: Callable[[list[Task]], bool]
+    ) -> list[Task]:
+        first = line[0]
+        count = first.unfinished + 1
+        at = wall + max(LEASE, PAUSES.pause(count, self.draw()))
+        first = replace(first, at=at, unfinished=count, began=first.began or wall)
+        has_failed = first.failures or first.blocks
+        if not reserve([first] if has_failed else [first, *line[1:WINDOW]]):
+            self.lacks_room.add(first.id)
+            return []
+        self.running.add(first.id)
+        return [first]
+
+    def _begin_delivery(self, task: Task, wall: float) -> Task:
+        self.delivering.add(task.id)
+        count = task.deliveries + 1
+        at = wall + PAUSES.pause(count, self.draw())
+        return replace(task, at=at, deliveries=count, began=task.began or wall)
+
+    def next_time(self) -> float:
+        """Return when ``begin`` has something to do, unless another event comes first."""
+        times = [
+            _time(line[0])
+            for line in self.holder.books.lines
+            if not self._is_busy(line) and line[0].id not in self.lacks_room
+        ]
+        return min([*times, *(_time(task) - LEASE / 2 for task in self._leased())], default=inf)
+
+    def ran(self, attempted: Task, outcome: Outcome, wall: float) -> bool:
+        """Note the end of a run; return False if the task was cancelled or has ended elsewhere."""
+        self.running.discard(attempted.id)
+        task = self.holder.books.tasks.get(attempted.id)
+        if task is None or task.outcome is not None or task.refusals != attempted.refusals:
+            return False
+        task = replace(task, at=wall, unfinished=0, began=task.began or wall)
+        if isinstance(outcome, Blocked):
+            self._block(task, outcome.error, wall)
+        elif isinstance(outcome, Failed):
+            at = None if outcome.pause is None else wall + outcome.pause
+            self._change(task, at=at, failures=task.failures + 1, blocks=0, error=outcome.error)
+        elif outcome.is_success and task.then is None:
+            self.holder.books = self.holder.books.with_tasks(removed=[task.id])
+        else:
+            self._end(replace(task, blocks=0, error=outcome.error), outcome)
+        return True
+
+    def _block(self, task: Task, error: str, wall: float) -> None:
+        count = task.blocks + 1
+        at = wall + BLOCKED_PAUSES.pause(count, self.draw())
+        self._change(task, at=at, blocks=count, error=error)
+
+    def _end(self, task: Task, ended: Ended) -> None:
+        data = ended.data if self._fits(len(ended.data)) else b""
+        if ended.is_success:
+            task = replace(task, outcome=(True, data) if data else None, on_error=None)
+        else:
+            task = _given_up(replace(task, failures=task.failures + 1), data)
+        if task.at is not None and not data:
+            self.results[task.id] = ended
+        self._change(task)
+
+    def take_delivery(self, id_: str) -> Task | None:
+        """Return the task of a delivery that has passed the gate, unless it is gone."""
+        if id_ not in self.delivering:
+            return None
+        self.delivering.remove(id_)
+        return self.holder.books.tasks.get(id_)
+
+    def undeliverable(self, task: Task, error: str, wall: float) -> None:
+        """Note that this release lacks the method, or cannot read the outcome."""
+        self._block(replace(task, deliveries=task.deliveries - 1), error, wall)
+
+    def interrupt(self, wall: float) -> None:
+        """Leave the attempts under way to a successor, which begins them at once."""
+        for task in self.holder.books.tasks.values():
+            if task.at is not None and task.id in self.running:
+                self._change(task, at=wall, unfinished=max(0, task.unfinished - 1))
+            elif task.at is not None and task.id in self.delivering:
+                self._change(task, at=wall, deliveries=max(0, task.deliveries - 1))
+        self.running.clear()
+        self.delivering.clear()
+
+
+def _time(task: Task) -> float:
+    return inf if task.at is None else task.at
+
+
+def _is_delayed(task: Task, wall: float) -> bool:
+    return task.began is None and task.receiver is None and _time(task) > wall
+
+
+def _given_up(task: Task, error: bytes) -> Task:
+    if task.on_error is None:
+        return replace(task, at=None, refusals=task.refusals + 1)
+    return replace(task, outcome=(False, error))
