@@ -428,6 +428,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
     "horde_store": ("the horde", "The state of a key cannot be loaded or saved"),
     "horde_store_slow": ("the horde", "`load_state` or `save_state` has not returned for 5 s"),
+    "horde_tasks": ("the horde", "A saved task has failed, or makes no progress"),
     "horde_unchecked": ("the horde", "The database is away, so keys answer from memory"),
     "stage_events_unreadable": ("the consumer's class", "It cannot read some events"),
     "stage_events_wait": ("the producer's class", "Events wait for a consumer that can read them"),

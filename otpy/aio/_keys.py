@@ -10,8 +10,10 @@ from otpy.behaviours._requests import Request, Untyped
 from otpy.horde._children.member import Name
 from otpy.horde._key_values import KeyedChild
 from otpy.horde._keys import TIMEOUT, Timeout, as_sent, find_and_call, known_process, new_request
+from otpy.horde._keys import call as sync_call
 from otpy.horde._routing.request import ONCE
 from otpy.horde._storage.turns import LENDABLE_TURN
+from otpy.horde._tasks.request_ids import Id, call_with_id
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.node import Node
 from otpy.runtime.tasks import run_sync
@@ -28,6 +30,7 @@ async def call(
     timeout: Timeout = TIMEOUT,
     *,
     node: Node | None = None,
+    request_id: Id | None = None,
 ) -> R: ...
 @overload
 async def call(
@@ -37,6 +40,7 @@ async def call(
     timeout: Timeout = TIMEOUT,
     *,
     node: Node | None = None,
+    request_id: Id | None = None,
 ) -> Any: ...
 async def call(
     horde: Name,
@@ -45,6 +49,7 @@ async def call(
     timeout: Any = TIMEOUT,
     *,
     node: Node | None = None,
+    request_id: Id | None = None,
 ) -> Any:
     """Call the process of a key and return its reply, as ``horde.call`` does.
 
@@ -53,7 +58,10 @@ async def call(
     me = own_process()
     if me is None or node is not None:
         async with process(node):  # the task is a process now
-            return await call(horde, child, request, timeout)
+            return await call(horde, child, request, timeout, request_id=request_id)
+    if request_id is not None:
+        arguments = horde, child, request, check_timeout(timeout), request_id
+        return await run_sync(call_with_id, sync_call, *arguments)
     if (turn := LENDABLE_TURN.get()) is not None:
         with turn.lent():
             return await call(horde, child, request, timeout)

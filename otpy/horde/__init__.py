@@ -68,12 +68,15 @@ Limits of ``load_state`` and ``save_state``:
 
 from otpy.horde import _program_end, dynamic_supervisor, registry
 from otpy.horde._key_alarms import get_alarm, set_alarm
+from otpy.horde._key_tasks import after_save, cancel_task, start_task, task_id, tell
 from otpy.horde._keys import call, cast, delete, stop
 from otpy.horde._storage.stored_key import StoredKey
 from otpy.horde._stored_keys import stored_keys, stored_states
+from otpy.horde._tasks.options import task_options
 from otpy.horde.dynamic_supervisor import DynamicSupervisor, child_spec, handed_over
 from otpy.horde.election import Horde
 from otpy.horde.registry import Registry
+from otpy.terms.errors import RequestIdReused, TaskFailed, TooManyTasks
 
 _program_end.register()  # this early, so that the program's own exit functions run first
 
@@ -81,8 +84,13 @@ __all__ = [
     "DynamicSupervisor",
     "Horde",
     "Registry",
+    "RequestIdReused",
     "StoredKey",
+    "TaskFailed",
+    "TooManyTasks",
+    "after_save",
     "call",
+    "cancel_task",
     "cast",
     "child_spec",
     "delete",
@@ -91,8 +99,12 @@ __all__ = [
     "handed_over",
     "registry",
     "set_alarm",
+    "start_task",
     "stop",
     "stored_keys",
     "stored_states",
+    "task_id",
+    "task_options",
+    "tell",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

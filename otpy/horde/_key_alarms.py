@@ -32,7 +32,7 @@ def set_alarm(when: datetime | Seconds | None) -> None:
     Raises ``BadArgument``.
     """
     # The time is kept in microseconds, as ``get_alarm`` returns it.
-    at = None if when is None else round(min(max(0.0, _timestamp(when)), LATEST), 6)
+    at = None if when is None else round(timestamp(when, "horde.set_alarm({})", ", or None"), 6)
     loop = _loop("set_alarm")
     if loop.life.ending is not None:
         raise BadArgument("horde.set_alarm comes too late in terminate: the last save is over")
@@ -59,13 +59,14 @@ def _loop(function: str) -> TableKeyLoop:
     return loop
 
 
-def _timestamp(when: Any) -> float:
+def timestamp(when: Any, call: str, more: str = "") -> float:
+    """Return a datetime or a delay in seconds since 1970. The others are for the error."""
     if isinstance(when, datetime) and when.utcoffset() is not None:
-        return when.timestamp()
+        return min(max(0.0, when.timestamp()), LATEST)
     delay: object = in_seconds(when)
     if isinstance(delay, bool) or not (isinstance(delay, (int, float)) and delay < LONGEST_DELAY):
         raise BadArgument(
-            f"horde.set_alarm({shown(when)}); expected a datetime with a time zone, a delay of "
-            "less than 30 years in seconds or as a timedelta, or None"
+            f"{call.format(shown(when))}; expected a datetime with a time zone, a delay of "
+            f"less than 30 years in seconds or as a timedelta{more}"
         )
-    return current().node.clock.wall() + delay
+    return max(0.0, current().node.clock.wall() + delay)

@@ -9,9 +9,9 @@ from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import PLAIN, encode
 from otpy.horde._children.member import Name
 from otpy.horde._hosting.copies import copy_of_request
+from otpy.horde._hosting.durable_loop import DurableLoop
 from otpy.horde._hosting.horde import find
 from otpy.horde._hosting.loop import KeyLoop
-from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity, plain_child
 from otpy.horde._routing._machines.routes import Key
 from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
@@ -19,7 +19,8 @@ from otpy.horde._routing.router import router
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._routing.targets import Targets
 from otpy.horde._storage.turns import LENDABLE_TURN, lending
-from otpy.runtime._current import THREAD, current, current_for_blocking
+from otpy.horde._tasks.request_ids import Id, call_with_id
+from otpy.runtime._current import THREAD, current, current_for_blocking, current_or_none
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import (
@@ -43,10 +44,31 @@ Timeout = Seconds | None
 
 
 @overload
-def call(horde: Name, child: KeyedChild, request: Request[R], timeout: Timeout = TIMEOUT) -> R: ...
+def call(
+    horde: Name,
+    child: KeyedChild,
+    request: Request[R],
+    timeout: Timeout = TIMEOUT,
+    *,
+    request_id: Id | None = None,
+) -> R: ...
 @overload
-def call(horde: Name, child: KeyedChild, request: Untyped, timeout: Timeout = TIMEOUT) -> Any: ...
-def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -> Any:
+def call(
+    horde: Name,
+    child: KeyedChild,
+    request: Untyped,
+    timeout: Timeout = TIMEOUT,
+    *,
+    request_id: Id | None = None,
+) -> Any: ...
+def call(
+    horde: Name,
+    child: KeyedChild,
+    request: Any,
+    timeout: Any = TIMEOUT,
+    *,
+    request_id: Id | None = None,
+) -> Any:
     """Send a request to the process of a key, and return the reply.
 
     ``child`` is ``(class, key)``: a ``GenServer`` class, and a str, an int, bytes, a UUID, None or
@@ -57,6 +79,12 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
     As in a dict, equal values are the same key. ``init`` gets the plain value of a string or
     integer enum, one of Django's choices or a named tuple, and 1 for ``True`` or ``1.0``.
 
+    A stored key handles a request with a ``request_id`` once. For at least 24 hours, a repeat gets
+    the first reply or declared exception, even if the key was deleted. Another request with that id
+    raises ``RequestIdReused``; the order of a dict's items counts. Within ``timeout``, otpy itself
+    repeats the call after a superseded save, and up to three times after the loss of a node. If the
+    first reply was never given or could not be stored, a repeat raises ``MaybeHandled``.
+
     Raises ``MaybeHandled`` if the process crashed, lost its connection or did not reply within
     ``timeout`` after it may have taken the request. All other errors mean that the request was not
     handled: ``NotHandled`` (also a ``CallTimeout`` if no process was found in time),
@@ -66,6 +94,8 @@ def call(horde: Name, child: KeyedChild, request: Any, timeout: Any = TIMEOUT) -
     me = THREAD.proc
     if me is None or me.sched is None:
         me = current_for_blocking("horde.call")
+    if request_id is not None:
+        return call_with_id(call, horde, child, request, check_timeout(timeout), request_id)
     if (turn := LENDABLE_TURN.get()) is not None:
         with turn.lent():
             return call(horde, child, request, timeout)
@@ -94,7 +124,7 @@ def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
 def as_sent(me: Process, pid: Pid, request: Any) -> Any:
     """Return a request, or its copy if the process is a stored key of this node."""
     proc = None if type(request) in PLAIN else me.node.procs.get(pid)
-    if proc is not None and type(proc.server) is TableKeyLoop:
+    if proc is not None and type(proc.server) is DurableLoop:
         return copy_of_request(proc.server.child[0], request)
     return request
 
@@ -174,18 +204,20 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     Its process does that, runs ``terminate``, and ends with ``("shutdown", "deleted")``. A key that
     has a row starts for this, and an unknown one does not. If the key's code raises, the row is
     removed all the same. The next request begins with a new state. A callback may delete its own
-    key, which takes effect when the callback returns.
+    key, which takes effect when the callback returns and the saved tasks that are due have ended.
+    Its requests wait until then. Any other tasks that a deletion drops are logged.
 
     Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
     """
-    me = current_for_blocking("horde.delete")
+    me = current_or_none() or current_for_blocking("horde.delete")
     request = new_request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
     check_stored("delete", child[0])
-    if isinstance(me.server, TableKeyLoop) and _is_process_of(me, request.key):
+    if isinstance(me.server, DurableLoop) and _is_process_of(me, request.key):
         if me.server.life.ending is not None:
             raise BadArgument("horde.delete comes too late in terminate: the last save is over")
         me.server.life.deletes_itself = True
         return
+    current_for_blocking("horde.delete")
     with suppress(StartError, ChildError):
         for _ in range(DELETE_ATTEMPTS):
             if _has_deleted(request):

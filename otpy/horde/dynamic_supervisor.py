@@ -102,6 +102,7 @@ class HordeOptions(TypedDict, total=False):
     recover_keys: bool
     share_saves: bool
     check_rows: bool
+    max_running_tasks: int
 
 
 class DynamicSupervisor:
@@ -141,6 +142,7 @@ def start_link(
     recover_keys: bool = True,
     share_saves: bool = False,
     check_rows: bool = True,
+    max_running_tasks: int = 100,
 ) -> Pid:
     """Start this node's part of a dynamic supervisor, linked to the caller.
 
@@ -189,6 +191,7 @@ def start_link(
     - With ``recover_keys=False``, the keys of a lost node wait for their next request or alarm,
       unless their class has ``every=``, ``backoff=`` or ``restart="transient"``. Other nodes then
       need not know of a key, which makes it cheaper.
+    - This node runs at most ``max_running_tasks`` functions of ``horde.start_task`` at a time.
     - A process stops when it has had no request for ``idle_timeout``, and has no timer pending.
     - If this node runs more than ``max_running_keys``, the least recently used ones stop as if they
       were idle. Keys without a saved state count, but do not stop.
@@ -241,6 +244,8 @@ def start_link(
         raise BadArgument(f"store_concurrency={shown(store_concurrency)}; expected an int above 0")
     if max_running_keys is not None and not is_whole(max_running_keys, 1):
         raise BadArgument(f"max_running_keys={shown(max_running_keys)}; expected an int above 0")
+    if not is_whole(max_running_tasks, 1):
+        raise BadArgument(f"max_running_tasks={shown(max_running_tasks)}; expected an int above 0")
     options = Options(
         name=name,
         max_restarts=max_restarts,
@@ -265,6 +270,7 @@ def start_link(
         max_running_keys=max_running_keys,
         recover_keys=recover_keys,
         check_rows=check_rows,
+        max_running_tasks=max_running_tasks,
     )
     start_on_demand(me.node, GATEWAY, Gateway)
     if store is not None:

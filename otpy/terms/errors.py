@@ -235,7 +235,7 @@ class NotHandled(CallExit):
 class MaybeHandled(CallExit):
     """A call that waits through hand-overs has failed, and its request may have been handled.
 
-    otpy never sends such a request again. If the timeout has passed, this is also a
+    otpy sends such a request again only if it has an id. If the timeout has passed, this is also a
     ``CallTimeout``.
     """
 
@@ -342,6 +342,18 @@ class BadArgument(OtpyError, ValueError):
 
     def __init__(self, *args: object) -> None:
         super().__init__(*_redacted(args))
+
+
+class RequestIdReused(BadArgument):
+    """A key has already handled another request with this ``request_id``. This one is refused."""
+
+
+class TooManyTasks(OtpyError):
+    """A key cannot save another task or request before some of its earlier ones have ended."""
+
+
+class TaskFailed(OtpyError):
+    """The last error of a saved task, if it has no exception of its own or that cannot be read."""
 
 
 class NoTable(BadArgument, LookupError):

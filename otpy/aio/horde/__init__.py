@@ -5,7 +5,17 @@ from otpy.aio import _wrappers
 from otpy.aio._keys import call
 from otpy.aio._stored_keys import stored_states
 from otpy.aio.horde import dynamic_supervisor, registry
-from otpy.horde import cast, get_alarm, set_alarm
+from otpy.horde import (
+    after_save,
+    cancel_task,
+    cast,
+    get_alarm,
+    set_alarm,
+    start_task,
+    task_id,
+    task_options,
+    tell,
+)
 
 _wrap = _wrappers.Wrappers("horde")
 
@@ -19,15 +29,21 @@ stored_keys = _wrap.on_node(_sync.stored_keys)
 """Return a page of the keys of a class that the horde's ``store`` has."""
 
 __all__ = [
+    "after_save",
     "call",
+    "cancel_task",
     "cast",
     "delete",
     "dynamic_supervisor",
     "get_alarm",
     "registry",
     "set_alarm",
+    "start_task",
     "stop",
     "stored_keys",
     "stored_states",
+    "task_id",
+    "task_options",
+    "tell",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

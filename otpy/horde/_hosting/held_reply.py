@@ -58,3 +58,12 @@ class HeldReply:
         ref = self.from_.ref
         is_open = me.handling == self.from_ or ref in (me.deferred or ())
         return is_open and ref not in (me.cancelled or ())
+
+
+class HeldFailure(HeldReply):
+    """The reason with which a call fails although its request has been handled."""
+
+    __slots__ = ()
+
+    def send(self, me: Process) -> None:
+        answer_later(me, self.from_, False, self.value())

@@ -13,6 +13,7 @@ from otpy.horde._key_values import is_identity
 from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.table import Table
+from otpy.horde._tasks.runner import Runner
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import NotRegistered
@@ -35,6 +36,7 @@ class KeyOptions:
     max_running_keys: int | None
     recover_keys: bool
     check_rows: bool
+    max_running_tasks: int
 
     @property
     def check_validity(self) -> float:
@@ -66,6 +68,7 @@ class Horde(Member):
             key_options.check_validity,
         )
         self.barred: set[str] = set()  # nodes whose servers have, or may have, another database
+        self.runner = Runner(me.node, me.pid, key_options.max_running_tasks)
         self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
         self.watched_requests: dict[type, int] = {}  # see ``attributes.py``

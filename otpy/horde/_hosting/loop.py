@@ -173,9 +173,10 @@ class KeyLoop(ChildLoop):
         if kind is Call and self.is_quick and not self.special:
             self.last_request = self.now()
             return self._call(item)
-        if self.suspended and (kind is Posted or kind is Step or kind is Displaced):
+        is_step = issubclass(kind, Step)
+        if self.suspended and (kind is Posted or is_step or kind is Displaced):
             return self._hold(item)
-        if kind is Step:
+        if is_step:
             return item.step()
         if kind is Displaced:
             return self._meet_rival(item)

@@ -14,7 +14,7 @@ from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._later_replies import answer_later
 from otpy.behaviours._methods import MethodCall, call_method
-from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
+from otpy.behaviours.results import UNSET, NoReply, Reply
 from otpy.distribution.codec import decode_exact
 from otpy.horde._hosting import state_warnings
 from otpy.horde._hosting._machines.life import Ending, SavedLife
@@ -100,7 +100,7 @@ class SavedKeyLoop(KeyLoop):
             if not self.life.found_no_row(self.local.has_had_row and not self.inherited):
                 self.quit(NO_ROW, NO_ROW)
             return
-        self.life.found_row(loaded.alarm)
+        self.life.found_row(loaded.alarm, loaded.books)
         if self.inherited and self.has_table:
             self.local.report_loss(
                 "keeps its stored state, and drops that of a node without the store"
@@ -113,7 +113,8 @@ class SavedKeyLoop(KeyLoop):
         def save() -> Any:
             if self.life.gate.unsaved:
                 return self._save()
-            return None if result.continue_ is UNSET and not self.life.replies else self._changed()
+            has_waiters = self.life.replies or self.life.effects
+            return self._changed() if has_waiters or result.continue_ is not UNSET else None
 
         return self._then(KeyLoop.init_done(self, result), save)
 
@@ -128,7 +129,7 @@ class SavedKeyLoop(KeyLoop):
             self.quit(NO_ROW, NO_ROW)
         try:
             kept = self.kept_state()
-            if has_moved_unsaved or life.alarm != life.gate.saved_alarm:
+            if has_moved_unsaved or life.alarm != life.gate.saved_alarm or life.books.edits:
                 self.saving.record(kept)
             else:
                 life.gate.saved_digest = self._digest_of_row(loaded, kept)
@@ -213,17 +214,16 @@ class SavedKeyLoop(KeyLoop):
 
     def _take_reply(self, from_: From, result: Any) -> Any:
         if issubclass(type_of(result), Reply):
-            self.life.hold(self._held(from_, result.reply))
+            self._hold_reply(from_, result.reply)
             return NoReply(result.state, result.timeout, result.continue_)
-        if type_of(result) is not Stop or result.reply is UNSET:
-            self._answers_later()
+        return self._without_reply(from_, result)
+
+    def _hold_reply(self, from_: From, value: Any) -> None:
+        self.life.hold(HeldReply(from_, value))
+
+    def _without_reply(self, from_: From, result: Any) -> Any:
+        """Return the result of a call that is answered later, or by the end of the process."""
         return result
-
-    def _held(self, from_: From, value: Any) -> HeldReply:
-        return HeldReply(from_, value)
-
-    def _answers_later(self) -> None:
-        """Note that a callback has returned without a reply to its call."""
 
     def _release(self, waiters: Waiters) -> None:
         """Act on what has passed the gate."""
@@ -256,8 +256,11 @@ class SavedKeyLoop(KeyLoop):
 
     def _save(self, at_once: bool = True) -> Any:
         if self.life.deletes_itself:
-            self.stop(DELETED, None)
+            self._delete_itself()
         return self._or_stop(self._commit, at_once)
+
+    def _delete_itself(self) -> None:
+        self.stop(DELETED, None)
 
     def _record(self) -> Maybe:
         kept = self.kept_state()

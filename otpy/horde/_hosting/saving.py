@@ -49,7 +49,7 @@ class Saving:
     def resume(self, knowledge: tuple[Any, ...]) -> None:
         """Go on from the end of a hand-off instead of loading, if that is about this store."""
         if (resumed := self.store.resume(knowledge)) is not None:
-            self.life.found_row(resumed.alarm)
+            self.life.found_row(resumed.alarm, resumed.books)
             for state in resumed.earlier_states:
                 self.record(state)
 
@@ -140,8 +140,10 @@ class Saving:
 
     def delete(self, release: Release) -> None:
         """Remove the row. Raises as ``flush``."""
+        if self.life.books.receipts:  # they outlive the key, so their requests must count
+            self.flush((), release)
         try:
-            self.store.delete()
+            self.store.delete(self.life.gate.saved_books)
         except StoreError:
             self.life.failed()
             raise
@@ -169,13 +171,13 @@ class Saving:
     def hand_off(self) -> bytes | None:
         """Return the unsaved changes for a successor, if there are any that can travel."""
         known = self.store.known  # first, so that an old state never gets a newer version
-        unsaved = [(one.data, one.alarm) for one in self.life.gate.unsaved[:] if one.data]
+        unsaved = [(one.data, one) for one in self.life.gate.unsaved[:] if one.data]
         if not unsaved:
             return None
-        latest, alarm = unsaved.pop()
+        latest, snapshot = unsaved.pop()
         try:
             earlier = [decode(data) for data, _ in unsaved if self.life.saves == "each"]
-            knowledge = self.store.knowledge(known, alarm, earlier)
+            knowledge = self.store.knowledge(known, snapshot, earlier)
             return encode_stored((HAND_OFF, decode(latest), *knowledge))
         except OtpyError:
             return None

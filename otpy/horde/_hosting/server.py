@@ -180,6 +180,7 @@ class KeySupervision(Supervision):
             self.row_checks.tick()
         self.shards.contest()
         self.host.tick()
+        self.horde.runner.tick()
         self.waker.start()  # again, if it was killed
         super()._tick()
         self.key_reports.check_store(self.node.clock.now())

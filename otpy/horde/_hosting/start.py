@@ -15,11 +15,11 @@ from otpy.horde._children.local_child import local_child_of
 from otpy.horde._children.specs import named_spec, stored_spec
 from otpy.horde._hosting._machines.life import Life, SavedLife, Saves
 from otpy.horde._hosting.callback_loop import CallbackKeyLoop
+from otpy.horde._hosting.durable_loop import DurableLoop
 from otpy.horde._hosting.horde import Horde, find
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.saving import Saving
-from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import KeyedChild, has_callbacks
 from otpy.runtime._current import current
 from otpy.runtime._term import TermPerChild
@@ -169,5 +169,5 @@ def _loop(horde: Horde, local: LocalKey, hand_off: tuple[Any, ...], *arguments: 
     local.saving = Saving(horde.name, local.child, local.life, store, horde.storage)
     if knowledge := hand_off[1:]:
         local.saving.resume(knowledge)
-    loop = TableKeyLoop if store.is_table else CallbackKeyLoop
+    loop = DurableLoop if store.is_table else CallbackKeyLoop
     return loop(horde, local, local.saving, inherited, *arguments)

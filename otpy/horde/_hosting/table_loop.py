@@ -9,9 +9,11 @@ from functools import partial
 from math import inf
 from typing import Any
 
+from msgspec.structs import replace
+
 from otpy.behaviours._later_replies import answer_later
 from otpy.behaviours._loop import OwnItem
-from otpy.behaviours.results import UNSET
+from otpy.behaviours.results import UNSET, Stop
 from otpy.distribution.codec import PLAIN
 from otpy.horde._children.local_child import callback
 from otpy.horde._hosting._machines.life import MAX_SNAPSHOTS, Attempt
@@ -48,7 +50,7 @@ class Ringing(OwnItem):
 
 
 class TableKeyLoop(SavedKeyLoop):
-    """The loop of one key of a horde with ``store=``."""
+    """The loop of one key with a row. ``durable_loop.py`` adds tasks and receipts."""
 
     __slots__ = ("alarm_timer", "init_continues", "task_replies")
     store: TableStore
@@ -88,10 +90,13 @@ class TableKeyLoop(SavedKeyLoop):
         is_request = is_call or type_of(item) is Posted
         now = self.now()
         if not self.life.needs_check(item, is_request, self.store.checks.valid_after(now)):
-            return SavedKeyLoop.handle(self, item)
+            return self._handle_current(item)
         self.is_on_local_cast = issubclass(type_of(item), Cast)
         checking = self._or_stop(self._check_row, (item,), is_request)
-        return self._then(checking, partial(SavedKeyLoop.handle, self, item))
+        return self._then(checking, partial(self._handle_current, item))
+
+    def _handle_current(self, item: Any) -> Any:
+        return SavedKeyLoop.handle(self, item)
 
     def _reaches_callback(self, item: Any) -> bool:
         kind = type_of(item)
@@ -130,7 +135,9 @@ class TableKeyLoop(SavedKeyLoop):
         with suppress(StoreError, Refused):
             if (loaded := self.store.load()) is not None:
                 self.state = loaded.state
-                self.life.reloaded(loaded.alarm, self._digest_of_row(loaded, loaded.state))
+                self.life.reloaded(
+                    loaded.alarm, loaded.books, self._digest_of_row(loaded, loaded.state)
+                )
                 self._note_row()
                 self._arm_alarm()
                 return True
@@ -139,7 +146,7 @@ class TableKeyLoop(SavedKeyLoop):
     def _leave_to_successor(self, taken: Maybe, is_request: bool) -> None:
         for item in taken:
             self._hold(item)
-            if not (is_request or issubclass(type_of(item), OwnItem)):
+            if not (is_request or issubclass(type_of(item), (OwnItem, Step))):
                 self.local.report_loss("restarts with its changed row, and drops a message")
 
     def _meet_rival(self, loser: Displaced) -> Any:
@@ -157,9 +164,23 @@ class TableKeyLoop(SavedKeyLoop):
         copy = value if type(value) in PLAIN else copy_of_reply(self, from_, value)
         return HeldReply(from_, copy, is_copy=copy is not value)
 
-    def _answers_later(self) -> None:
+    def _hold_reply(self, from_: From, value: Any) -> None:
+        self.life.hold(self._noted(self._held(from_, value)))
+
+    def _noted(self, reply: HeldReply) -> HeldReply:
+        """Return what a caller gets for a reply that goes to the gate."""
+        return reply
+
+    def _pass_on(self, reply: HeldReply) -> Any:
+        self.life.hold(self._noted(reply))
+        return self._changed()
+
+    def _without_reply(self, from_: From, result: Any) -> Any:
+        if type_of(result) is Stop and result.reply is not UNSET:
+            return replace(result, reply=self._noted(HeldReply(from_, result.reply)).value())
         if self.life.saves != "interval":
             self._task_replies()
+        return result
 
     def holds_reply(self, from_: From, value: Any) -> bool:
         """Take a reply that this process gives, or that another one gives to a call of this one.
@@ -176,7 +197,7 @@ class TableKeyLoop(SavedKeyLoop):
         reply.detach()
         is_from_callback = me is self.proc and not self._is_beside_callbacks()
         if is_from_callback and self.life.ending is None:
-            self.life.hold(reply)
+            self.life.hold(self._noted(reply))
         else:
             self._task_replies().add(reply, me, is_from_terminate=is_from_callback)
         return True
@@ -188,17 +209,19 @@ class TableKeyLoop(SavedKeyLoop):
     def _task_replies(self) -> TaskReplies:
         with self.horde.task_replies_lock:
             if self.task_replies is None:
-                self.task_replies = TaskReplies(self, self.saving, self._changed)
+                self.task_replies = TaskReplies(self, self.saving, self._pass_on)
                 if self.life.is_moving:
                     self.task_replies.unhandled.record_senders()
             return self.task_replies
 
     def _release(self, waiters: Waiters) -> None:
         for waiter in waiters:
-            if isinstance(waiter, Attempt):
+            if isinstance(waiter, HeldReply):
+                waiter.send(self.proc)
+            elif isinstance(waiter, Attempt):
                 self.proc.put_first([Step(partial(self._ring, waiter))])
             else:
-                waiter.send(self.proc)
+                waiter()
 
     # The alarm.
 
@@ -207,8 +230,12 @@ class TableKeyLoop(SavedKeyLoop):
         self.life.set_alarm(at)
         if self.life.phase != "starting":
             self._arm_alarm()
-            if self._is_beside_callbacks():
-                self.proc.put(Step(self._changed))
+            self.save_if_beside_callbacks()
+
+    def save_if_beside_callbacks(self) -> None:
+        """Have a change saved that no end of a callback may follow."""
+        if self._is_beside_callbacks():
+            self.proc.put(Step(self._changed))
 
     def _until_alarm(self) -> float:
         at = self.life.alarm_time

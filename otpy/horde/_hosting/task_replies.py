@@ -38,14 +38,14 @@ class TaskReply:
 
 
 class TaskReplies:
-    """The replies for one process. ``save`` is the step that follows each of its callbacks."""
+    """The replies for one process. ``pass_on`` is its step that takes one to the gate."""
 
-    def __init__(self, loop: KeyLoop, saving: Saving, save: Callable[[], Any]) -> None:
+    def __init__(self, loop: KeyLoop, saving: Saving, pass_on: Callable[[HeldReply], Any]) -> None:
         self.loop = loop
         self.proc = loop.proc
         self.saving = saving
         self.life = saving.life
-        self.save = save
+        self.pass_on = pass_on
         self.lock = loop.horde.task_replies_lock
         self.targets = self.proc.node.own(Targets)
         self.waiting: dict[TaskReply, None] = {}
@@ -73,8 +73,7 @@ class TaskReplies:
             self.loop.arm(CAST_PAUSE, partial(self._take, one))
             return None
         del self.waiting[one]
-        self.life.hold(one.reply)
-        return self.save()
+        return self.pass_on(one.reply)
 
     def _is_ahead_of_cast(self, one: TaskReply) -> bool:
         return one.last_cast is not None and not self.targets.has_left(one.last_cast)

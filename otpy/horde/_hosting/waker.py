@@ -1,4 +1,4 @@
-"""The process that starts stored keys for their alarms, and reports alarms that keep failing.
+"""The process that starts stored keys for their alarms and tasks, and reports those that fail.
 
 A key that runs has a timer for its alarm. For the others, each node asks the table once a second
 which alarms are nearly due, and starts its share of those keys. It also takes care of any alarm
@@ -18,6 +18,9 @@ from otpy.horde._key_values import Displaced
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
+from otpy.horde._storage.task_rows import first_troubled
+from otpy.horde._storage.trouble import trouble_text
+from otpy.horde._tasks.expiry import expire_receipts
 from otpy.runtime.problems import Problem
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import OtpyError, ReceiveTimeout, StoreError
@@ -34,6 +37,7 @@ MEETING_TIME = 5.0  # seconds in which a new node may not know yet of others tha
 PAUSES = Backoff(1.0, 60.0)  # seconds between the attempts to wake a key whose alarm stays due
 FAILING_INTERVAL = 10.0  # seconds between two searches for an alarm that keeps failing
 FAILING_ATTEMPTS = 3  # from this attempt on, an alarm is a problem
+EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
 
 
 @dataclass(slots=True)
@@ -58,6 +62,10 @@ class Waker:
         self.pid: Pid | None = None
         self.wakings: dict[Due, Waking] = {}
         self.searches_failing_at = 0.0
+        self.trouble = Problem(self.node, LOG, "horde_tasks", horde.name, owner=horde.pid)
+        self.searches_trouble_at = 0.0
+        self.expiry: Pid | None = None
+        self.expires_at = self.waits_until
 
     def start(self) -> None:
         """Start the process that polls the table, if that is needed and does not run."""
@@ -79,7 +87,9 @@ class Waker:
                 # This comes first, because the alarm that it reports may end this node.
                 if (failing := self._find_failing(queue)) is not None:
                     self._report(failing)
+                self._find_trouble(queue)
                 self._report(self._poll(queue) or failing)
+                self._expire_receipts(queue)
             except StoreError as error:
                 self._report(f"cannot read its alarms: {error}")
             with suppress(ReceiveTimeout):
@@ -107,13 +117,45 @@ class Waker:
             "show, or ends its node. It is repeated after pauses of up to five minutes"
         )
 
+    def _find_trouble(self, queue: TableQueue) -> None:
+        """Report a saved task that has failed or makes no progress."""
+        now = self.node.clock.now()
+        if now < self.searches_trouble_at and not queue.has_saved_trouble:
+            return
+        queue.has_saved_trouble = False
+        found = queue.query(first_troubled)
+        self.searches_trouble_at = now + FAILING_INTERVAL
+        if found is None:
+            self.trouble.clear()
+        else:
+            self.trouble.report(
+                f"the horde {self.horde.name} {trouble_text(*found)}", logging.ERROR
+            )
+
+    def _expire_receipts(self, queue: TableQueue) -> None:
+        now = self.node.clock.now()
+        if now >= self.expires_at and self.expiry not in self.node.procs:
+            self.expires_at = now + EXPIRY_INTERVAL
+            if self.horde.pid == min(self.horde.members()):
+                self.expiry = process.spawn_link(expire_receipts, queue, green=True)
+
     def _poll(self, queue: TableQueue) -> str | None:
         """Wake the keys that need it; return why one of them does not start."""
+        due = self._wake_due(queue, troubled=False)
+        if self.trouble.is_open:
+            due += self._wake_due(queue, troubled=True)
+        self.wakings = {one: self.wakings[one] for one in due}
+        for one, waking in self.wakings.items():
+            if waking.failure is not None:
+                return f"cannot wake {one.text} for its alarm: {waking.failure}"
+        return None
+
+    def _wake_due(self, queue: TableQueue, troubled: bool) -> list[Due]:
         until = self.node.clock.wall() + POLL_INTERVAL
         due: list[Due] = []
         while True:
             page: list[Due] = queue.query(
-                methodcaller("due", until, due[-1] if due else None, PAGE)
+                methodcaller("due", until, due[-1] if due else None, PAGE, troubled)
             )
             page = [*map(self.horde.storage.names.as_known_here, page)]
             due += page
@@ -121,12 +163,7 @@ class Waker:
             tasks = [task.async_(self._wake, one, green=True) for one in wanted]
             task.yield_many(tasks, START_TIME, on_timeout="kill_task")
             if len(page) < PAGE:
-                break
-        self.wakings = {one: self.wakings[one] for one in due}
-        for one, waking in self.wakings.items():
-            if waking.failure is not None:
-                return f"cannot wake {one.text} for its alarm: {waking.failure}"
-        return None
+                return due
 
     def _is_wanted(self, due: Due) -> bool:
         now = self.node.clock.now()

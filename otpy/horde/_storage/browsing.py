@@ -12,6 +12,7 @@ from msgspec import Raw, msgpack
 from otpy.distribution.codec import encode_key
 from otpy.horde._storage.sql import Dialect, Rows
 from otpy.horde._storage.table import PARTS, Table, _intact
+from otpy.horde._storage.task_rows import request_ids
 
 PREFIX_DIGITS = 32
 PAGE_BYTES = 2**20  # a page ends with the state that reaches this sum
@@ -124,6 +125,7 @@ QUERIES: dict[str, Callable[..., Any]] = {
     "prefixes": prefixes,
     "first_rows": first_rows,
     "count": count,
+    "request_ids": request_ids,
     "page": page,
     "rows_of_identity": rows_of_identity,
     "rows_of_keys": rows_of_keys,

@@ -13,7 +13,7 @@ from otpy import gen_server, process
 from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._key_values import KeyedChild
 from otpy.horde._members._machines.liveness import Liveness
-from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
+from otpy.horde._storage._machines.gate import NO_ALARM, Snapshot
 from otpy.horde._storage.store import (
     Known,
     Loaded,
@@ -73,7 +73,7 @@ class CallbackStore(Store):
         _, version = self._read() or (None, 0)
         return version != self.known.version and not self.known.attempts
 
-    def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
+    def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
         was_alone = self.liveness.is_whole_since(self.known_at)
         return ((*known, True, was_alone, None, [*earlier]),)  # otpy 0.4 reads the constants
 

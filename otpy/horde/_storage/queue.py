@@ -12,6 +12,7 @@ from contextlib import closing
 from typing import Any, Literal, TypeVar
 
 from otpy import process
+from otpy.horde._storage import archive
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.table import MAX_STATE, Table
 from otpy.runtime.process_state import Process
@@ -21,9 +22,16 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import text_of, type_name
 
 T = TypeVar("T")
-Kind = Literal["tags", "find", "load", "write", "query"]
+Kind = Literal["tags", "receipts", "find", "load", "write", "query"]
 # The most jobs in one batch.
-BATCHES: dict[Kind, int] = {"tags": 500, "find": 200, "load": 500, "write": 500, "query": 1}
+BATCHES: dict[Kind, int] = {
+    "tags": 500,
+    "receipts": 100,
+    "find": 200,
+    "load": 500,
+    "write": 500,
+    "query": 1,
+}
 FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
 
 
@@ -40,6 +48,7 @@ class TableQueue:
         self.workers: dict[Pid, bool] = {}  # True for an idle one
         self.outages: dict[Kind, tuple[StoreError, float]] = {}  # until when new jobs get the error
         self.answers = 0  # grows whenever the database has answered
+        self.has_saved_trouble = False  # True until the waker has looked for troubled tasks
 
     def query(self, function: Callable[[Table], T]) -> T:
         """Run a function of the table in a worker. Raises ``StoreError``."""
@@ -56,7 +65,7 @@ class TableQueue:
             error, until = self.outages.get(kind, (None, 0.0))
             if error is not None and self.node.clock.now() < until:
                 job.finish(error)
-            elif is_first or kind != "tags":  # else a worker is on its way, and takes them all
+            elif is_first or kind not in ("tags", "receipts"):  # else a worker is on its way
                 self._employ()
 
         try:
@@ -126,7 +135,7 @@ class TableQueue:
         if (outage := self.outages.get(kind)) is not None:
             self.outages[kind] = outage[0], float("inf")
         try:
-            results = [subjects[0](table)] if kind == "query" else getattr(table, kind)(subjects)
+            results = _results(table, kind, subjects)
             self.answers += 1
         except StoreError as error:
             failure = error
@@ -142,3 +151,9 @@ class TableQueue:
                     self.waiting[kind].clear()
             for job, result in zip(jobs, results or [failure] * len(jobs), strict=True):
                 job.finish(result)
+
+
+def _results(table: Table, kind: Kind, subjects: list[Any]) -> list[Any]:
+    if kind == "query":
+        return [subjects[0](table)]
+    return archive.find(table, subjects) if kind == "receipts" else getattr(table, kind)(subjects)

@@ -18,6 +18,7 @@ from otpy.distribution.codec.format import NAMED, read, write
 from otpy.distribution.codec.naming import former_modules, loaded, module_name
 from otpy.horde._children.reports import LOG
 from otpy.horde._key_values import KeyedChild
+from otpy.horde._storage.row_body import Body, converted, unpacked
 from otpy.horde._storage.scripts import (
     MAIN,
     import_names,
@@ -27,6 +28,7 @@ from otpy.horde._storage.scripts import (
     writer_marks,
 )
 from otpy.horde._storage.table import PARTS, Due, Row, Table
+from otpy.horde._storage.task_rows import remove_row
 from otpy.terms.errors import NotSendable, StoreError
 
 MAX_CURSORS = 1_000  # ends of pages for which a node remembers the name of the row
@@ -155,15 +157,17 @@ class RowNames:
         owner = self.of(cls).marks if has_owner else frozenset[str]()
         return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())
 
-    def state(self, cls: type, identity: bytes, row: Row) -> bytes:
-        """Return a row's state with this program's names of classes. Raises ``DecodeError``."""
+    def body(self, cls: type, identity: bytes, row: Row) -> Body:
+        """Return a row's body with this program's names of classes. Raises ``DecodeError``."""
         modules = {one: "__main__" for one in self.script if one not in sys.modules}
         modules |= dict.fromkeys(self._file_of(cls), cls.__module__)
         if b"_main__:" in row.state:
             modules |= dict.fromkeys(MAIN, self._writer(cls, identity, row.tag))
         changed = {old: new for old, new in modules.items() if old != new}
-        data: bytes = decoding(partial(with_modules, changed), row.state)
-        return data
+        body = unpacked(row.state, row.alarm)
+        return (
+            converted(body, partial(decoding, partial(with_modules, changed))) if changed else body
+        )
 
     def _writer(self, cls: type, identity: bytes, tag: str) -> str:
         """Return the module that stands for the script which has saved a row."""
@@ -223,7 +227,7 @@ class RowNames:
     def remove(self, table: Table, identity: bytes) -> None:
         """Delete the rows of a key, whatever they hold."""
         for one in reversed(self.rows_of(table, identity)):
-            table.remove(one)
+            remove_row(table, one)
 
     def keys(self, table: Table, cls: type, after: bytes | None, limit: int) -> list[bytes]:
         """Return a page of the keys of a class, under its own name. It lists name after name."""

@@ -26,9 +26,9 @@ CREATE INDEX otpy_keys_alarm ON otpy_keys (horde_id, alarm, id) WHERE alarm IS N
 # In these statements, ":name" stands for a field of ``Change``.
 INSERT = """INSERT INTO otpy_keys (horde, class_name, key_text, state, tag, saved_at, alarm,
 failures, format, identity, horde_id, id) SELECT :horde, :class_name, :key_text, :state, :tag,
-CURRENT_TIMESTAMP, :alarm, :failures, 1, :identity, substr(:id, 1, 16), :id"""
+CURRENT_TIMESTAMP, :alarm, :failures, 1, :identity, :horde_id, :id"""
 UPDATE = """UPDATE otpy_keys SET class_name = :class_name, state = :state, tag = :tag,
-saved_at = CURRENT_TIMESTAMP, alarm = :alarm, failures = :failures"""
+saved_at = CURRENT_TIMESTAMP, alarm = :alarm, failures = :failures, horde_id = :horde_id"""
 MATCHES = f"WHERE otpy_keys.id = :id AND otpy_keys.tag = :expected AND format = {FORMAT}"
 Rows = list[tuple[Any, ...]]
 
@@ -54,6 +54,7 @@ class Change(NamedTuple):
     horde: str
     class_name: str
     key_text: str
+    horde_id: str
 
     def statement(self) -> str:
         change = "DELETE FROM otpy_keys" if self.tag is None else UPDATE
@@ -143,7 +144,7 @@ class Postgres(Dialect):
     WRITE = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
     WITH given ({", ".join(Change._fields)}) AS (
         SELECT j->>0, j->>1, decode(j->>2, 'base64'), j->>3, CAST(j->>4 AS timestamptz),
-        CAST(j->>5 AS int), decode(j->>6, 'base64'), j->>7, j->>8, j->>9
+        CAST(j->>5 AS int), decode(j->>6, 'base64'), j->>7, j->>8, j->>9, j->>10
         FROM jsonb_array_elements(%(changes)s) j),
     held AS (SELECT c.* FROM given c,
         LATERAL (SELECT FROM otpy_keys {MATCHES} FOR UPDATE SKIP LOCKED) k),

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 from typing import Any, ClassVar, NamedTuple
 
+from otpy.horde._storage._machines.books import NO_BOOKS, Books
 from otpy.horde._storage._machines.gate import Alarm, Snapshot
 from otpy.horde._storage.job import Job
 from otpy.terms.errors import OtpyError, StoreError
@@ -43,6 +44,7 @@ class Loaded(NamedTuple):
     state: Any
     alarm: Alarm
     data: bytes | None = None
+    books: Books = NO_BOOKS
 
 
 class Resumed(NamedTuple):
@@ -50,6 +52,7 @@ class Resumed(NamedTuple):
 
     alarm: Alarm
     earlier_states: Sequence[Any] = ()
+    books: Books = NO_BOOKS
 
 
 class Store(ABC):
@@ -75,12 +78,12 @@ class Store(ABC):
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
         """Save a snapshot, whose state may be at hand. Raises ``Refused`` and ``Superseded``."""
 
-    def delete(self) -> None:
-        """Remove the row, which only the table can do. Raises as ``save``."""
+    def delete(self, books: Books) -> None:
+        """Remove the row, which has these books. Only the table can. Raises as ``save``."""
         raise NotImplementedError
 
     @abstractmethod
-    def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
+    def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
         """Return the end of a hand-off."""
 
     @abstractmethod

@@ -59,6 +59,7 @@ class Write(NamedTuple):
     child: KeyedChild
     expected: str | None  # the tag that the row must have, or None if there must be no row
     row: Row | None  # None deletes the row
+    is_troubled: bool = False  # True if it has a task that is a problem
 
 
 class Due(NamedTuple):
@@ -79,6 +80,8 @@ class Table:
         self.risks: Risks | None = Risks(horde)
         self._dialect: Dialect | None = None
         self._horde_id = _digest(horde.encode(errors="surrogatepass"), 16)
+        # The ``horde_id`` of rows with troubled tasks, by which the index of alarms finds them.
+        self.troubled_id = f"{self._horde_id}-troubled"
         # Where this object or a copy has found the table, with its ``Dialect.creation``.
         self._seen: dict[str, str | None] = {}
         self._compared_at = 0.0
@@ -165,21 +168,37 @@ class Table:
         return [results.get(one.id, False) for one in changes]
 
     def _change(self, write: Write, sql: Dialect) -> Change:
-        identity, (cls, key), expected, row = write
+        identity, (cls, key), expected, row, is_troubled = write
         state, tag, alarm, failures = row or (b"", None, None, 0)
         at = None if alarm is None else _timestamp(alarm, 1) + sql.zone
-        names = (_readable(one, sql) for one in (self.horde, class_name(cls), key_text(key)))
-        return Change(self._id(identity), expected, state, tag, at, failures, identity, *names)
+        horde_id = self.troubled_id if is_troubled else self._horde_id
+        horde, name, text = (
+            _readable(one, sql) for one in (self.horde, class_name(cls), key_text(key))
+        )
+        return Change(
+            self._id(identity),
+            expected,
+            state,
+            tag,
+            at,
+            failures,
+            identity,
+            horde,
+            name,
+            text,
+            horde_id,
+        )
 
     def remove(self, identity: bytes) -> None:
         """Delete the row of a key, whatever it holds."""
         with self._request() as sql:
             sql.ask(f"DELETE FROM otpy_keys WHERE id = '{self._id(identity)}'")
 
-    def due(self, until: float, after: Due | None, limit: int) -> list[Due]:
+    def due(self, until: float, after: Due | None, limit: int, troubled: bool = False) -> list[Due]:
         """Return a page of the alarms up to a time, the earliest first."""
         with self._request() as sql:
-            values = {"horde": self._horde_id, "until": _timestamp(until, -1) + sql.zone}
+            horde = self.troubled_id if troubled else self._horde_id
+            values = {"horde": horde, "until": _timestamp(until, -1) + sql.zone}
             where = "horde_id = :horde AND alarm <= :until"
             if after is not None:
                 values["alarm"], values["id"] = after.cursor
@@ -205,7 +224,9 @@ class Table:
         with self._request() as sql:
             rows = sql.ask(
                 f"SELECT class_name, key_text, failures FROM otpy_keys {sql.by_alarm} WHERE "
-                f"horde_id = :horde AND alarm <= :until AND failures >= {attempts:d} LIMIT 1",
+                "horde_id IN (:horde, :troubled) AND alarm <= :until "
+                f"AND failures >= {attempts:d} LIMIT 1",
+                troubled=self.troubled_id,
                 horde=self._horde_id,
                 until=_timestamp(until, -1) + sql.zone,
             )

@@ -4,19 +4,29 @@ A version is the tag of a write, or None while the key has no row. So after a fa
 says whether that write has arrived.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from functools import partial
 from operator import methodcaller
-from typing import Any
+from typing import Any, NamedTuple
 
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
 from otpy.horde._key_values import KeyedChild
+from otpy.horde._storage import archive
+from otpy.horde._storage._machines.books import NO_BOOKS, Books, Receipt
 from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
 from otpy.horde._storage.queue import Kind
+from otpy.horde._storage.row_body import Body, packed, unpacked
 from otpy.horde._storage.row_checks import RowChecks
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.store import Known, Loaded, Maybe, Refused, Resumed, Store, Superseded
-from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write
+from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write
 from otpy.terms.errors import NotSendable, StoreError
+
+
+class MovingBooks(NamedTuple):
+    """Unsaved books in a hand-off."""
+
+    body: bytes
 
 
 class TableStore(Store):
@@ -43,12 +53,12 @@ class TableStore(Store):
         if row is None:
             return None
         try:
-            data = self.names.state(self.child[0], self.identity, row)
+            data, alarm, books = self.names.body(self.child[0], self.identity, row)
             state = decode_exact(data)
         except DecodeError as error:
             raise Refused(f"the stored state cannot be read: {error}") from None
         self.known = Known(row.tag)
-        return Loaded(state, Alarm(row.alarm, row.failures), data)
+        return Loaded(state, Alarm(alarm, row.failures), data, books)
 
     def encoded(self, state: Any) -> bytes:
         try:
@@ -60,9 +70,29 @@ class TableStore(Store):
         return data
 
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
-        self._write(snapshot.data, snapshot.alarm)
+        books = snapshot.books
+        at, failures = snapshot.alarm
+        data = packed(Body(snapshot.data or b"", at, books))
+        is_troubled = False
+        if not books.is_empty:
+            is_troubled = any(task.is_troubled for task in books.tasks.values())
+            times = at, books.wakes_at, LAST_TIME if is_troubled else None
+            at = min((time for time in times if time is not None), default=None)
+        self._write(data, Alarm(at, failures), is_troubled)
+        self.queue.has_saved_trouble |= is_troubled
 
-    def delete(self) -> None:
+    def archive(self, receipts: Mapping[str, Receipt]) -> None:
+        """Copy saved receipts to the archive. Raises ``StoreError``."""
+        self._ask("query", partial(archive.add, identity=self.identity, receipts=receipts))
+
+    def archived(self, ids: list[str]) -> dict[str, Receipt | None]:
+        """Look for receipts in the archive. Raises ``StoreError`` and ``Refused``."""
+        found: dict[str, Receipt | None] = self._ask("receipts", (self.identity, ids))
+        return found
+
+    def delete(self, books: Books) -> None:
+        if books.receipts:
+            self.archive(books.receipts)
         for identity in self.unused:  # or the key would go on with one of those
             self._ask("query", methodcaller("remove", identity))
         self._write(None, NO_ALARM)
@@ -73,22 +103,31 @@ class TableStore(Store):
         tag = self.checks.tag(self.identity, *(() if has_row else self.vacant))
         return tag not in (self.known.version, *self.known.attempts)
 
-    def knowledge(self, known: Known, alarm: Alarm, earlier: Iterable[Any]) -> tuple[Any, ...]:
-        if self.identity == self.own_identity and not self.unused:
-            return None, (*known, *alarm)
-        return None, (*known, *alarm, (self.identity, self.unused))
+    def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
+        # otpy 0.4 ignores the names. It cannot read books, and leaves such a key to a newer node.
+        books = (
+            None if latest.books.is_empty else MovingBooks(packed(Body(b"", None, latest.books)))
+        )
+        names = (
+            None
+            if self.identity == self.own_identity and not self.unused
+            else (self.identity, self.unused)
+        )
+        return None, (*known, *latest.alarm, names, books)
 
     def resume(self, knowledge: tuple[Any, ...]) -> Resumed | None:
         match knowledge:
             case (None, (tag, attempts, at, failures, *more)):
-                if more:
-                    self.identity, self.unused = more[0]
+                names, moving, *_ = *more, None, None
+                if names is not None:
+                    self.identity, self.unused = names
                 self.known = Known(tag, attempts)
-                return Resumed(Alarm(at, failures))
+                books = NO_BOOKS if moving is None else unpacked(moving.body, None).books
+                return Resumed(Alarm(at, failures), (), books)
             case _:
                 return None
 
-    def _write(self, data: bytes | None, alarm: Alarm) -> None:
+    def _write(self, data: bytes | None, alarm: Alarm, is_troubled: bool = False) -> None:
         marks = self.names.suffix(self.child[0], self.own_identity, self.identity, data or b"")
         while True:
             version, attempts = self.known
@@ -98,7 +137,7 @@ class TableStore(Store):
                 self.tag = f"{last + 1:032x}{marks}"
                 self.known = Known(version, (*attempts, self.tag))
             row = None if data is None else Row(data, self.tag, *alarm)
-            if self._ask("write", Write(self.identity, self.child, version, row)):
+            if self._ask("write", Write(self.identity, self.child, version, row, is_troubled)):
                 break
             found = self._read()
             if found is None and row is None:
@@ -115,9 +154,8 @@ class TableStore(Store):
         found = self._ask("find", identities)
         rows = self.names.owned(self.child[0], identities, found)
         if not rows:
-            self.vacant = tuple(x for x, row in zip(identities, found, strict=True) if row is None)[
-                1:
-            ]
+            missing = [x for x, row in zip(identities, found, strict=True) if row is None]
+            self.vacant = tuple(missing[1:])
         self.identity = next(iter(rows), self.own_identity)
         self.unused = tuple(rows)[1:]
         row = rows.get(self.identity)

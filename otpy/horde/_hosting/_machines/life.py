@@ -23,7 +23,7 @@
    start without a request, if the key has had a row. An alarm of ``init`` proves that it has.
 2. A reply leaves when the changes so far are saved, and replies leave in order. With a
    ``save_interval`` they wait only for a snapshot.
-3. The changes of a callback that crashes are not saved, and its replies do not leave.
+3. The changes of a callback that crashes are not saved, and its replies and effects are dropped.
 4. An alarm rings only when its attempt is saved: a later alarm, whose pause grows with each
    attempt. That one stays if the handler does not finish. A new alarm cancels the attempt.
 5. Unless saves are shared, the store gets each change. Requests wait while too many are unsaved.
@@ -42,6 +42,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, Literal
 
+from otpy.horde._storage._machines.books import NO_BOOKS, Books
 from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Gate, Snapshot, Waiters
 from otpy.terms._doubling import Doubling
 from otpy.terms.backoff import Backoff
@@ -161,9 +162,11 @@ class SavedLife(Life):
         "attempt",
         "batch_ends",
         "batch_left",
+        "books",
         "checked_at",
         "covered",
         "deletes_itself",
+        "effects",
         "gate",
         "is_new",
         "must_check_row",
@@ -180,6 +183,8 @@ class SavedLife(Life):
         self.saves: Saves = saves
         self.gate = Gate()
         self.replies: Waiters = []  # they enter the gate with the next snapshot
+        self.effects: list[Callable[[], object]] = []  # these too, but no caller waits for them
+        self.books = NO_BOOKS
         self.is_new = True
         self.must_check_row = reason == "recovery"
         self.checked_at = -inf  # when the load or the latest check began
@@ -195,10 +200,11 @@ class SavedLife(Life):
 
     # The start.
 
-    def found_row(self, alarm: Alarm) -> None:
+    def found_row(self, alarm: Alarm, books: Books = NO_BOOKS) -> None:
         """Begin with a row, or with what a predecessor knew of it."""
         self._on("loaded")
         self.is_new = False
+        self.books = self.gate.saved_books = books
         self.alarm = self.gate.saved_alarm = alarm
 
     def found_no_row(self, has_had_row: bool) -> bool:
@@ -209,8 +215,14 @@ class SavedLife(Life):
         return self.phase == "starting"
 
     def started(self) -> None:
-        is_deleted = self.is_new and self.reason == "recovery" and self.alarm.at is not None
+        would_be_saved = self.alarm.at is not None or bool(self.books.tasks)
+        is_deleted = self.is_new and self.reason == "recovery" and would_be_saved
         self._on("missing" if is_deleted else "started")
+
+    @property
+    def counts_changes(self) -> bool:
+        """False in the ``init`` of a stored key, whose row replaces its alarm and its tasks."""
+        return self.phase != "starting" or self.is_new
 
     # The check of the row.
 
@@ -229,10 +241,11 @@ class SavedLife(Life):
         self.covered = [*queued][::-1]
         self.must_check_row &= not is_for_request
 
-    def reloaded(self, alarm: Alarm, digest: bytes | None) -> None:
+    def reloaded(self, alarm: Alarm, books: Books, digest: bytes | None) -> None:
         """Go on with a row that another process has saved."""
         self.alarm = self.gate.saved_alarm = alarm
         self.attempt = None
+        self.books = self.gate.saved_books = books
         self.gate.saved_digest = digest
 
     # Messages.
@@ -245,7 +258,7 @@ class SavedLife(Life):
             data = unsaved[-1].data
             if self.saves == "each" and (data is None or len(unsaved) >= self._room_for(data)):
                 return False
-        return now < self.refuses_from
+        return now < self.refuses_from and not self.books.is_deleting
 
     def begin_message(self, queued: int, now: float) -> None:
         """Note that a message is handled. Only those that are queued already share its save."""
@@ -270,13 +283,15 @@ class SavedLife(Life):
     def record(self, data: bytes | None, digest: bytes | None) -> Waiters:
         """Take a snapshot after a callback."""
         replies, self.replies = self.replies, []
-        if self.gate.has_saved(digest, self.alarm):
-            return replies
+        effects, self.effects = self.effects, []
+        gate = self.gate
+        if gate.has_saved(digest, self.alarm, self.books):
+            return effects + replies
         if self.saves == "interval":
-            self.gate.add(Snapshot(data, digest, self.alarm, False), 2)
-            return replies
-        self.gate.add(Snapshot(data, digest, self.alarm, bool(replies)), self._room(data))
-        return self.gate.enter(replies)
+            gate.add(Snapshot(data, digest, self.alarm, False, self.books), 2)
+            return gate.enter(effects) + replies
+        gate.add(Snapshot(data, digest, self.alarm, bool(replies), self.books), self._room(data))
+        return gate.enter(effects + replies)
 
     def _room_for(self, data: bytes | None) -> int:
         """Return how many snapshots of this size are kept."""
@@ -298,8 +313,8 @@ class SavedLife(Life):
         return self.alarm.at if self.attempt is None else self.attempt.due
 
     def set_alarm(self, at: float | None) -> None:
-        """Replace the alarm. As with the state, what ``init`` sets counts only for a new key."""
-        if self.phase != "starting" or self.is_new:
+        """Replace the alarm."""
+        if self.counts_changes:
             self.alarm = Alarm(at)
             self.attempt = None
 
@@ -376,10 +391,16 @@ class SavedLife(Life):
         return bool(self.gate.unsaved)
 
     def drop_changes(self) -> bool:
-        """Give up the snapshots; return whether they had more than the attempt of an alarm."""
+        """Give up the snapshots; return whether they had more than otpy's own attempts."""
         gate = self.gate
         dropped, gate.unsaved = gate.unsaved, []
-        return any(one.digest != gate.saved_digest or not one.alarm.failures for one in dropped)
+        return any(
+            one.digest is None
+            or one.digest != gate.saved_digest
+            or one.books.edits != gate.saved_books.edits
+            or (one.alarm != gate.saved_alarm and not one.alarm.failures)
+            for one in dropped
+        )
 
     # The end.
 
@@ -388,6 +409,7 @@ class SavedLife(Life):
         self.attempt = None
         if not self.keeps_last_changes:
             self.replies = []
+            self.effects = []
 
     @property
     def keeps_last_changes(self) -> bool:
@@ -397,7 +419,8 @@ class SavedLife(Life):
     def take_waiters(self) -> Waiters:
         """Remove all that waits, and return it."""
         replies, self.replies = self.replies, []
-        return self.gate.take_waiters() + replies
+        effects, self.effects = self.effects, []
+        return self.gate.take_waiters() + effects + replies
 
     def removed(self) -> Waiters:
         """Note that the row is deleted."""

@@ -1,0 +1,145 @@
+"""The message loop of a key in the horde's table, with its saved tasks and its receipts.
+
+A key that uses neither makes no object for them.
+"""
+
+from functools import partial
+from typing import Any
+
+from otpy.behaviours._methods import MethodCall
+from otpy.horde._hosting._machines.life import Ending
+from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._hosting.key_receipts import KeyReceipts
+from otpy.horde._hosting.key_tasks import KeyTasks, TaskStep
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.table_loop import ALARM_IS_NEAR, TableKeyLoop
+from otpy.horde._key_values import DELETED, Displaced
+from otpy.horde._routing.repeats import ONCE_ONLY, OWNER, TASK_COMMAND, Once
+from otpy.horde._storage.store import Maybe
+from otpy.horde._storage.trouble import log_dropped
+from otpy.runtime.process_state import Call, From
+from otpy.terms.values import type_of
+
+
+class DurableLoop(TableKeyLoop):
+    """The loop of one key of a horde with ``store=``."""
+
+    __slots__ = ("receipts", "tasks")
+
+    def __init__(self, *arguments: Any) -> None:
+        self.tasks: KeyTasks | None = None
+        self.receipts: KeyReceipts | None = None
+        TableKeyLoop.__init__(self, *arguments)
+
+    # Tasks.
+
+    def saved_tasks(self) -> KeyTasks:
+        """Return the tasks of this process."""
+        if self.tasks is None:
+            self.tasks = KeyTasks(self, self.store)
+        return self.tasks
+
+    def _look_at_tasks(self) -> None:
+        books = self.life.books
+        if books.tasks or books.is_deleting or self.tasks is not None:
+            self.saved_tasks().notify()
+
+    def _begin(self) -> None:
+        TableKeyLoop._begin(self)
+        if self.life.reason != "deletion":
+            self._look_at_tasks()
+
+    def _reload(self) -> bool:
+        if not TableKeyLoop._reload(self):
+            return False
+        if self.receipts is not None:
+            self.receipts.archived.clear()
+        self._look_at_tasks()
+        return True
+
+    def _meet_rival(self, loser: Displaced) -> Any:
+        return self._then(TableKeyLoop._meet_rival(self, loser), self._look_at_tasks)
+
+    def _record(self) -> Maybe:
+        if self.tasks is not None:
+            self.tasks.advance()
+        return SavedKeyLoop._record(self)
+
+    def _has_work(self) -> bool:
+        is_busy = self.tasks is not None and self.tasks.is_busy_within(ALARM_IS_NEAR)
+        return is_busy or TableKeyLoop._has_work(self)
+
+    # Requests with ids, and the commands of operators.
+
+    def _handle_current(self, item: Any) -> Any:
+        kind = type_of(item)
+        if (
+            issubclass(kind, Call)
+            and type(item.request) is MethodCall
+            and item.request.owner == OWNER
+        ):
+            return self._handle_own_call(item)
+        if self.life.books.is_deleting and kind is not TaskStep:
+            return self._hold(item)
+        return SavedKeyLoop.handle(self, item)
+
+    def _handle_own_call(self, call: Call) -> Any:
+        request: MethodCall = call.request
+        if self.now() >= self.life.refuses_from or self.lost_lease is not None:
+            return self._hold(call)
+        if request.name == TASK_COMMAND:
+            return SavedKeyLoop.handle(self, TaskStep(partial(self._obey, call)))
+        if request.name != ONCE_ONLY or self.life.saves == "interval":
+            return SavedKeyLoop.handle(self, call)  # which refuses it as unknown
+        once = Once.received(request)
+        # A saved request is refused instead, because its sender's deletion may wait for it.
+        if self.life.books.is_deleting and once.sender is None:
+            return self._hold(call)
+        receipts = self.receipts = self.receipts or KeyReceipts(self, self.store)
+
+        def handle() -> Any:
+            if call.from_ not in receipts.open:
+                return SavedKeyLoop.handle(self, TaskStep(lambda: None))
+            call.request = once.request
+            return SavedKeyLoop.handle(self, call)
+
+        return self._then(self._or_stop(receipts.admit, call.from_, once), handle)
+
+    def _obey(self, call: Call) -> None:
+        arguments = call.request.arguments
+        self.defer(call.from_)
+        self._hold_reply(call.from_, self.saved_tasks().obey(arguments["command"], arguments["id"]))
+
+    def _noted(self, reply: HeldReply) -> HeldReply:
+        return reply if self.receipts is None else self.receipts.note_reply(reply)
+
+    def _without_reply(self, from_: From, result: Any) -> Any:
+        if self.receipts is not None:
+            self.receipts.answers_later(from_)
+        return TableKeyLoop._without_reply(self, from_, result)
+
+    # Deleting.
+
+    def _may_be_deleted(self) -> bool:
+        """Return whether a key that deletes itself has no tasks to finish first."""
+        life = self.life
+        if not life.books.is_empty:
+            life.deletes_itself = False  # the books say so from now on, also after a restart
+            self.saved_tasks().prepare_deletion()
+        return not life.books.tasks
+
+    def _delete_itself(self) -> None:
+        if self._may_be_deleted():
+            self.stop(DELETED, None)
+
+    def _ending(self, reason: Any, error: BaseException | None, has_reply: bool) -> Ending:
+        ending = TableKeyLoop._ending(self, reason, error, has_reply)
+        if ending == "graceful" and self.life.deletes_itself and self._may_be_deleted():
+            return "deletion"
+        return ending
+
+    def _finish(self, reason: Any) -> None:
+        TableKeyLoop._finish(self, reason)
+        if self.life.phase == "deleted" and (self.life.books.tasks or self.tasks is not None):
+            log_dropped(self.local.title, self.life.books.tasks.values())
+            self.saved_tasks().kill_runs()

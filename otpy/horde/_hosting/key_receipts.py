@@ -1,0 +1,165 @@
+"""The receipts of one process of a key, by which it handles a request with an id only once.
+
+A receipt is saved in the key's row, together with the changes of its request. Later it is copied to
+the archive (``_storage/archive.py``), and only then removed from the row. So a process that has a
+current row finds each receipt in one of the two.
+"""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec.structs import replace
+
+from otpy.behaviours._handover import decline
+from otpy.behaviours._methods import MethodCall
+from otpy.distribution.codec import DecodeError, decode
+from otpy.horde._hosting._machines.life import MAX_SNAPSHOTS
+from otpy.horde._hosting.held_reply import HeldFailure, HeldReply
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._routing.repeats import DELETING, ID_REUSED, ONCE_ONLY, REPLY_LOST, TOLD, Once
+from otpy.horde._storage._machines.books import Receipt
+from otpy.horde._storage.archive import RETENTION
+from otpy.horde._storage.store import Refused
+from otpy.horde._storage.table_store import TableStore
+from otpy.horde._tasks.attempts import error_text, stored_or_empty
+from otpy.runtime.mailbox import queued, unread
+from otpy.runtime.process_state import Call, From
+from otpy.terms.errors import StoreError, TaskFailed
+from otpy.terms.handover import Failure, Unhandled
+
+MAX_IN_ROW = 16  # receipts at which they move to the archive
+MAX_BYTES_IN_ROW = 2**14  # the same for their replies
+MAX_OPEN = 10_000  # calls without a reply that a process remembers
+
+
+@dataclass(slots=True)
+class OpenCall:
+    """A request with an id that has no reply yet."""
+
+    once: Once
+    repeats: list[From] = field(default_factory=list[From])  # these get the reply, too
+
+
+class KeyReceipts:
+    """The receipts of one process, which calls all methods."""
+
+    def __init__(self, loop: SavedKeyLoop, store: TableStore) -> None:
+        self.loop = loop
+        self.store = store
+        self.life = loop.life
+        self.wall = loop.proc.node.clock.wall
+        self.open: dict[From, OpenCall] = {}
+        self.archived: dict[str, Receipt | None] = {}  # the latest answer of the archive
+
+    def admit(self, from_: From, once: Once) -> None:
+        """Answer a request, or else make it ``open``, to be handled. This may wait."""
+        try:
+            self._tidy()
+            receipt = self._find(once.id)
+            is_in_order = once.previous is None or self._find(once.previous) is not None
+        except (StoreError, Refused) as error:
+            decline(self.loop.proc, from_, ("store_failed", str(error)))
+            return
+        if receipt is not None:
+            self._repeat(from_, once, receipt)
+        elif once.sender is not None and self.wall() - once.sent_at > RETENTION / 2:
+            self._refuse(from_, "too_old")  # its receipt may have expired
+        elif not is_in_order:
+            self._refuse(from_, "out_of_order")
+        elif once.given_up is not None:
+            self._save(once, once.given_up)
+            self._answer(HeldReply(from_, (TOLD, once.given_up)))
+        elif self.life.books.is_deleting:
+            self._refuse(from_, DELETING)
+        else:
+            self.open[from_] = OpenCall(once)
+            if len(self.open) > MAX_OPEN:
+                del self.open[next(iter(self.open))]
+
+    def _answer(self, reply: HeldReply) -> None:
+        """Answer a call that no callback sees, once the changes so far are saved."""
+        self.loop.defer(reply.from_)
+        self.life.hold(reply)
+
+    def _refuse(self, from_: From, reason: Any) -> None:
+        self._answer(HeldReply(from_, Failure(Unhandled(reason, final=True)), is_copy=True))
+
+    def _repeat(self, from_: From, once: Once, receipt: Receipt) -> None:
+        if receipt.fingerprint != once.fingerprint:
+            self._refuse(from_, ID_REUSED)
+            return
+        for first in self.open.values() if receipt.reply is None else ():
+            if first.once.id == once.id:
+                self.loop.defer(from_)
+                first.repeats.append(from_)
+                return
+        self._answer(_from_receipt(from_, once, receipt.reply))
+
+    def answers_later(self, from_: From) -> None:
+        """Note that a callback has handled a call without a reply."""
+        if (call := self.open.get(from_)) is not None:
+            self._save(call.once, None)
+
+    def note_reply(self, reply: HeldReply) -> HeldReply:
+        """Save a reply in its receipt, if its call has an id; return what the caller gets."""
+        if (call := self.open.pop(reply.from_, None)) is None:
+            return reply
+        value = reply.value()
+        is_error = type(value) is Failure
+        if is_error and isinstance(value.error, Unhandled):
+            return reply
+        data = stored_or_empty(value if is_error or call.once.wants_reply else None)
+        if is_error and not data:
+            data = stored_or_empty(Failure(TaskFailed(error_text(value.error))))
+        self._save(call.once, data)
+        for from_ in call.repeats:
+            self.life.hold(_from_receipt(from_, call.once, data))
+        return reply if call.once.sender is None else _from_receipt(reply.from_, call.once, data)
+
+    def _save(self, once: Once, reply: bytes | None) -> None:
+        life = self.life
+        receipt = Receipt(self.wall(), once.fingerprint, once.sender, reply)
+        life.books = life.books.with_receipt(once.id, receipt)
+        if self._bytes_in_row() >= MAX_BYTES_IN_ROW:
+            life.end_batch()
+
+    def _bytes_in_row(self) -> int:
+        return sum(len(one.reply or b"") for one in self.life.books.receipts.values())
+
+    def _find(self, id_: str) -> Receipt | None:
+        if (receipt := self.life.books.receipts.get(id_)) is not None:
+            return receipt
+        if id_ not in self.archived:
+            self.archived = self.store.archived([id_, *self._queued_ids()])
+        return self.archived.pop(id_)
+
+    def _queued_ids(self) -> list[str]:
+        proc = self.loop.proc
+        items = queued(proc, MAX_SNAPSHOTS) if unread(proc) else ()
+        requests = (item.request for item in items if isinstance(item, Call))
+        return [
+            x.arguments["id"] for x in requests if type(x) is MethodCall and x.name == ONCE_ONLY
+        ]
+
+    def _tidy(self) -> None:
+        """Move the receipts to the archive if they are many or old. All must be saved for that."""
+        life = self.life
+        receipts = life.books.receipts
+        if not receipts or life.gate.unsaved:
+            return
+        is_old = self.wall() - next(iter(receipts.values())).at > RETENTION
+        if is_old or len(receipts) >= MAX_IN_ROW or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
+            self.store.archive(receipts)
+            self.archived.clear()
+            life.books = replace(life.books, receipts={})
+
+
+def _from_receipt(from_: From, once: Once, data: bytes | None) -> HeldReply:
+    if once.sender is not None:
+        return HeldReply(from_, (TOLD, data), is_copy=True)
+    if not data:
+        return HeldFailure(from_, REPLY_LOST, is_copy=True)
+    try:
+        return HeldReply(from_, decode(data), is_copy=True)
+    except DecodeError as error:
+        return HeldFailure(from_, ("unreadable", str(error)), is_copy=True)

@@ -1,0 +1,193 @@
+"""The saved tasks of one process of a key: it carries out ``_tasks/_machines/schedule.py``."""
+
+from collections.abc import Callable
+from functools import partial
+from math import inf
+from typing import Any
+
+from otpy.distribution.codec import DecodeError, decode_exact
+from otpy.horde._hosting.loop import Step
+from otpy.horde._hosting.saved_loop import SavedKeyLoop
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._key_values import DELETED
+from otpy.horde._storage._machines.books import Books, Task
+from otpy.horde._storage.table_store import TableStore
+from otpy.horde._storage.trouble import log_dropped
+from otpy.horde._tasks._machines.schedule import Blocked, Schedule
+from otpy.horde._tasks.methods import request_with
+from otpy.horde._tasks.runner import Run
+from otpy.runtime.process_state import Cast
+from otpy.terms.errors import TaskFailed
+from otpy.terms.pid import Ref
+
+TIMER_SLACK = 0.001  # seconds; rounding must not make a timer fire before its task is due
+
+
+class TaskStep(Step):
+    """A step that may change the books. Like a request, it needs a current row, and a save."""
+
+    __slots__ = ()
+
+
+class KeyTasks:
+    """The tasks of one process, which calls the methods unless they say otherwise."""
+
+    def __init__(self, loop: SavedKeyLoop, store: TableStore) -> None:
+        self.loop = loop
+        self.store = store
+        self.life = loop.life
+        self.node = loop.proc.node
+        self.wall = self.node.clock.wall
+        self.runner = loop.horde.runner
+        self.schedule = Schedule(loop.life, self.node.entropy.random)
+        self.runs: dict[str, Run] = {}
+        self.planned: Books | None = None  # the books for which nothing is left to do
+        self.is_notified = False
+        self.timer: Ref | None = None
+        self.next_time = inf
+        for id_ in self.life.books.tasks:
+            if (run := self.runner.adopt(id_, self)) is not None:
+                self.runs[id_] = run
+                self.schedule.running.add(id_)
+
+    @property
+    def is_alive(self) -> bool:
+        """True until the process has ended."""
+        return self.loop.proc.alive
+
+    def notify(self) -> None:
+        """Have the process look at its tasks; from any thread."""
+        if self.is_notified:
+            return
+        self.is_notified = True
+        self.node.delivery.put_message(self.loop.proc.pid, TaskStep(lambda: None))
+
+    def is_busy_within(self, seconds: float) -> bool:
+        """Return whether a task is under way, or soon will be; from any thread."""
+        is_under_way = bool(self.runs or self.schedule.delivering or self.schedule.lacks_room)
+        return is_under_way or self.next_time < self.wall() + seconds
+
+    def advance(self) -> None:
+        """Take the outcomes of runs, and begin what is due. A snapshot follows."""
+        life = self.life
+        if life.books is self.planned and not self.is_notified and life.ending is None:
+            return
+        self.is_notified = False
+        wall = self.wall()
+        self._take_outcomes(wall)
+        if life.books.is_deleting:
+            self.prepare_deletion()
+        if life.ending is None and not life.is_moving:
+            for id_ in self.schedule.begin(wall, self._reserve):
+                self._after_save(self.loop.proc.put, TaskStep(partial(self._deliver, id_)))
+            self._arm(wall)
+            if life.books.is_deleting and not life.books.tasks:
+                self._after_save(self.loop.proc.put, Step(self._finish_deletion))
+        elif life.ending is not None and life.is_moving:
+            self.schedule.interrupt(wall)
+            self.kill_runs()
+        self.planned = life.books
+
+    def _after_save(self, function: Callable[..., Any], *arguments: Any) -> None:
+        self.life.effects.append(partial(function, *arguments))
+
+    def _arm(self, wall: float) -> None:
+        timers = self.node.timers
+        if self.timer is not None:
+            timers.cancel(self.timer, 0.0)
+        self.next_time = self.schedule.next_time()
+        if self.next_time < inf:
+            self.timer = self.node.new_ref()
+            when = self.loop.now() + max(0.0, self.next_time - wall) + TIMER_SLACK
+            timers.arm(when, self.timer, self.loop.proc.pid, TaskStep(self._look_again))
+
+    def _look_again(self) -> None:
+        self.planned = None
+
+    # Runs.
+
+    def _reserve(self, tasks: list[Task]) -> bool:
+        run = Run(tasks, self, self.wall())
+        if not self.runner.reserve(run):
+            return False
+        self.runs[tasks[0].id] = run
+        self._after_save(self._start, run)
+        return True
+
+    def _start(self, run: Run) -> None:
+        id_ = run.tasks[0].id
+        if run.outcomes is None and id_ in self.life.gate.saved_books.tasks:
+            sender = self.loop.horde.name, self.store.identity
+            self.runner.start(run, sender, self.loop.local.title)
+
+    def _take_outcomes(self, wall: float) -> None:
+        for id_, run in [*self.runs.items()]:
+            if run.outcomes is None and id_ in self.life.books.tasks:
+                continue
+            del self.runs[id_]
+            self.schedule.running.discard(id_)
+            self._after_save(self.runner.drop, run)  # until then a successor can take it
+            for task, outcome in zip(run.tasks, run.outcomes or (), strict=False):
+                if self.schedule.ran(task, outcome, wall) and isinstance(outcome, Blocked):
+                    self._log_block(task, outcome.error)
+
+    def _log_block(self, task: Task, error: str) -> None:
+        if task.blocks == 0:
+            text = "the task %s of %s is kept and will be tried again: %s"
+            LOG.warning(text, task.name, self.loop.local.title, error)
+
+    def kill_runs(self) -> None:
+        """End the runs, because the key leaves this node or is deleted."""
+        while self.runs:
+            self.runner.drop(self.runs.popitem()[1])
+
+    # Deliveries.
+
+    def _deliver(self, id_: str) -> Any:
+        loop = self.loop
+        self.planned = None
+        if (task := self.schedule.take_delivery(id_)) is None:
+            return None
+        is_success, data = task.outcome or (True, b"")
+        try:
+            value = self._outcome(task, is_success, data)
+            method = task.then if is_success else task.on_error
+            request = request_with(type(loop.module), method or b"", value)
+        except DecodeError as error:
+            self._log_block(task, str(error))
+            self.schedule.undeliverable(task, str(error), self.wall())
+            return None
+        self.schedule.remove(id_)
+        return loop._run(loop.cast_method, request, Cast(request))
+
+    def _outcome(self, task: Task, is_success: bool, data: bytes) -> Any:
+        ended = self.schedule.results.get(task.id)
+        if not data and ended is not None and ended.is_success == is_success:
+            return ended.value
+        try:
+            return decode_exact(data)
+        except DecodeError:
+            if is_success:
+                raise
+            return TaskFailed(task.error)
+
+    # Deleting, and the commands of operators.
+
+    def prepare_deletion(self) -> None:
+        """Let the key be deleted when the tasks that are due have ended."""
+        self.life.set_alarm(None)
+        if dropped := self.schedule.prepare_deletion(self.wall()):
+            self._after_save(log_dropped, self.loop.local.title, dropped)
+
+    def _finish_deletion(self) -> None:
+        if self.life.books.is_deleting and not self.life.books.tasks:
+            self.loop.stop(DELETED, None)
+
+    def obey(self, command: str, id_: str) -> bool:
+        """Retry or discard a task; return whether the key has it."""
+        task = self.life.books.tasks.get(id_)
+        if task is not None and command == "discard":
+            self.schedule.remove(id_)
+        elif task is not None:
+            self.schedule.retry(task, self.wall())
+        return task is not None

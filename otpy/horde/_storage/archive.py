@@ -1,0 +1,136 @@
+"""The receipts that have left the rows of their keys. Each is a row of the table ``otpy_keys``.
+
+Their ids begin like those of another horde, so no query for keys meets them, and they outlive their
+keys. ``alarm`` is the time at which a receipt expires. That of a saved request is *held* until its
+sender no longer has the request: ``identity`` names both, and ``alarm`` is the time to ask.
+"""
+
+import time
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from otpy.horde._storage._machines.books import Receipt, Sender
+from otpy.horde._storage.sql import TIMEOUT, Change, Dialect, RowRefused, listed
+from otpy.horde._storage.table import Table, _digest, _readable, _timestamp, _written
+from otpy.terms.errors import StoreError
+
+RETENTION = 24 * 3600.0  # seconds
+HOLD_TIME = 3600.0  # seconds between two questions to a sender
+FORMAT = "otpy receipt 1"
+OPEN = "open"  # the tag of a receipt without a reply
+DONE = "done"
+_STATE = msgspec.msgpack.Decoder(tuple[Literal["otpy receipt 1"], Receipt])
+Lookup = tuple[bytes, Sequence[str]]  # the identity of a key's row, and the ids of requests
+
+
+class Hold(NamedTuple):
+    """The request for which a receipt is held."""
+
+    sender: Sender
+    request_id: str
+
+
+_HOLD = msgspec.msgpack.Decoder(Hold)
+
+
+def _prefix(table: Table) -> str:
+    return _digest(f"receipts of {table._horde_id}".encode(), 16)
+
+
+def _row_id(prefix: str, identity: bytes, request_id: str) -> str:
+    return prefix + _digest(identity + request_id.encode(), 56)
+
+
+def find(table: Table, lookups: Sequence[Lookup]) -> list[dict[str, Receipt | None] | StoreError]:
+    """Return the receipts for each lookup, all in one query."""
+    prefix = _prefix(table)
+    groups = [{id_: _row_id(prefix, identity, id_) for id_ in ids} for identity, ids in lookups]
+    wanted = listed(row for group in groups for row in group.values())
+    with table._request() as sql:
+        states: dict[str, bytes] = dict(sql.ask(f"SELECT id, state FROM otpy_keys WHERE {wanted}"))
+    return [_decoded(group, states) for group in groups]
+
+
+def _decoded(
+    rows: dict[str, str], states: dict[str, bytes]
+) -> dict[str, Receipt | None] | StoreError:
+    try:
+        return {
+            id_: _STATE.decode(states[row])[1] if row in states else None
+            for id_, row in rows.items()
+        }
+    except (msgspec.DecodeError, UnicodeError, TypeError) as error:
+        return RowRefused(f"the table otpy_keys has a receipt that cannot be read: {error}")
+
+
+def add(table: Table, identity: bytes, receipts: Mapping[str, Receipt]) -> None:
+    """Make sure that the archive has these receipts of a key. Raises ``StoreError``."""
+    until = time.monotonic() + TIMEOUT
+    with table._request() as sql:
+        changes = sorted(_insert(table, sql, identity, *one) for one in receipts.items())
+        written = _written(sql, changes, until)
+        rest = {one.id: one for one in changes if written.get(one.id) is not True}
+        if not rest:
+            return
+        _written(sql, [x._replace(expected=OPEN) for x in rest.values() if x.tag == DONE], until)
+        tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(rest)}"))
+    for id_, change in rest.items():
+        if tags.get(id_) not in (DONE, change.tag):
+            raise StoreError(f"a receipt was not saved: {written.get(id_, 'its row is locked')}")
+
+
+def _insert(table: Table, sql: Dialect, identity: bytes, id_: str, receipt: Receipt) -> Change:
+    prefix = _prefix(table)
+    sender = receipt.sender
+    return Change(
+        id=_row_id(prefix, identity, id_),
+        expected=None,
+        state=msgspec.msgpack.encode((FORMAT, receipt)),
+        tag=OPEN if receipt.reply is None else DONE,
+        alarm=_time(sql, receipt.at + (RETENTION if sender is None else HOLD_TIME)),
+        failures=0,
+        identity=b"" if sender is None else msgspec.msgpack.encode(Hold(sender, id_)),
+        horde=_readable(f"receipts of {table.horde}", sql),
+        class_name=FORMAT,
+        key_text="",
+        horde_id=prefix,
+    )
+
+
+def _time(sql: Dialect, seconds: float) -> str:
+    return _timestamp(seconds, 1) + sql.zone
+
+
+def expire(table: Table, wall: float, limit: int) -> tuple[int, dict[str, Hold | None]]:
+    """Go through a page of due receipts. Return its length, and the held ones, which stay."""
+    with table._request() as sql:
+        now = _time(sql, wall)
+        rows = sql.ask(
+            f"SELECT id, identity FROM otpy_keys {sql.by_alarm} WHERE horde_id = :horde AND "
+            f"alarm <= :now ORDER BY alarm LIMIT {limit:d}",
+            horde=_prefix(table),
+            now=now,
+        )
+        if expired := [id_ for id_, hold in rows if not hold]:
+            sql.ask(f"DELETE FROM otpy_keys WHERE alarm <= :now AND {listed(expired)}", now=now)
+    return len(rows), {id_: _hold(hold) for id_, hold in rows if hold}
+
+
+def _hold(data: bytes) -> Hold | None:
+    try:
+        return _HOLD.decode(data)
+    except (msgspec.DecodeError, UnicodeError, TypeError):
+        return None
+
+
+def renew(table: Table, wall: float, held: Sequence[str], released: Sequence[str]) -> None:
+    """Hold some receipts further. Released ones last until no copy of a request is accepted."""
+    with table._request() as sql:
+        update = "UPDATE otpy_keys SET alarm = :at"
+        if held:
+            sql.ask(f"{update} WHERE {listed(held)}", at=_time(sql, wall + HOLD_TIME))
+        if released:
+            statement = f"{update}, identity = :nobody WHERE {listed(released)}"
+            sql.ask(statement, at=_time(sql, wall + RETENTION), nobody=b"")

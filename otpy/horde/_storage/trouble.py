@@ -1,0 +1,26 @@
+"""The messages about saved tasks that have failed, make no progress, or were dropped."""
+
+from collections.abc import Iterable
+
+from otpy.horde._children.reports import LOG
+from otpy.horde._storage._machines.books import Task
+
+
+def trouble_text(key: str, task: Task | None) -> str:
+    """Describe a troubled task of a key, in a sentence that the horde begins."""
+    if task is None:
+        return f"cannot read the saved tasks of {key}"
+    what = "has failed" if task.at is None else "makes no progress"
+    why = task.error
+    if task.at is not None and not task.blocks:
+        why = "its method crashes" if task.deliveries else "its attempts end with their node"
+    return (
+        f"keeps a task that {what}: {task.name} of {key}: {why}. 'otpy tasks' lists such tasks, "
+        "and retries or discards them"
+    )
+
+
+def log_dropped(key: str, tasks: Iterable[Task]) -> None:
+    """Log the tasks that the deletion of a key drops."""
+    if names := [f"{task.name} ({task.id})" for task in tasks]:
+        LOG.warning("the deletion of %s drops its tasks: %s", key, ", ".join(names))

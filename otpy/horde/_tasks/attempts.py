@@ -1,0 +1,100 @@
+"""One attempt of a saved function. It gets a process of its own, which a time limit can kill."""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import partial
+from types import AsyncGeneratorType, GeneratorType
+from typing import Any
+
+from otpy import process
+from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
+from otpy.horde._children.reports import LOG
+from otpy.horde._storage._machines.books import Task
+from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
+from otpy.horde._tasks.options import options_of
+from otpy.terms.awaitables import is_coroutine, is_coroutine_function
+from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
+from otpy.terms.messages import Down
+from otpy.terms.pid import Pid
+from otpy.terms.plain import error_name, sendable
+from otpy.terms.reasons import KILL
+from otpy.terms.secrets import redacted
+from otpy.terms.texts import shown, text_of
+
+TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
+MAX_ERROR = 300  # characters of an error that are saved for operators
+End = tuple[Any, Exception | None]  # a result, or an error
+
+
+def error_text(error: BaseException) -> str:
+    """Return an error as the row keeps it."""
+    return sendable(redacted(f"{error_name(error)}: {text_of(error)}"))[:MAX_ERROR]
+
+
+def stored_or_empty(value: Any) -> bytes:
+    """Encode a result, an error or a reply, if that is possible."""
+    try:
+        return encode_stored(value)
+    except NotSendable:
+        return b""
+
+
+def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome:
+    """Run the function of a task once, and judge how it has ended. ``key`` is for the log."""
+    try:
+        function, args, keywords = decode_exact(task.work)
+    except DecodeError as unreadable:
+        return Blocked(str(unreadable))
+    options = options_of(function)
+    work = _work_async if is_coroutine_function(function) else _work
+    ends: list[End] = []
+    worker, _ = process.spawn_monitor(work, task.id, partial(function, *args, **keywords), ends)
+    note_worker(worker)
+    result, error = _end_of(worker, ends, options.timeout)
+    if isinstance(result, (GeneratorType, AsyncGeneratorType)):
+        return Failed("it has returned a generator, which nobody runs; use return, not yield", None)
+    if error is None and not options.is_failure(task, result):
+        return Ended(True, result, stored_or_empty(result) if task.then else b"")
+    pause = options.pause(task, result, error)
+    error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
+    sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"
+    text = "attempt %d of the task %s of %s has failed, and %s"
+    LOG.warning(text, task.failures + 1, task.name, key, sequel, exc_info=error)
+    if pause is None:
+        return Ended(False, error, stored_or_empty(error), error_text(error))
+    return Failed(error_text(error), pause)
+
+
+def _end_of(worker: Pid, ends: list[End], timeout: float | None) -> End:
+    error: Exception
+    try:
+        down = process.receive(Down, timeout=timeout)
+        error = TaskFailed(f"its process has ended with {shown(down.reason, MAX_ERROR)}")
+    except ReceiveTimeout:
+        error = TimeoutError(f"the attempt has taken more than {timeout:g} s")
+    end = ends[0] if ends else (None, error)
+    process.exit(worker, KILL)
+    return end
+
+
+def _work(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
+    token = TASK_ID.set(id_)
+    try:
+        result = function()
+        if is_coroutine(result):  # an ordinary decorator hides that a function is async
+            process.spawn(_work_async, id_, lambda: result, ends, link=True, monitor=True)
+            process.receive(Down)
+        else:
+            ends.append((result, None))
+    except Exception as error:  # noqa: BLE001 - the policies decide
+        ends.append((None, error))
+    finally:
+        TASK_ID.reset(token)
+
+
+async def _work_async(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
+    TASK_ID.set(id_)
+    try:
+        ends.append((await function(), None))
+    except Exception as error:  # noqa: BLE001 - the policies decide
+        ends.append((None, error))

@@ -1,0 +1,118 @@
+"""``horde.task_options``: the time limit of a task's attempts, and when they are repeated."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from otpy.horde._storage._machines.books import Task
+from otpy.runtime._current import current
+from otpy.terms.backoff import Backoff
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown
+from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds
+
+if TYPE_CHECKING:
+    from tenacity import RetryCallState
+
+F = TypeVar("F", bound=Callable[..., Any])
+TIMEOUT = 300.0  # seconds for one attempt
+ATTEMPTS = 10
+PAUSES = Backoff(1.0, 300.0)  # seconds from a failure to the next attempt
+ATTRIBUTE = "_otpy_task_options"
+EXAMPLES = {
+    "wait": "wait_fixed(5)",
+    "stop": "stop_after_attempt(3)",
+    "retry": "retry_if_exception_type(OSError)",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The options of one function. A policy that is None has its default."""
+
+    timeout: float | None = TIMEOUT
+    wait: "Callable[[RetryCallState], float] | None" = None
+    stop: "Callable[[RetryCallState], bool] | None" = None
+    retry: "Callable[[RetryCallState], bool] | None" = None
+
+    def is_failure(self, task: Task, result: Any) -> bool:
+        """Return whether ``retry`` rejects a result."""
+        return self.retry is not None and self.retry(_state(task, result, None))
+
+    def pause(self, task: Task, result: Any, error: BaseException | None) -> float | None:
+        """Return the seconds after a failed attempt, or None if that was the last one."""
+        state = _state(task, result, error)
+        if error is not None and self.retry is not None and not self.retry(state):
+            return None
+        number = state.attempt_number
+        draw = current().node.entropy.random()
+        pause = PAUSES.pause(number, draw) if self.wait is None else self.wait(state)
+        if not (is_seconds(pause) and pause < INFINITE):
+            raise BadArgument(f"wait= has returned {shown(pause)}; expected seconds")
+        state.upcoming_sleep = pause
+        is_last = number >= ATTEMPTS if self.stop is None else self.stop(state)
+        return None if is_last else pause
+
+
+def _state(task: Task, result: Any, error: BaseException | None) -> "RetryCallState":
+    from tenacity import RetryCallState, Retrying
+
+    state = RetryCallState(Retrying(), None, (), {})
+    state.attempt_number = task.failures + 1
+    if error is None:
+        state.set_result(result)
+    else:
+        state.set_exception((type(error), error, error.__traceback__))
+    state.outcome_timestamp = now = current().node.clock.wall()
+    state.start_time = task.began or now
+    return state
+
+
+def options_of(function: object) -> Options:
+    """Return the options that a function has declared, or the defaults."""
+    return getattr(function, ATTRIBUTE, None) or Options()
+
+
+def task_options(
+    *,
+    timeout: Seconds | None = TIMEOUT,
+    wait: "Callable[[RetryCallState], float] | None" = None,
+    stop: "Callable[[RetryCallState], bool] | None" = None,
+    retry: "Callable[[RetryCallState], bool] | None" = None,
+) -> Callable[[F], F]:
+    """Declare how a function is attempted as a saved task. Direct calls are not affected.
+
+    An attempt that takes longer than ``timeout`` is killed, and fails with ``TimeoutError``. The
+    others are tenacity's policies: ``retry`` says which outcomes are repeated, ``wait`` gives the
+    pause, and ``stop`` ends the attempts. By default each exception is repeated, after pauses that
+    grow from one second to five minutes, for 10 attempts in all. The policies see the number of
+    the attempt, its outcome and the time since the first one, and must not block.
+
+    The options are not saved, so a deploy changes them for pending tasks, too. Below
+    ``@gen_server.request``, the policies apply when that method crashes in a ``horde.tell``.
+
+    Raises ``BadArgument``.
+    """
+    seconds = in_seconds(timeout)
+    if seconds is not None and not (is_seconds(seconds) and seconds > 0):
+        raise BadArgument(f"timeout={shown(timeout)}; expected seconds above 0, or None")
+    for name, policy in {"wait": wait, "stop": stop, "retry": retry}.items():
+        _check_policy(name, policy)
+
+    def declare(function: F) -> F:
+        if not callable(function):
+            raise BadArgument("horde.task_options needs a function; put it below other decorators")
+        setattr(function, ATTRIBUTE, Options(seconds, wait, stop, retry))
+        return function
+
+    return declare
+
+
+def _check_policy(name: str, policy: object) -> None:
+    is_of_other_kind = type(policy).__module__ in {f"tenacity.{x}" for x in EXAMPLES if x != name}
+    if policy is not None and (
+        is_of_other_kind or isinstance(policy, type) or not callable(policy)
+    ):
+        raise BadArgument(
+            f"{name}={shown(policy)}; expected a policy of tenacity, such as {EXAMPLES[name]}"
+        )

@@ -1,0 +1,163 @@
+"""The runs of saved tasks on one node, and their limit.
+
+A run is not linked to its key. So it survives a crash or a restart of that process, and the next
+process on this node takes its outcome.
+"""
+
+import threading
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from otpy import process
+from otpy.horde._children.reports import LOG
+from otpy.horde._storage._machines.books import Sender, Task
+from otpy.horde._tasks._machines.schedule import Blocked, Outcome
+from otpy.horde._tasks.attempts import attempt, error_text
+from otpy.horde._tasks.telling import tell
+from otpy.runtime.node import Node
+from otpy.terms.messages import Down
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
+
+MAX_TELLING = 1_000  # runs that send requests; slow functions do not hold these up
+UNCLAIMED_TICKS = 30  # seconds for which a run outlives the process of its key
+
+
+class Owner(Protocol):
+    """The tasks of one process of a key."""
+
+    @property
+    def is_alive(self) -> bool: ...
+    def notify(self) -> None: ...
+
+
+@dataclass(slots=True, eq=False)
+class Run:
+    """One attempt of a function, or of some requests to one key."""
+
+    tasks: list[Task]
+    owner: Owner
+    began: float
+    pids: list[Pid] = field(default_factory=list[Pid])  # empty until its attempt is saved
+    outcomes: list[Outcome] | None = None
+    unclaimed_ticks: int = 0
+
+
+class Pool:
+    """The runs of one kind that have not ended, and the keys that wait for room among them."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.runs: set[Run] = set()
+        self.waiting: OrderedDict[Owner, None] = OrderedDict()
+
+
+class Runner:
+    """The runner of one horde. Any process of the node may call the methods."""
+
+    def __init__(self, node: Node, server: Pid, max_functions: int) -> None:
+        self.node = node
+        self.server = server
+        self.lock = threading.RLock()
+        self.functions = Pool(max_functions)
+        self.requests = Pool(MAX_TELLING)
+        self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
+        self.watches_server = False
+
+    def _pool(self, run: Run) -> Pool:
+        return self.functions if run.tasks[0].receiver is None else self.requests
+
+    def reserve(self, run: Run) -> bool:
+        """Make room for a run, or return False and notify its owner when there may be room."""
+        pool = self._pool(run)
+        with self.lock:
+            if len(pool.runs) >= pool.size:
+                pool.waiting[run.owner] = None
+                return False
+            pool.runs.add(run)
+            self.runs[run.tasks[0].id] = run
+        return True
+
+    def start(self, run: Run, sender: Sender, key: str) -> None:
+        """Start a run whose attempt is saved. ``key`` names its key in the log."""
+        proc = self.node.make("green", self._run, (run, sender, key))
+        run.pids.append(proc.pid)
+        proc.start()
+        if not self.watches_server:
+            self.watches_server = True
+            self.node.make("green", self._end_with_server).start()
+
+    def _run(self, run: Run, sender: Sender, key: str) -> None:
+        first = run.tasks[0]
+        outcomes: list[Outcome] = []
+        try:
+            if first.receiver is None:
+                outcomes.append(attempt(first, key, run.pids.append))
+            else:
+                outcomes.extend(tell(run.tasks, sender, run.began))
+        except Exception as error:  # noqa: BLE001 - of a policy; or there is no thread
+            LOG.error("the task %s of %s cannot be attempted", first.name, key, exc_info=error)
+            outcomes.append(Blocked(error_text(error)))
+        self._ended(run, outcomes)
+
+    def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
+        run.outcomes = outcomes
+        self._free(run)
+        run.owner.notify()
+
+    def _free(self, run: Run) -> None:
+        pool = self._pool(run)
+        with self.lock:
+            pool.runs.discard(run)
+        self._offer_room(pool)
+
+    def _offer_room(self, pool: Pool) -> None:
+        with self.lock:
+            count = min(len(pool.waiting), pool.size - len(pool.runs))
+            owners = [pool.waiting.popitem(last=False)[0] for _ in range(count)]
+        for owner in owners:
+            owner.notify()
+
+    def adopt(self, id_: str, owner: Owner) -> Run | None:
+        """Return the run that an earlier process of a key has started for a task, if any."""
+        with self.lock:
+            run = self.runs.get(id_)
+            if run is not None and run.pids:
+                run.owner = owner
+                run.unclaimed_ticks = 0
+                return run
+        if run is not None:
+            self.drop(run)
+        return None
+
+    def drop(self, run: Run) -> None:
+        """Forget a run, and kill it unless it has ended."""
+        with self.lock:
+            if self.runs.get(run.tasks[0].id) is run:
+                del self.runs[run.tasks[0].id]
+        if run.outcomes is None:
+            self._kill(run)
+
+    def _kill(self, run: Run) -> None:
+        for pid in run.pids:
+            process.exit(pid, KILL)
+        self._ended(run, [Blocked("its attempt was killed")])
+
+    def tick(self) -> None:
+        """Do what is due once a second."""
+        for run in [*self.runs.copy().values()]:
+            if not run.owner.is_alive:
+                run.unclaimed_ticks += 1
+                if not run.pids or run.unclaimed_ticks > UNCLAIMED_TICKS:
+                    self.drop(run)
+            elif run.pids and run.pids[0] not in self.node.procs and run.outcomes is None:
+                self._kill(run)
+        self._offer_room(self.functions)
+        self._offer_room(self.requests)
+
+    def _end_with_server(self) -> None:
+        process.monitor(self.server)
+        process.receive(Down)
+        for run in [*self.runs.copy().values()]:
+            self.drop(run)

@@ -1,0 +1,153 @@
+"""One attempt to send saved requests to a key, which answers each with the reply of its receipt.
+
+The requests of an attempt are sent without waiting for each other. Each names the one before it,
+so the receiver handles none out of order. To give a request up, the sender asks the receiver to
+save an error as its reply. That is how it learns for certain whether the request was handled.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from otpy import gen_server
+from otpy.behaviours._handover import call_waiting
+from otpy.behaviours._methods import MethodCall
+from otpy.behaviours._requests import RequestId
+from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
+from otpy.horde._key_values import KeyedChild, identity
+from otpy.horde._routing.repeats import DELETING, TOLD, Once, is_refused_kind, repeating
+from otpy.horde._routing.request import KeyRequest
+from otpy.horde._routing.targets import Targets
+from otpy.horde._storage._machines.books import Sender, Task
+from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
+from otpy.horde._tasks.attempts import MAX_ERROR, error_text, stored_or_empty
+from otpy.horde._tasks.options import options_of
+from otpy.runtime._current import current
+from otpy.terms.errors import CallExit, CallTimeout, MaybeHandled, NotHandled, OtpyError, TaskFailed
+from otpy.terms.handover import Failure
+from otpy.terms.pid import Pid
+from otpy.terms.plain import sendable
+from otpy.terms.reasons import is_word
+from otpy.terms.secrets import redacted
+from otpy.terms.texts import text_of
+
+TIMEOUT = 30.0  # seconds for one answer
+NO_IDS = "its receiver needs otpy 0.5, and a horde with store= and without save_interval"
+
+
+class Telling:
+    """The attempt of one request. Raises ``DecodeError``."""
+
+    def __init__(self, task: Task, sender: Sender, sent_at: float, previous: Task | None) -> None:
+        self.task = task
+        self.horde: str
+        self.child: KeyedChild
+        self.horde, self.child, request = decode_exact(task.work)
+        self.once = Once(
+            request,
+            task.request_id,
+            sender=sender,
+            sent_at=sent_at,
+            previous=None if previous is None else previous.request_id,
+            wants_reply=task.then is not None,
+        )
+        self.sent: RequestId[Any] | None = None
+
+    def _known(self) -> Pid | None:
+        return current().node.own(Targets).known.get((self.horde, self.child))
+
+    def send_ahead(self) -> None:
+        """Send the request without waiting, if the process of its receiver is known."""
+        if (pid := self._known()) is not None:
+            self.sent = gen_server.send_request(pid, self.once.sent())
+
+    def outcome(self) -> Outcome:
+        """Wait for the answer. After any error, ask again in the way that gives proofs."""
+        try:
+            if self.sent is not None:
+                response = gen_server.receive_response(self.sent, TIMEOUT)
+                if response[0] == "reply":
+                    return self._answered(response[1])
+            return self._call_or_give_up()
+        except OtpyError as error:
+            is_unfit = isinstance(error, NotHandled) and is_refused_kind(error)
+            return Blocked(NO_IDS if is_unfit else _text(error))
+
+    def _call_or_give_up(self) -> Outcome:
+        try:
+            return self._call(None)
+        except CallExit as error:
+            has_crashed = isinstance(error, MaybeHandled) and not isinstance(error, CallTimeout)
+            if not (has_crashed or is_word(error.reason, DELETING)):
+                raise
+            cause = TaskFailed(_text(error))
+        request = self.once.request
+        name = request.name if type(request) is MethodCall else ""
+        method = self.child[0]._otpy_methods.get(name)
+        pause = options_of(method and method.function).pause(self.task, None, cause)
+        if pause is not None:
+            return Failed(error_text(cause), pause)
+        return self._call(encode_stored(Failure(cause)))
+
+    def _call(self, given_up: bytes | None) -> Outcome:
+        node = current().node
+        key = self.horde, identity(self.child)
+        called = "horde", "tell", (self.horde, self.child)
+
+        def call(left: float | None) -> Any:
+            # An earlier attempt may have changed the arguments in a receiver on this node.
+            request = decode_exact(self.task.work)[2]
+            once = self.once._replace(request=request, previous=None, given_up=given_up)
+            search = KeyRequest(node, key, self.child, called, node.clock.now() + (left or 0.0))
+
+            def find() -> Pid | None:
+                if search.attempts == 0 and (pid := self._known()) is not None:
+                    search.attempts = 1
+                    return pid
+                return search.find()
+
+            return call_waiting(gen_server.call, find, once.sent(), left, called)
+
+        return self._answered(repeating(call, TIMEOUT))
+
+    def _answered(self, answer: Any) -> Outcome:
+        match answer:
+            case (str() as word, bytes() | None as data) if word == TOLD:
+                pass
+            case _:
+                return Blocked("a process on another node has replied, so the reply was not saved")
+        if not data and self.task.then is not None:
+            return Failed("its receiver has handled it, but has saved no reply", None)
+        reply = decode_exact(data) if data else None
+        if isinstance(reply, Failure):
+            return Ended(
+                False, reply.reason, stored_or_empty(reply.reason), error_text(reply.reason)
+            )
+        return Ended(True, reply, data or b"")
+
+
+def _text(error: Exception) -> str:
+    if not isinstance(error, CallExit):
+        return error_text(error)
+    notes = "".join(f"; {note}" for note in getattr(error, "__notes__", ()))
+    return sendable(redacted(f"the call has failed with {text_of(error.reason)}{notes}"))[
+        :MAX_ERROR
+    ]
+
+
+def tell(tasks: list[Task], sender: Sender, sent_at: float) -> Iterator[Outcome]:
+    """Send requests to one key; yield their outcomes up to the first one that is not final."""
+    tellings: list[Telling] = []
+    try:
+        for previous, task in zip([None, *tasks], tasks, strict=False):
+            tellings.append(Telling(task, sender, sent_at, previous))
+    except DecodeError as error:
+        if not tellings:
+            yield Blocked(str(error))
+    if len(tellings) > 1:
+        for telling in tellings:
+            telling.send_ahead()
+    for telling in tellings:
+        outcome = telling.outcome()
+        yield outcome
+        if not isinstance(outcome, Ended):
+            return

@@ -1,0 +1,264 @@
+"""Saved requests between keys, and calls with ids, are handled exactly once."""
+
+import threading
+from functools import partial
+
+import pytest
+
+from otpy import (
+    BadArgument,
+    CallTimeout,
+    MaybeHandled,
+    NotSendable,
+    Stop,
+    aio,
+    horde,
+    hours,
+    process,
+    task,
+)
+from tests.horde.key_shop import A, B, errors
+from tests.horde.stored_shop import batches as batches
+from tests.horde.stored_shop import sql
+from tests.horde.workers import Declined, Worker, World, every_kind, running
+from tests.horde.workers import workshop as workshop
+
+BOTH = {"then": Worker.note, "on_error": Worker.failed}
+
+
+def tell(s, *values, key="ann", to="bob", **options):
+    def send(_):
+        for value in values:
+            horde.tell("carts", (s.cls, to), Worker.note(value), **options)
+
+    s.do(send, key)
+
+
+def archived(s):
+    return sql(s, "SELECT count(*) FROM otpy_keys WHERE horde != 'carts'")[0][0]
+
+
+def skip(s, seconds):
+    s.sim.jump_clock(seconds)
+    s.sim.let_pass(62)
+
+
+@every_kind
+def test_replies_and_declared_exceptions_come_back_in_order(workshop, caplog, cls):
+    s = workshop(cls)
+    tell(s, "x", "declined", "y", **BOTH)
+    assert (s.after(1), s.saved("bob")) == ([1, "Declined(1)", 2], ["x", "y"])
+    assert errors(caplog) == []
+
+
+def test_two_keys_send_to_each_other_in_order_and_in_few_saves(workshop, batches):
+    s = workshop()
+    for key in ("ann", "bob"):
+        for node in s.sim.nodes:
+            s.call(node, Worker.notes(), key)
+    tell(s, *range(120))
+    tell(s, *range(120), key="bob", to="ann")
+    assert s.after(3) == s.saved("bob") == [*range(120)]
+    assert sum(batches) < 50
+
+
+def test_a_key_can_send_to_itself(workshop):
+    s = workshop()
+    tell(s, "x", to="ann", **BOTH)
+    assert s.after(1) == ["x", 1]
+
+
+def test_a_request_that_crashes_holds_up_the_later_ones_and_then_is_never_handled(workshop):
+    s = workshop(hosts="a")
+    World.poison.add("bad")
+    s.call(A, Worker.notes(), "bob")
+    tell(s, "x", "bad", "y", **BOTH)
+    assert s.after(5, "bob") == ["x"]
+    sql(s, "CREATE TABLE sender AS SELECT * FROM otpy_keys WHERE key_text = 'ann'")
+    error = "TaskFailed('the call has failed with (RuntimeError) bad')"
+    for _ in range(2):
+        s.hurry(11)
+        assert (s.saved(), s.saved("bob")) == ([1, error, 2], ["x", "y"])
+        World.poison.clear()
+        sql(s, "REPLACE INTO otpy_keys SELECT * FROM sender")
+
+
+def test_a_later_request_does_not_overtake_one_that_was_refused(workshop, monkeypatch):
+    s = workshop(hosts="a")
+    s.call(A, Worker.notes(), "bob")
+
+    def send(_):
+        horde.tell("carts", (Worker, "bob"), Worker.failed("first"))
+        horde.tell("carts", (Worker, "bob"), Worker.note("second"))
+        monkeypatch.delitem(Worker._otpy_methods, "failed")
+
+    s.do(send)
+    assert (s.after(10, "bob"), s.problems()) == (None, ["horde_tasks"])
+    monkeypatch.undo()
+    assert s.after(30, "bob") == ["'first'", "second"]
+
+
+def test_a_declined_request_without_on_error_is_kept_and_can_be_sent_anew(workshop):
+    s = workshop(hosts="a")
+    tell(s, "declined", "x")
+    assert (s.after(2, "bob"), s.problems()) == (["x"], ["horde_tasks"])
+    s.command("retry", s.tasks()[0].id)
+    s.sim.let_pass(1)
+    assert s.tasks()[0].error.endswith("Declined: 1")
+
+
+def test_a_receipt_lasts_as_long_as_its_sender_is_down_and_outlives_its_key(workshop, batches):
+    s = workshop(hosts="a")
+    tell(s, "x", **BOTH)
+    sql(s, "CREATE TABLE sender AS SELECT * FROM otpy_keys WHERE key_text = 'ann'")
+    assert s.after(1, "bob") == ["x"]
+    s.sim.call(A, horde.stop, "carts", (Worker, "ann"))
+    s.sim.call(A, horde.delete, "carts", (Worker, "bob"))
+    # The sender has not saved the reply, and is not woken.
+    sql(s, "UPDATE sender SET alarm = NULL; REPLACE INTO otpy_keys SELECT * FROM sender")
+    for _ in range(3):
+        skip(s, hours(24 * 100))
+    assert s.call(A, Worker.notes()) == []
+    assert (s.after(1), s.saved("bob")) == ([1], None)
+    for count in (1, 0):
+        skip(s, hours(25))
+        assert archived(s) == count
+
+
+def test_two_keys_that_delete_themselves_do_not_wait_for_each_other_forever(workshop, batches):
+    s = workshop(hosts="a")
+
+    def close(key, other, _):
+        horde.tell("carts", (Worker, other), Worker.note(key), on_error=Worker.failed)
+        horde.delete("carts", (Worker, key))
+
+    for key, other in (("ann", "bob"), ("bob", "ann")):
+        s.begin(A, running(partial(close, key, other)), key)
+    s.hurry(12)
+    assert not any(body and body.books.is_deleting for body in map(s.body, ("ann", "bob")))
+
+
+@every_kind
+def test_a_repeat_gets_the_first_reply_or_exception(workshop, cls):
+    s = workshop(cls)
+    for _ in range(2):
+        assert s.once("a", Worker.note("x")) == s.once("a", Worker.note(value="x"), B) == 1
+        with pytest.raises(Declined, match="1"):
+            s.once("b", Worker.note("declined"))
+        assert s.once(7, Worker.note("x")) == 2
+        with pytest.raises(horde.RequestIdReused):
+            s.once("a", Worker.note("y"))
+        s.restart_all()
+        s.sim.let_pass(1)
+    call = partial(aio.horde.call, "carts", (cls, "ann"), Worker.note("x"), request_id="a")
+    assert s.sim.call(A, lambda: task.await_(task.async_(call))) == 1
+    assert s.once("a", Worker.note("y"), key="bob") == 1
+
+
+def test_ids_are_kept_for_a_day_however_many_follow_and_the_row_stays_small(workshop):
+    s = workshop(hosts="a")
+    for _ in range(2):
+        assert [s.once(n, Worker.note(n)) for n in range(100)] == [*range(1, 101)]
+        assert len(s.body().books.receipts) <= 16
+        skip(s, hours(23))
+    assert archived(s) == 0
+    assert s.once(0, Worker.note(0)) == 101
+
+
+def test_simultaneous_repeats_are_handled_once(workshop, batches):
+    s = workshop()
+
+    def call(number):
+        return horde.call("carts", (Worker, "ann"), Worker.note(number), request_id=number)
+
+    replies = s.sim.call(
+        A, lambda: task.await_many([task.async_(call, n % 40) for n in range(120)])
+    )
+    assert replies == replies[:40] * 3
+    assert sorted(s.saved()) == [*range(40)]
+
+
+def test_a_call_that_has_crashed_can_be_repeated(workshop):
+    s = workshop()
+    World.poison.add("x")
+    with pytest.raises(MaybeHandled, match=r"Worker.note\(value='x'\)"):
+        s.once("a", Worker.note("x"))
+    World.poison.clear()
+    assert s.once("a", Worker.note("x")) == 1
+
+
+@pytest.mark.parametrize("is_saved", [True, False])
+def test_otpy_repeats_a_call_whose_node_is_lost(workshop, is_saved):
+    s = workshop()
+    home, other, _ = s.places()
+
+    def slow(notes):
+        notes.append(process.self_pid().node)
+        if is_saved:
+            horde.after_save(process.sleep, 2)
+        else:
+            process.sleep(2)
+        return notes
+
+    replies = []
+    call = partial(horde.call, "carts", (Worker, "ann"), running(slow), request_id="a")
+    s.sim.call(other, process.spawn, lambda: replies.append(call()))
+    s.sim.let_pass(1)
+    s.sim.kill(home)
+    (node,) = s.outcome(replies)
+    assert (node == home, s.saved()) == (is_saved, [node])
+
+
+def test_otpy_repeats_a_call_whose_save_is_superseded(workshop):
+    s = workshop(check_rows=False)
+    s.call(A, Worker.note("x"))
+    sql(s, "UPDATE otpy_keys SET tag = 'f'")
+    assert s.once("a", Worker.note("y")) == 2
+
+
+def test_a_later_reply_reaches_the_repeats_and_is_saved(workshop):
+    s = workshop()
+    with pytest.raises(CallTimeout):
+        s.once("a", "later", timeout=0.5)
+    for number in range(40):
+        s.once(number, Worker.notes())
+        assert number != 20 or s.once("a", "later") == 1
+    s.do(lambda _: horde.tell("carts", (Worker, "ann"), "told", then=Worker.note), "bob")
+    assert (s.once("a", "later"), s.after(3, "bob")) == (1, [2])
+
+
+def test_a_reply_that_was_not_saved_is_an_error_and_no_second_run(workshop):
+    s = workshop(hosts="a")
+    unstorable = running(lambda _: threading.Event())
+    assert isinstance(s.once("b", unstorable), threading.Event)
+    with pytest.raises(CallTimeout):
+        s.once("a", "later", timeout=0.5)
+    s.restart_all()
+    s.sim.let_pass(1)
+    for id_, request in (("a", "later"), ("b", unstorable)):
+        with pytest.raises(MaybeHandled, match="its reply was not saved"):
+            s.once(id_, request)
+    assert s.saved() == ["later"]
+
+
+@pytest.mark.parametrize("stops", [True, False])
+def test_the_id_of_a_call_that_deletes_its_key_is_kept(workshop, stops):
+    s = workshop()
+    s.call(A, Worker.note("code"))
+
+    def redeem(notes):
+        horde.delete("carts", (Worker, "ann"))
+        return Stop("normal", reply=notes) if stops else notes
+
+    request = running(redeem)
+    assert [s.once(id_, request) for id_ in "aab"] == [["code"], ["code"], []]
+    assert s.after(1) is None
+
+
+def test_bad_ids_and_requests_are_refused(workshop):
+    s = workshop()
+    for id_ in ("", True, 1.5, ["a"]):
+        with pytest.raises(BadArgument, match="request_id="):
+            s.once(id_, Worker.note(1))
+    with pytest.raises(NotSendable, match="value"):
+        s.once("a", Worker.note(threading.Lock()))
