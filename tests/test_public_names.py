@@ -337,7 +337,8 @@ MODULES = [
         horde,
         "DynamicSupervisor Horde Registry StoredKey "
         "call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
-        "set_alarm stop stored_keys stored_states",
+        "set_alarm stop stored_keys stored_states RequestIdReused TaskFailed TooManyTasks "
+        "after_save cancel_task start_task task_id task_options tell",
     ),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (
@@ -374,7 +375,7 @@ MODULES = [
     (
         aio.horde,
         "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys "
-        "stored_states",
+        "stored_states after_save cancel_task start_task task_id task_options tell",
     ),
     (aio.beam, "global_ pg"),
     (
@@ -516,6 +517,7 @@ MODULES = [
 # Functions that name one which waits, and do not wait themselves.
 DO_NOT_WAIT = {
     "election.once",  # it returns a child specification
+    "horde.after_save",  # the key awaits its function later
     "Cron.init",  # a callback, which otpy calls in a process of its own
     "pykka_child",  # as ``child_spec``: the supervisor calls the function
     "ra.Raft.known_token",  # a callback, as the next one: otpy calls it in a process of its own

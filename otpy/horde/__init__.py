@@ -2,7 +2,7 @@
 
 ``call``, ``cast`` and ``stop`` reach the process of a key. The horde that they name is a
 ``dynamic_supervisor``, which ``child_spec(name=...)`` starts. With ``store=URL`` each key keeps its
-state and its alarm in a database.
+state and its alarm in a database, with the work that it has begun by ``start_task`` and ``tell``.
 
 The keys are divided into 1,024 *shards*. The node that owns a shard starts its new keys, and knows
 where the running ones are. Shards change owners when a node joins or leaves, which needs an answer
@@ -41,7 +41,8 @@ Limits of ``store=``:
 - A reply with ``continue_=`` ends the batch of requests that share a save.
 - When a key stops, a task's reply is dropped if the task has sent a message that the key has not
   handled. otpy does not know who has sent the casts and messages that were queued before the stop,
-  so those hold back the replies of all tasks.
+  so those hold back the replies of all tasks. A ``horde.cast`` reaches the successor instead, and a
+  call would deadlock with a ``terminate`` that waits for the task.
 - A task's reply leaves even if a full mailbox has dropped the task's earlier message.
 - A key that is deleted while its node is cut off may restart on the other side, if it is fully
   replicated or was first saved less than a second before.

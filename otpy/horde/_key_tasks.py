@@ -31,7 +31,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, TooManyTasks
 from otpy.terms.plain import sendable
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds
+from otpy.terms.values import Seconds, type_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -81,7 +81,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     with 1 MiB of arguments in all. Raises ``TooManyTasks``, ``BadArgument`` and ``NotSendable``.
     """
     loop = _loop("start_task")
-    cls = type(loop.module)
+    cls = type_of(loop.module)
     at = timestamp(after, "horde.start_task(after={})")
     function, bound, keywords = unwrapped(function)
     args = (*bound, *args)
@@ -258,7 +258,7 @@ def _new_id(loop: DurableLoop) -> str:
 
 
 def _add(loop: DurableLoop, name: str, work: bytes, then: Any, on_error: Any, **more: Any) -> str:
-    cls = type(loop.module)
+    cls = type_of(loop.module)
     methods = saved_method(cls, "then", then), saved_method(cls, "on_error", on_error)
     return _save(loop, Task(_new_id(loop), sendable(name)[:MAX_NAME], work, *methods, **more))
 

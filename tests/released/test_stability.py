@@ -43,6 +43,7 @@ SAMPLES = {
         "*/cron */raft.zip */postgres.sql */mysql.sql */redis.json"
     ),
     "the table `otpy_keys` | 1 | 0.4": "otpy-keys-*-1.sql */store.db */postgres.sql */mysql.sql",
+    "saved tasks and receipts in `otpy_keys` | 1 | 0.5": "otpy-saved-tasks-1.sql",
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",

@@ -110,7 +110,7 @@ class KeyReceipts:
             return reply
         data = stored_or_empty(value if is_error or call.once.wants_reply else None)
         if is_error and not data:
-            data = stored_or_empty(Failure(TaskFailed(error_text(value.error))))
+            data = stored_or_empty(Failure(TaskFailed(error_text(value.reason))))
         self._save(call.once, data)
         for from_ in call.repeats:
             self.life.hold(_from_receipt(from_, call.once, data))

@@ -19,6 +19,7 @@ from otpy.horde._tasks.runner import Run
 from otpy.runtime.process_state import Cast
 from otpy.terms.errors import TaskFailed
 from otpy.terms.pid import Ref
+from otpy.terms.values import type_of
 
 TIMER_SLACK = 0.001  # seconds; rounding must not make a timer fire before its task is due
 
@@ -152,7 +153,7 @@ class KeyTasks:
         try:
             value = self._outcome(task, is_success, data)
             method = task.then if is_success else task.on_error
-            request = request_with(type(loop.module), method or b"", value)
+            request = request_with(type_of(loop.module), method or b"", value)
         except DecodeError as error:
             self._log_block(task, str(error))
             self.schedule.undeliverable(task, str(error), self.wall())

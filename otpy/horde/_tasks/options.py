@@ -14,6 +14,9 @@ from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds
 if TYPE_CHECKING:
     from tenacity import RetryCallState
 
+    Wait = Callable[[RetryCallState], float]
+    Condition = Callable[[RetryCallState], bool]
+
 F = TypeVar("F", bound=Callable[..., Any])
 TIMEOUT = 300.0  # seconds for one attempt
 ATTEMPTS = 10
@@ -31,9 +34,9 @@ class Options:
     """The options of one function. A policy that is None has its default."""
 
     timeout: float | None = TIMEOUT
-    wait: "Callable[[RetryCallState], float] | None" = None
-    stop: "Callable[[RetryCallState], bool] | None" = None
-    retry: "Callable[[RetryCallState], bool] | None" = None
+    wait: "Wait | None" = None
+    stop: "Condition | None" = None
+    retry: "Condition | None" = None
 
     def is_failure(self, task: Task, result: Any) -> bool:
         """Return whether ``retry`` rejects a result."""
@@ -76,9 +79,9 @@ def options_of(function: object) -> Options:
 def task_options(
     *,
     timeout: Seconds | None = TIMEOUT,
-    wait: "Callable[[RetryCallState], float] | None" = None,
-    stop: "Callable[[RetryCallState], bool] | None" = None,
-    retry: "Callable[[RetryCallState], bool] | None" = None,
+    wait: "Wait | None" = None,
+    stop: "Condition | None" = None,
+    retry: "Condition | None" = None,
 ) -> Callable[[F], F]:
     """Declare how a function is attempted as a saved task. Direct calls are not affected.
 
