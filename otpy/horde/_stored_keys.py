@@ -7,10 +7,12 @@ from typing import Any
 from otpy import gen_server
 from otpy.distribution.codec import decode
 from otpy.horde._children.member import Name
+from otpy.horde._hosting.horde import Hordes
 from otpy.horde._key_values import KeyedChild, identity
 from otpy.horde._keys import TIMEOUT, Timeout, check_stored, checked_key
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._storage.browsing import Columns
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.sql import RowRefused, Rows
 from otpy.horde._storage.stored_key import StoredKey, stored_key
 from otpy.runtime._current import current_for_blocking
@@ -70,9 +72,12 @@ def stored_pages(
 ) -> Iterator[list[StoredKey]]:
     """Check the arguments of ``stored_states`` at once, and return its pages."""
     timeout = check_timeout(timeout)
-    checked_key(current_for_blocking("horde.stored_states"), horde, (cls, None))
+    me = current_for_blocking("horde.stored_states")
+    name, _ = checked_key(me, horde, (cls, None))
     check_stored("stored_states", cls)
-    return _decoded(cls, _pages(horde, cls, timeout))
+    hosted = me.node.own(Hordes).table.get(name)
+    names = RowNames(name) if hosted is None else hosted.storage.names
+    return _decoded(names, cls, _pages(horde, cls, timeout))
 
 
 def _pages(horde: Name, cls: type, timeout: float | None) -> Iterator[Rows]:
@@ -82,20 +87,20 @@ def _pages(horde: Name, cls: type, timeout: float | None) -> Iterator[Rows]:
     for prefix in ask("prefixes", cls):
         cursor = None
         while True:
-            rows, cursor = ask("page", prefix, cursor, True)
+            rows, cursor = ask("page", prefix, cursor, True, cls)
             yield rows
             if cursor is None:
                 break
 
 
-def _decoded(cls: type, pages: Iterator[Rows]) -> Iterator[list[StoredKey]]:
+def _decoded(names: RowNames, cls: type, pages: Iterator[Rows]) -> Iterator[list[StoredKey]]:
     unreadable = 0
     causes: list[str] = []
     for rows in pages:
         page: list[StoredKey] = []
         for row in map(Columns._make, rows):
             try:
-                page.append(stored_key(row))
+                page.append(stored_key(names, row, cls))
             except RowRefused as error:
                 unreadable += 1
                 if unreadable <= NAMED_ROWS:

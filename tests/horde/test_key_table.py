@@ -18,6 +18,7 @@ from otpy.distribution.codec import encode_stored
 from otpy.horde._key_values import identity
 from otpy.horde._storage import browsing
 from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
+from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import MySQL, Postgres
 from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.simulation.cluster import ClusterSimulation
@@ -144,16 +145,19 @@ def test_stored_states_has_each_key_of_a_class_once(db, table, start_supervised)
     assert (found[0].alarm.timestamp(), found[0].failures) == (4e9, 0)
     assert found[0].saved_at.timestamp() == pytest.approx(time.time(), abs=600)
     assert horde.dynamic_supervisor.which_children("carts") == []
-    assert browsing.count(table, *browsing.prefixes(table, Other)) == 2
-    assert [browsing.Columns(*row).state for row in browsing.first_rows(table)] == [b"", b""]
-    assert len(browsing.rows_of_keys(table, [7, "7", (UUID(int=7), "7", 2**70)])) == 3
+    names = RowNames("carts")
+    assert browsing.count(table, browsing.prefixes(names, table, Other)[0]) == 2
+    assert [row.state for row in browsing.first_rows(table)] == [b"", b""]
+    assert len(browsing.rows_of_keys(names, table, [7, "7", (UUID(int=7), "7", 2**70)])) == 3
 
 
 def test_a_page_has_only_one_large_state(table):
     table.write([put(key, state=bytes(browsing.PAGE_BYTES)) for key in range(2)])
+    names = RowNames("carts")
+    prefix = browsing.prefixes(names, table, Cart)[0]
     cursor = None
     for expected in (1, 1, 0):
-        rows, cursor = browsing.page(table, *browsing.prefixes(table, Cart), cursor, True)
+        rows, cursor = browsing.page(names, table, prefix, cursor, True)
         assert len(rows) == expected
     assert cursor is None
 
@@ -492,7 +496,15 @@ def test_the_nodes_of_a_simulation_share_a_twin_that_outlasts_them(tmp_path):
 def test_the_samples_have_one_row_of_each_class_of_the_horde(db, table):
     table.write([put("a"), put("b"), put("a", tag="2", cls=Other)])
     db.table("lists").write([put("a", tag="3")])
-    assert sorted(tag for _, tag in table.samples()) == ["1", "2"]
+    table.write([new_proof(0.0, 1)])
+    assert sorted(row.tag for row in browsing.first_rows(table)) == ["1", "2"]
+
+
+def test_the_samples_have_a_row_of_each_script(table):
+    writes = [put(key, tag=f"{key:032x}-{key % 3:08x}-") for key in range(9)]
+    table.write([one._replace(identity=renamed(one.identity, "__main__:Cart")) for one in writes])
+    rows = browsing.samples(RowNames("carts"), table)
+    assert len({browsing.Columns(*row).tag[32:] for row in rows}) == 3
 
 
 def test_only_old_rows_of_proofs_are_removed(table):

@@ -53,6 +53,11 @@ def users(deletes=False):
             horde.delete("carts", one)
     return "".join(sorted(found))
 
+def states():
+    found = [*horde.stored_states("carts", Cart)]
+    assert all(type(one.state) is State for one in found)
+    return " ".join(sorted(f"{one.key}{len(one.state.items)}" for one in found))
+
 def main():
     supervisor.start_link([horde.child_spec(name="carts", store="sqlite:///shop.db")])
     print(eval(sys.argv[-1]))
@@ -138,6 +143,14 @@ def test_alarms_listings_and_deletions_follow_the_row(project, first, second):
     project.sql("UPDATE otpy_keys SET state = x'c1' WHERE key_text = 'b'")
     assert project.run(second, "users(deletes=True)", warns="cannot be read") == "abcdefgh"
     assert project.sql("SELECT id FROM otpy_keys") == []
+
+
+def test_stored_states_has_each_key_once_with_the_state_that_it_would_load(project):
+    project.run(SCRIPT, "[*map(add, 'aab')]")
+    project.sql("UPDATE otpy_keys SET tag = substr(tag, 1, 32) WHERE key_text = 'a'")
+    assert project.run(imported("cart"), "states()", warns="another script") == "b1"
+    assert project.run(MODULE, "[*map(add, 'ac')] and states()", warns="another") == "a1 b1 c1"
+    assert project.run(SCRIPT, "states()", warns="both") == "a2 b1 c1"
 
 
 def test_a_running_key_finds_the_first_row_that_a_script_saves(project):

@@ -3,20 +3,25 @@
 import json
 import re
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
+from functools import partial
 
 import pytest
 
 from otpy.tools.look._keys import _of_one_group
 from otpy.tools.look.errors import CommandError
 from tests.tools.looking import Shop, Terminal
+from tests.tools.running import Running
 
 pytestmark = pytest.mark.second_tier
 PLANS = """
+import os, sys, threading
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from uuid import UUID
-from otpy import GenServer, Ok, Reply, horde
+from otpy import GenServer, Ok, Reply, horde, start_node, supervisor
 
 STARTS = []
 
@@ -54,6 +59,19 @@ def put(cls, key, name, stops=True):
         horde.stop("trials", (cls, key))
 
 children = [horde.child_spec(name="trials", store="sqlite:///trials.db")]
+
+def save(*keys):
+    supervisor.start_link(children)
+    for key in keys:
+        put(Trial, key, __name__)
+
+if __name__ == "__main__":
+    if "run" in sys.argv:
+        with start_node("a@127.0.0.1", cookie=os.environ["OTPY_COOKIE"]).attached():
+            save()
+            print("started", flush=True)
+            threading.Event().wait()
+    save(*sys.argv[1:])
 """
 
 
@@ -147,6 +165,56 @@ def test_a_node_that_has_the_class_is_preferred(plans):
     plans.eval("b", "delattr(plans, 'Gone')")
     assert "@formerly" in plans.look("inspect", "old", code=1)
     assert export(plans, "Gone", "--with-secrets")[0][0]["state"]["name"] == "gold"
+
+
+@pytest.fixture
+def scripts(tmp_path):
+    """Rows under both names of a class. That of ``old`` does not say which script has saved it."""
+    with closing(Shop(tmp_path)) as shop:
+        (shop.folder / "plans.py").write_text(PLANS)
+        run = partial(subprocess.run, cwd=shop.folder, check=True, timeout=60)
+        run([sys.executable, "plans.py", "ann", "old"])
+        with database(shop) as connection:
+            connection.execute(
+                "UPDATE otpy_keys SET tag = substr(tag, 1, 32) WHERE key_text = 'old'"
+            )
+        run([sys.executable, "-c", "import plans; plans.save('bob', 'old')"])
+        yield shop
+
+
+def writers(shop, cls):
+    return sorted((line["key"], line["state"]["name"]) for line in export(shop, cls)[0])
+
+
+def counts(shop):
+    return [(one["class"], one["keys"]) for one in shop.json("keys")["items"]]
+
+
+def test_a_module_shows_the_keys_that_it_has_saved_as_a_script(scripts):
+    scripts.start("a", target="plans:children")
+    assert counts(scripts) == [("__main__.Trial", 1), ("plans.Trial", 3)]
+    assert writers(scripts, "plans.Trial") == [
+        ("ann", "__main__"),
+        ("bob", "plans"),
+        ("old", "plans"),
+    ]
+    assert scripts.look("inspect", "ann").count("Plan(name='__main__'") == 1
+    put(scripts, "Trial", ["ann"], stops=False)
+    assert scripts.look("inspect", "ann").count("last save") == 1
+    for key in ("ann", "old"):
+        assert scripts.look("keys", "trials", "plans.Trial", key, "--delete").count("Deleted") == 1
+    assert counts(scripts) == [("__main__.Trial", 1), ("plans.Trial", 1)]
+
+
+def test_a_script_shows_the_keys_that_it_has_saved_as_a_module(scripts):
+    scripts.nodes["a"] = Running(scripts.folder, python=("plans.py",))
+    scripts.nodes["a"].until("started")
+    assert [number for _, number in counts(scripts)] == [3]
+    assert writers(scripts, "Trial") == [("ann", "__main__"), ("bob", "plans"), ("old", "__main__")]
+    for key in ("bob", "old"):
+        assert scripts.look("inspect", key).count("Plan(") == 1
+        scripts.look("keys", "trials", "Trial", key, "--delete")
+    assert writers(scripts, "Trial") == [("ann", "__main__")]
 
 
 def test_an_outage_does_not_look_like_a_typo(plans):

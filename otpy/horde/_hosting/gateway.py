@@ -72,7 +72,7 @@ class Gateway(InternalServer[Errands]):
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
                 owner = Table if is_proof else horde.storage.names
-                query = browsing.QUERIES.get(method) or getattr(owner, method)
+                query = browsing.queries(horde.storage.names).get(method) or getattr(owner, method)
                 process.spawn(_query, queue, query, arguments, from_, green=True)
             case _:
                 return super().handle_call(request, from_, state)

@@ -18,9 +18,9 @@ from pathlib import Path
 from otpy import erpc, process
 from otpy.distribution.codec import DecodeError, function_of
 from otpy.horde._hosting.horde import Horde
-from otpy.horde._storage.proof_rows import is_proof, remove_leftovers
+from otpy.horde._storage.browsing import first_rows
+from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.queue import TableQueue
-from otpy.horde._storage.row_names import name_in
 from otpy.horde._storage.scripts import MAIN, owner_marks
 from otpy.horde._storage.table import Table
 from otpy.terms.errors import ReceiveTimeout, StoreError
@@ -80,7 +80,7 @@ class StrayRows:
 
     def _visit(self, table: Table) -> None:
         if self.stored is None:
-            self.stored = {name_in(x): tag for x, tag in table.samples() if not is_proof(x)}
+            self.stored = {row.name(): row.tag for row in first_rows(table) if row.name()}
         remove_leftovers(table, self.horde.node.clock.wall())
 
     def _suspects(self, is_last: bool) -> list[str]:

@@ -1,15 +1,21 @@
 """The queries that show a horde's rows without starting their keys. None of them writes.
 
 Other nodes run them through the gateway, so their arguments and results are plain values. The
-rows of a class are those whose ids begin with its *prefix*.
+rows with one name of a class are those whose ids begin with its *prefix*. If a key has rows under
+several names (``row_names.py``), only the one that it would load is shown.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec import Raw, msgpack
 
 from otpy.distribution.codec import encode_key
+from otpy.distribution.codec.format import NAMED, write
+from otpy.horde._storage.proof_rows import is_proof
+from otpy.horde._storage.row_names import RowNames, is_of_script, name_in
+from otpy.horde._storage.scripts import owner_marks
 from otpy.horde._storage.sql import Dialect, Rows
 from otpy.horde._storage.table import PARTS, Table, _intact
 
@@ -19,6 +25,7 @@ PAGE_ROWS = 500
 # MySQL reads a state to tell its length, so pages begin small, and grow while the states allow it.
 FIRST_PAGE_ROWS = 8
 IN_RANGE = "id > :after AND id <= :last"
+QUERIES = ("prefixes", "samples", "count", "page", "rows_of_identity", "rows_of_keys")
 Cursor = tuple[str, int]  # the last id of a page, and the most rows of the next one
 Page = tuple[Rows, Cursor | None]  # the last page has no cursor
 
@@ -37,35 +44,65 @@ class Columns(NamedTuple):
     failures: Any
     saved_at: Any
 
+    def name(self) -> str:
+        """Return the ``module:qualname`` of the class, or no text if the identity is damaged."""
+        return name_in(self.identity) if _intact(self.identity, self.id) else ""
 
-def prefixes(table: Table, cls: type) -> list[str]:
+    def owner(self, names: RowNames) -> type | None:
+        """Return the class to which the row belongs, if this program has loaded it."""
+        return names.class_of(self.name(), owner_marks(self.tag))
+
+
+def prefixes(names: RowNames, table: Table, cls: type) -> list[str]:
     """Return the prefixes under which a class may have rows."""
-    return [table._prefix(encode_key(cls))]
+    return [table._prefix(write((NAMED, name))) for name in names.of(cls).names]
 
 
-def first_rows(table: Table) -> Rows:
-    """Return one row of each class, without its state. Each takes one step in the index."""
-    found: Rows = []
+def first_rows(table: Table) -> list[Columns]:
+    """Return one row of each prefix, without its state. Each takes one step in the index."""
+    found: list[Columns] = []
     after = table._horde_id
     with table._request() as sql:
         query = f"{_select(sql, False)} WHERE {IN_RANGE} ORDER BY id LIMIT {FIRST_PAGE_ROWS}"
         while rows := sql.ask(query, after=after, last=_end(table._horde_id)):
             prefix = rows[0][0][:PREFIX_DIGITS]
             same = [Columns(*row) for row in rows if row[0].startswith(prefix)]
-            found.append(tuple(max(same, key=lambda row: bool(_intact(row.identity, row.id)))))
+            found.append(max(same, key=lambda row: bool(_intact(row.identity, row.id))))
             after = max(_end(prefix), same[-1].id)
+    return [x for x in found if not (_intact(x.identity, x.id) and is_proof(x.identity))]
+
+
+def samples(names: RowNames, table: Table) -> Rows:
+    """Return at least one row of each class under each prefix, without its state."""
+    found: Rows = []
+    for first in first_rows(table):
+        found.append(tuple(first))
+        if is_of_script(first.name()) and names.class_of(first.name(), frozenset()) is None:
+            # Several scripts may share this name, and only the ends of the tags tell them apart.
+            prefix = first.id[:PREFIX_DIGITS]
+            query = f"SELECT min(id) FROM otpy_keys WHERE {IN_RANGE} GROUP BY substr(tag, 33)"
+            with table._request() as sql:
+                for (id_,) in sql.ask(query, after=prefix, last=_end(prefix)):
+                    found += sql.ask(f"{_select(sql, False)} WHERE id = :id", id=id_)
     return found
 
 
 def count(table: Table, prefix: str) -> int:
-    """Return the number of rows of a class."""
+    """Return the number of rows with a prefix."""
     with table._request() as sql:
         query = f"SELECT count(*) FROM otpy_keys WHERE {IN_RANGE}"
         return int(sql.ask(query, after=prefix, last=_end(prefix))[0][0])
 
 
-def page(table: Table, prefix: str, cursor: Cursor | None, with_states: bool) -> Page:
-    """Return the next rows of a class, in the order of their ids."""
+def page(
+    names: RowNames,
+    table: Table,
+    prefix: str,
+    cursor: Cursor | None,
+    with_states: bool,
+    cls: type | None = None,
+) -> Page:
+    """Return the next rows with a prefix, ordered by id. With ``cls``, only those that it uses."""
     after, limit = cursor or (prefix, FIRST_PAGE_ROWS)
     rest = f"WHERE {IN_RANGE} ORDER BY id"
     with table._request() as sql:
@@ -75,7 +112,7 @@ def page(table: Table, prefix: str, cursor: Cursor | None, with_states: bool) ->
         if not ids:
             return [], None
         rows = sql.ask(f"{_select(sql, with_states)} {rest}", after=after, last=ids[-1])
-    return rows, (ids[-1], min(PAGE_ROWS, 2 * len(ids)))
+    return _shown(names, table, rows, cls), (ids[-1], min(PAGE_ROWS, 2 * len(ids)))
 
 
 def rows_of_identity(table: Table, identity: bytes) -> Rows:
@@ -84,15 +121,28 @@ def rows_of_identity(table: Table, identity: bytes) -> Rows:
         return sql.ask(f"{_select(sql, True)} WHERE id = :id", id=table._id(identity))
 
 
-def rows_of_keys(table: Table, keys: list[Any]) -> Rows:
+def rows_of_keys(names: RowNames, table: Table, keys: list[Any]) -> Rows:
     """Return the rows of these keys in all classes, even in those that this node lacks."""
     found: Rows = []
-    for first in map(Columns._make, first_rows(table)):
-        if _intact(first.identity, first.id):
+    for first in first_rows(table):
+        if first.name():
             code, cls, _ = PARTS.decode(first.identity)
             for key in keys:
-                found += rows_of_identity(table, msgpack.encode((code, cls, Raw(encode_key(key)))))
+                identity = msgpack.encode((code, cls, Raw(encode_key(key))))
+                found += _shown(names, table, rows_of_identity(table, identity), None)
     return found
+
+
+def _shown(names: RowNames, table: Table, rows: Rows, cls: type | None) -> Rows:
+    """Leave out those rows of one prefix that ``cls``, or else their own class, would not load."""
+    by_class: dict[type, list[bytes]] = {}
+    for row in map(Columns._make, rows):
+        if _intact(row.identity, row.id) and (owner := cls or row.owner(names)) is not None:
+            by_class.setdefault(owner, []).append(row.identity)
+    unused: set[bytes] = set()
+    for owner, identities in by_class.items():
+        unused |= {*identities} - {*names.used(table, owner, identities)}
+    return [row for row in rows if Columns(*row).identity not in unused]
 
 
 def _select(sql: Dialect, with_state: bool) -> str:
@@ -120,11 +170,13 @@ def _fitting(lengths: Rows) -> list[str]:
     return ids
 
 
-QUERIES: dict[str, Callable[..., Any]] = {
-    "prefixes": prefixes,
-    "first_rows": first_rows,
-    "count": count,
-    "page": page,
-    "rows_of_identity": rows_of_identity,
-    "rows_of_keys": rows_of_keys,
-}
+def queries(names: RowNames) -> dict[str, Callable[..., Any]]:
+    """Return the functions for ``QUERIES``. Each takes the table as its first argument."""
+    return {
+        "prefixes": partial(prefixes, names),
+        "samples": partial(samples, names),
+        "count": count,
+        "page": partial(page, names),
+        "rows_of_identity": rows_of_identity,
+        "rows_of_keys": partial(rows_of_keys, names),
+    }

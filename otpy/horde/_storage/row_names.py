@@ -7,7 +7,7 @@ a row of ``__main__`` in that way only if the row has the mark of its file (``sc
 
 import sys
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -108,15 +108,22 @@ class RowNames:
         self, cls: type, identities: Sequence[bytes], rows: Sequence[Found]
     ) -> dict[bytes, Row | StoreError]:
         """Return those of the rows of ``identities`` that belong to the key. The first counts."""
+        found = {x: row for x, row in zip(identities, rows, strict=True) if row is not None}
+        tags = {x: row.tag if isinstance(row, Row) else "" for x, row in found.items()}
+        return {one: found[one] for one in self._owned(cls, identities, tags)}
+
+    def _owned(
+        self, cls: type, identities: Sequence[bytes], tags: Mapping[bytes, str | None]
+    ) -> list[bytes]:
         names = self.of(cls)
-        owned: dict[bytes, Row | StoreError] = {}
-        for identity, row in zip(identities, rows, strict=True):
-            if row is None:
+        owned: list[bytes] = []
+        for identity in identities:
+            if (tag := tags.get(identity)) is None:
                 continue
             name = name_in(identity)
-            marks = owner_marks(row.tag if isinstance(row, Row) else "")
+            marks = owner_marks(tag)
             if identity == identities[0] or names.owns(name, marks):
-                owned[identity] = row
+                owned.append(identity)
                 if marks and cls.__module__ in MAIN and not marks & names.marks:
                     self._warn_of_shared(name)
             else:
@@ -235,22 +242,22 @@ class RowNames:
             size = limit if name == names[0] else min(limit, MAX_PAGE)
             while len(keys) < limit and (page := table.keys(write((NAMED, name)), cursor, size)):
                 cursor = page[-1]
-                used = page if name == names[0] else self._used(table, cls, page)
+                used = [renamed(one, names[0]) for one in self.used(table, cls, page)]
                 keys += used[: limit - len(keys)]
                 if used:
                     self._remember_cursor(keys[-1], name)
             cursor = None
         return keys
 
-    def _used(self, table: Table, cls: type, page: list[bytes]) -> list[bytes]:
-        """Return the keys that would load these rows."""
+    def used(self, table: Table, cls: type, page: list[bytes]) -> list[bytes]:
+        """Return those of some rows with one name that the keys of a class would load."""
         own = self.of(cls).names[0]
-        groups = [self.identities(cls, renamed(one, own)) for one in page]
-        return [
-            group[0]
-            for one, group, rows in zip(page, groups, table.find(groups), strict=True)
-            if next(iter(self.owned(cls, group, rows)), None) == one
-        ]
+        if not page or name_in(page[0]) == own:
+            return page
+        groups = {one: self.identities(cls, renamed(one, own)) for one in page}
+        identities = [one for group in groups.values() for one in group]
+        tags = dict(zip(identities, table.tags([[one] for one in identities]), strict=True))
+        return [one for one in page if self._owned(cls, groups[one], tags)[:1] == [one]]
 
     def _remember_cursor(self, identity: bytes, name: str) -> None:
         self.cursors[identity] = name  # the caller may delete that row before the next page

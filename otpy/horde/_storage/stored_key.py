@@ -6,6 +6,7 @@ from typing import Any
 
 from otpy.distribution.codec import DecodeError, decode, decode_exact
 from otpy.horde._storage.browsing import Columns
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.table import PARTS, RowRefused, _intact, _row, _seconds
 
 
@@ -27,17 +28,21 @@ class StoredKey:
     saved_at: datetime | None
 
 
-def stored_key(columns: Columns, with_state: bool = True) -> StoredKey:
-    """Decode a row. Raises ``RowRefused``."""
+def stored_key(
+    names: RowNames, columns: Columns, cls: type | None, with_state: bool = True
+) -> StoredKey:
+    """Decode a row of ``cls``, which is None if it is not loaded. Raises ``RowRefused``."""
+    key = key_in(columns)
     row = _row(columns.format, columns.state, columns.tag, columns.alarm, columns.failures)
     if isinstance(row, RowRefused):
         raise row
     try:
-        state = decode_exact(row.state) if with_state else None
+        data = row.state if cls is None else names.state(cls, columns.identity, row)
+        state = decode_exact(data) if with_state else None
     except DecodeError as error:
         raise RowRefused(f"the stored state cannot be read: {error}") from None
     return StoredKey(
-        key=key_in(columns),
+        key=key,
         state=state,
         alarm=_time(row.alarm),
         failures=row.failures,
@@ -45,9 +50,16 @@ def stored_key(columns: Columns, with_state: bool = True) -> StoredKey:
     )
 
 
-def class_in(columns: Columns) -> Any:
+def class_in(names: RowNames, columns: Columns) -> Any:
     """Return the class of a row. Raises ``RowRefused``, also if this node has not loaded it."""
-    return _part_of_identity(columns, 1)
+    if (cls := columns.owner(names)) is not None:
+        return cls
+    _part_of_identity(columns, 1)  # raises if the name is damaged or unknown
+    # The name leads to a class whose keys have other rows, which a deletion must not touch.
+    raise RowRefused(
+        f"no class on this node uses the rows of {columns.name()}; if one should, put "
+        f'@formerly("{columns.name()}") above it'
+    )
 
 
 def key_in(columns: Columns) -> Any:

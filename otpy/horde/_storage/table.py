@@ -216,20 +216,6 @@ class Table:
         rows = iter(self.load([one for group in groups for one in group]))
         return [[next(rows) for _ in group] for group in groups]
 
-    def samples(self) -> list[tuple[bytes, str]]:
-        """Return the identity and tag of one row of each class, skipping along the primary key."""
-        query = "SELECT id, identity, tag FROM otpy_keys WHERE id > :after AND id < :end"
-        query += " ORDER BY id LIMIT 1"
-        found: list[tuple[bytes, str]] = []
-        after = self._horde_id
-        with self._request() as sql:
-            while rows := sql.ask(query, after=after, end=f"{self._horde_id}g"):
-                ((id_, identity, tag),) = rows
-                after = max(id_, f"{id_[:32]}g")
-                if _intact(identity, id_):
-                    found.append((identity, tag))
-        return found
-
     def keys(self, cls: type | str | bytes, after: bytes | None, limit: int) -> list[bytes]:
         """Return a page of the identities of a class, or of its encoding, in a stable order."""
         prefix = self._prefix(cls if isinstance(cls, bytes) else encode_key(cls))

@@ -1,21 +1,22 @@
 """The questions about stored keys that a node with a ``store`` adds to those of inspection.
 
 Each answer has ``items`` and ``failed``, which is None or says why items may be missing.
-``seconds`` limits each wait for the database.
+``seconds`` limits each wait for the database. If a prefix also has rows that are no keys of the
+wanted class, ``only`` is the name of that class.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from otpy.horde._hosting.horde import Hordes
-from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.saving import LOG
+from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import described
 from otpy.horde._keys import delete
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._storage.browsing import Columns, Cursor
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.stored_key import class_in, key_in
-from otpy.horde._storage.table_store import TableStore
 from otpy.horde._tools import views
 from otpy.inspection._key_labels import key_from
 from otpy.runtime._current import current
@@ -64,15 +65,25 @@ def _rows(horde: str, seconds: float, *query: Any) -> list[Columns]:
     return [Columns(*row) for row in ask_table(current(), horde, seconds, *query)]
 
 
+def _names(node: Node, horde: str) -> RowNames:
+    hosted = node.own(Hordes).table.get(horde)
+    return RowNames(horde) if hosted is None else hosted.storage.names
+
+
+def _of_class(names: RowNames, rows: Iterable[Any], only: str | None) -> list[Columns]:
+    columns = map(Columns._make, rows)
+    return [x for x in columns if only is None or views.of_class(names, x)["class"] == only]
+
+
 def _of_process(proc: Process) -> Answer | None:
     loop: object = proc.server
-    if not (isinstance(loop, SavedKeyLoop) and isinstance(store := loop.saving.store, TableStore)):
+    if not isinstance(loop, TableKeyLoop):
         return None
-    identity = store.identity
+    store = loop.store
 
     def items(horde: str) -> Iterator[views.View]:
-        for row in _rows(horde, SHORT_WAIT, "rows_of_identity", identity):
-            yield views.detailed(horde, row)
+        for row in _rows(horde, SHORT_WAIT, "rows_of_identity", store.identity):
+            yield views.detailed(store.names, row)
 
     return _answer([loop.horde.name], items)
 
@@ -81,12 +92,22 @@ def _classes(node: Node, horde: str | None, seconds: float) -> Answer:
     """Return the classes that have rows, and the nodes of all ``hordes`` with a store."""
 
     def items(name: str) -> list[views.View]:
-        return [views.of_class(name, row) for row in _rows(name, seconds, "first_rows")]
+        return [views.of_class(_names(node, name), row) for row in _rows(name, seconds, "samples")]
 
     return _answer(_hordes(node, horde), items) | {"hordes": _hordes(node, None)}
 
 
-def _count(node: Node, horde: str, prefix: str, seconds: float) -> Answer:
+def _count(node: Node, horde: str, prefix: str, only: str | None, seconds: float) -> Answer:
+    def counts() -> Iterator[int]:
+        cursor = None
+        while True:
+            rows, cursor = ask_table(current(), horde, seconds, "page", prefix, cursor, False)
+            yield len(_of_class(_names(node, horde), rows, only))
+            if cursor is None:
+                return
+
+    if only is not None:
+        return _answer([horde], lambda _: [sum(counts())])
     return _answer([horde], lambda _: [ask_table(current(), horde, seconds, "count", prefix)])
 
 
@@ -95,7 +116,10 @@ def _find(node: Node, text: str, horde: str | None = None, seconds: float = SHOR
     keys = [*dict.fromkeys((key_from(text), text))]
 
     def items(name: str) -> list[views.View]:
-        return [views.detailed(name, row) for row in _rows(name, seconds, "rows_of_keys", keys)]
+        return [
+            views.detailed(_names(node, name), row)
+            for row in _rows(name, seconds, "rows_of_keys", keys)
+        ]
 
     return _answer(_hordes(node, horde), items)
 
@@ -104,6 +128,7 @@ def _page(
     node: Node,
     horde: str,
     prefix: str,
+    only: str | None,
     cursor: Cursor | None,
     seconds: float,
     exports: bool,
@@ -117,22 +142,26 @@ def _page(
         rows, cursor = ask_table(current(), horde, seconds, "page", prefix, cursor, exports)
     except OtpyError as error:
         return {"items": [], "failed": text_of(error)}
+    names = _names(node, horde)
     items = [
-        views.exported(horde, row, with_secrets) if exports else views.listed(horde, row)
-        for row in map(Columns._make, rows)
+        views.exported(names, row, with_secrets) if exports else views.listed(names, row)
+        for row in _of_class(names, rows, only)
     ]
     return {"items": items, "failed": None, "cursor": cursor}
 
 
-def _delete(node: Node, horde: str, prefix: str, text: str, seconds: float, asker: str) -> Answer:
+def _delete(
+    node: Node, horde: str, prefix: str, only: str | None, text: str, seconds: float, asker: str
+) -> Answer:
     """Delete the key of a class that has a text as its label, and return it."""
 
     def items(_: str) -> Iterator[views.View]:
-        for row in _rows(horde, seconds, "rows_of_keys", [key_from(text)]):
+        names = _names(node, horde)
+        for row in _of_class(names, _rows(horde, seconds, "rows_of_keys", [key_from(text)]), only):
             if row.id.startswith(prefix):
-                child = class_in(row), key_in(row)
+                child = class_in(names, row), key_in(row)
                 LOG.warning("%s: %s deletes %s", node.name, asker, described(horde, child))
                 delete(horde, child, seconds)
-                yield views.listed(horde, row)
+                yield views.listed(names, row)
 
     return _answer([horde], items)

@@ -11,6 +11,7 @@ from typing import Any
 
 from otpy.gen_server import GenServer
 from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
+from otpy.horde._storage.row_names import RowNames, is_of_script
 from otpy.horde._storage.sql import RowRefused
 from otpy.horde._storage.stored_key import class_in, key_in, stored_key
 from otpy.horde._tools.json_form import JsonForm
@@ -23,27 +24,32 @@ View = dict[str, Any]
 MAX_TEXT = 4_000  # characters of a state
 
 
-def of_class(horde: str, row: Columns) -> View:
-    """Describe the class of a row. It has its present name if this node has loaded it."""
-    view = {"horde": horde, "prefix": row.id[:PREFIX_DIGITS]}
-    try:
-        return view | {"class": class_name(class_in(row)), "is_loaded": True}
-    except RowRefused:
-        return view | {"class": str(row.class_name), "is_loaded": False}
+def of_class(names: RowNames, row: Columns) -> View:
+    """Describe the class of a row. It has its present name if this node has loaded it.
+
+    ``has_all_rows`` says that every row with the ``prefix`` is a key of this class.
+    """
+    view = {"horde": names.horde, "prefix": row.id[:PREFIX_DIGITS]}
+    name = row.name()
+    if (cls := row.owner(names)) is not None:
+        has_all_rows = name == names.of(cls).names[0]
+        return view | {"class": class_name(cls), "is_loaded": True, "has_all_rows": has_all_rows}
+    text = name.replace(":", ".") if is_of_script(name) else str(row.class_name)
+    return view | {"class": text, "is_loaded": False, "has_all_rows": not is_of_script(name)}
 
 
-def listed(horde: str, row: Columns) -> View:
+def listed(names: RowNames, row: Columns) -> View:
     """Describe a key without its state. Times are seconds since 1970."""
     view: View = {
         "id": row.id,
-        "horde": horde,
-        "class": of_class(horde, row)["class"],
+        "horde": names.horde,
+        "class": of_class(names, row)["class"],
         "key_label": str(row.key_text),
         **dict.fromkeys(("alarm", "failures", "saved_at", "error")),
     }
     try:
         view["key_label"] = label_of(key_in(row))
-        stored = stored_key(row, with_state=False)
+        stored = stored_key(names, row, None, with_state=False)
     except RowRefused as error:
         return view | {"error": str(error)}
     return view | {
@@ -53,19 +59,20 @@ def listed(horde: str, row: Columns) -> View:
     }
 
 
-def detailed(horde: str, row: Columns) -> View:
+def detailed(names: RowNames, row: Columns) -> View:
     """Describe a key with the text of its state."""
-    view = listed(horde, row) | {"state": None, "state_bytes": None}
+    view = listed(names, row) | {"state": None, "state_bytes": None}
     try:
-        state = _visible(class_in(row), stored_key(row).state)
+        cls = class_in(names, row)
+        state = _visible(cls, stored_key(names, row, cls).state)
     except RowRefused as error:
         return view | {"error": str(error)}
     return view | {"state": sendable(shown(state, MAX_TEXT)), "state_bytes": len(row.state)}
 
 
-def exported(horde: str, row: Columns, with_secrets: bool) -> View:
+def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
     """Return the ``line`` of a key, its ``error``, and whether it ``lacks_secrets``."""
-    line: View = listed(horde, row) | {"key": None}
+    line: View = listed(names, row) | {"key": None}
     del line["id"]
     for name in ("alarm", "saved_at"):
         if line[name] is not None:
@@ -74,9 +81,9 @@ def exported(horde: str, row: Columns, with_secrets: bool) -> View:
         line["key"] = JsonForm(with_secrets=True).of(key_in(row))
     form = JsonForm(with_secrets)
     try:
-        state = stored_key(row).state
+        state = stored_key(names, row, row.owner(names)).state
         if not with_secrets:
-            cls = class_in(row)
+            cls = class_in(names, row)
             form.has_hidden = cls._otpy_hides_state or _formats_status(cls)
             state = _visible(cls, state)
         line["state"] = form.of(state)

@@ -1,8 +1,9 @@
 """``otpy keys``: list, export and delete the stored keys of hordes."""
 
 import argparse
-from collections.abc import Iterator
-from itertools import chain, islice
+from collections.abc import Iterable, Iterator
+from itertools import chain, groupby, islice
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look._progress import Progress
@@ -87,6 +88,7 @@ class Keys:
         """Ask the first node of a class. Raises ``NoAnswer``."""
         seconds = self.cluster.timeout
         options |= {"horde": cls["horde"], "prefix": cls["prefix"], "seconds": seconds}
+        options["only"] = None if cls["has_all_rows"] else cls["class"]
         (answer,) = self.cluster.ask(
             question, cls["nodes"][:1], seconds + WORK_TIME, asker=_asker(), **options
         )
@@ -100,8 +102,8 @@ class Keys:
         except NoAnswer:  # a table that is too large to count can still be read
             return None
 
-    def _total(self) -> int | None:
-        counts = [self._count(cls) for cls in self.classes]
+    def _total(self, classes: Iterable[Item]) -> int | None:
+        counts = [self._count(cls) for cls in classes]
         return None if None in counts else sum(filter(None, counts))
 
     def _pages(self) -> Iterator[list[Item]]:
@@ -124,8 +126,8 @@ class Keys:
     def list_classes(self) -> int:
         """Print each class with the number of its keys."""
         items: list[Item] = [
-            {"horde": cls["horde"], "class": cls["class"], "keys": self._count(cls)}
-            for cls in self.classes
+            {"horde": horde, "class": name, "keys": self._total(entries)}
+            for (horde, name), entries in groupby(self.classes, itemgetter("horde", "class"))
         ]
         if self.output.json:
             self.output.document(self.answers, items)
@@ -157,7 +159,7 @@ class Keys:
 
     def export(self) -> int:
         """Print a line of JSON for each key, and then say what the lines lack."""
-        progress = Progress("key", self._total())
+        progress = Progress("key", self._total(self.classes))
         done = unreadable = hidden = 0
         try:
             progress.show(done)
@@ -202,6 +204,7 @@ class Keys:
             for cls in self.classes
             for key in self._ask(question, cls, text=self.options.key)["items"]
             if key["id"].startswith(cls["prefix"])
+            and (cls["has_all_rows"] or key["class"] == cls["class"])
         ]
 
 
@@ -231,7 +234,7 @@ def _of_one_group(answers: list[Item], horde: str | None, node: str | None) -> l
 
 
 def _classes_in(answers: list[Item], horde: str | None) -> list[Item]:
-    """Return each class once, with its ``nodes``. Those that have loaded it come first."""
+    """Return each class once for each of its prefixes, with the ``nodes`` that can list it."""
     answers = [one for one in answers if one["error"] != "unknown_question"]
     failures = [*filter(None, map(_failure, answers))]
     known = {name for one in answers for name in one.get("hordes", ())}
@@ -244,9 +247,14 @@ def _classes_in(answers: list[Item], horde: str | None) -> list[Item]:
             raise CommandError("no node of otpy 0.5 or later runs a horde with store=")
         raise CommandError(clean(f"no horde {horde} has a store; try {joined(sorted(known))}"))
     pairs = [(one["node"], cls) for one in answers for cls in one.get("items", ())]
-    found: dict[str, Item] = {}
+    found: dict[tuple[str, str], Item] = {}
+    deciders: dict[str, str] = {}  # nodes may disagree about the classes of a prefix
     for node, cls in sorted(pairs, key=lambda pair: not pair[1]["is_loaded"]):
-        found.setdefault(cls["prefix"], {**cls, "nodes": []})["nodes"].append(node)
+        key = cls["prefix"], cls["class"]
+        if deciders.setdefault(cls["prefix"], node) == node:
+            found[key] = {**cls, "nodes": [node]}
+        elif key in found and node not in found[key]["nodes"]:
+            found[key]["nodes"].append(node)
     return sorted(found.values(), key=lambda cls: (cls["horde"], cls["class"]))
 
 
