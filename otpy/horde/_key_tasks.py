@@ -31,7 +31,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, TooManyTasks
 from otpy.terms.plain import sendable
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, type_of
+from otpy.terms.values import Seconds, in_seconds, type_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -80,6 +80,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     In ``init`` a task counts only for a key that is not stored yet. A key can have 1,000 tasks,
     with 1 MiB of arguments in all. Raises ``TooManyTasks``, ``BadArgument`` and ``NotSendable``.
     """
+    after = in_seconds(after)
     loop = _loop("start_task")
     cls = type_of(loop.module)
     at = timestamp(after, "horde.start_task(after={})")
