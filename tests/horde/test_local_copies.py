@@ -188,3 +188,27 @@ def test_each_kind_of_reply_is_copied(shop, save_interval):
 def test_a_key_without_a_store_still_shares_objects(shop):
     value = [1]
     assert shop(Box, hosts="a").call(A, Box.echo(value)) is value
+
+
+class Price(msgspec.Struct):
+    amount: int
+
+    def __post_init__(self):
+        self.amount *= 100
+
+
+def test_a_copy_does_not_run_post_init_again(s):
+    sent = Price(2)
+    s.call(A, Box.put(sent))
+    sent.amount = 0
+    assert s.call(A, Box.get()).amount == 200
+
+
+@dataclass
+class NotFound:
+    pass
+
+
+def test_an_instance_without_fields_keeps_its_identity(s):
+    marker = NotFound()
+    assert s.call(A, Box.echo(marker)) is marker

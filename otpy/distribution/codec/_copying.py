@@ -1,7 +1,7 @@
 """A copy of a value as another node would get it, but in which constants keep their identity.
 
-A constant is an immutable object with immutable parts. An instance that compares by identity is
-one, too, if it has no fields, or if its class or a known module has a name for it.
+A constant is an immutable object with immutable parts. So is an instance without fields, and one
+that compares by identity if its class or a known module has a name for it.
 """
 
 import enum
@@ -10,11 +10,13 @@ from collections import deque
 from collections.abc import Iterable
 from copy import copy
 from operator import is_
-from typing import Any
+from typing import Any, cast
+
+from msgspec import Struct
 
 from otpy.distribution.codec.arrays import is_array
 from otpy.distribution.codec.format import PLAIN, Unfit
-from otpy.distribution.codec.layouts import ConvertedLayout, Layout, layout_of
+from otpy.distribution.codec.layouts import ConvertedLayout, Layout, StructLayout, layout_of
 from otpy.distribution.codec.naming import is_named
 from otpy.distribution.codec.packing import OWN_TYPES
 from otpy.distribution.codec.sharing import MAPPINGS, SEQUENCES
@@ -94,7 +96,7 @@ class _Copying:
         attributes = layout.attributes.of(value)
         parts = [*layout.values(value), *attributes.values()]
         is_error = issubclass(layout.kind, BaseException)
-        if layout.hashed() == "identity" and (not parts or self._has_name(value)):
+        if not parts or (layout.hashed() == "identity" and self._has_name(value)):
             return value
         if isinstance(layout, ConvertedLayout) and layout.hashed() == "fields":
             return value
@@ -104,6 +106,8 @@ class _Copying:
         if not is_mutable and all(map(is_, copies, parts)):
             return value
         count = len(layout.names)
+        if made is None and isinstance(layout, StructLayout):
+            made = cast(Any, Struct).__copy__(value)  # ``make`` would run ``__post_init__`` again
         if made is None:
             made = layout.make(*copies[:count])
         else:
