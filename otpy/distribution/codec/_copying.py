@@ -69,7 +69,8 @@ class _Copying:
             return made
         if kind in SEQUENCES:
             items = self._each(value)
-            return value if kind is not set and all(map(is_, items, value)) else kind(items)
+            is_constant = kind is not set and all(map(is_, items, value))
+            return value if is_constant else cast(Any, kind(items))
         if kind in MAPPINGS:
             return self._mapping(value, kind)
         if is_named(value) or issubclass(kind, (enum.Enum, OtpyError)):
