@@ -21,6 +21,8 @@ MARKS = {"first_tier": "first", "second_tier": "second"}
 EXAMPLES = {
     "examples/auction/test_auction.py": "second",
     "examples/auction/test_auction_in_time.py": "second",
+    "examples/checkout/test_checkout.py": "second",
+    "examples/checkout/test_checkout_in_time.py": "second",
     "examples/headless_service/test_pods.py": "second",
     "examples/invoice_numbers/test_invoice_numbers.py": "first",
     "examples/leader_election/test_leader_worker.py": "first",

@@ -1,0 +1,61 @@
+"""A checkout over HTTP. Repeat any request, or kill the program at any time and start it again::
+
+    uvicorn examples.checkout.app:app
+    curl -X POST -H 'Idempotency-Key: a' 'localhost:8000/stock/tea?count=5'
+    curl -X POST -H 'Idempotency-Key: b' 'localhost:8000/orders?item=tea&card=visa'
+    curl localhost:8000/orders/b
+    curl -X POST -H 'Idempotency-Key: c' localhost:8000/orders/b/refund
+    curl localhost:8000/stock/tea
+
+A real client makes a random key for each request. The card ``expired`` is declined. The data is in
+the SQLite file ``checkout.db``, unless ``CHECKOUT_STORE`` has the URL of another database.
+"""
+
+from typing import Annotated
+
+from fastapi import FastAPI, Header, HTTPException, Query, Request
+from fastapi.responses import JSONResponse
+
+from examples.checkout.checkout import Order, Status, Stock, children
+from otpy import aio, asgi
+from otpy.horde import RequestIdReused
+
+Key = Annotated[str, Header(alias="Idempotency-Key", pattern=r"^[\w-]{1,100}$")]
+
+app = FastAPI(lifespan=asgi.lifespan(children, strategy="one_for_one", node="checkout"))
+
+
+@app.exception_handler(RequestIdReused)
+async def refuse_reused_key(request: Request, error: RequestIdReused) -> JSONResponse:
+    return JSONResponse({"detail": "another request has had this Idempotency-Key"}, 422)
+
+
+@app.post("/stock/{item}")
+async def restock(item: str, count: Annotated[int, Query(gt=0)], key: Key) -> int:
+    return await aio.horde.call("shop", (Stock, item), Stock.add(count), request_id=key)
+
+
+@app.get("/stock/{item}")
+async def in_stock(item: str) -> int:
+    return await aio.horde.call("shop", (Stock, item), Stock.add(0))
+
+
+@app.post("/orders", status_code=202)
+async def place(item: str, card: str, key: Key) -> str:
+    """Return the order's path. The key is also its name, so a repeat reaches the same order."""
+    await aio.horde.call("shop", (Order, key), Order.place(item, card), request_id=key)
+    return f"/orders/{key}"
+
+
+@app.get("/orders/{order}")
+async def show(order: str) -> Status:
+    status = await aio.horde.call("shop", (Order, order), Order.status())
+    if status == "unknown":
+        raise HTTPException(404, "there is no such order")
+    return status
+
+
+@app.post("/orders/{order}/refund", status_code=202)
+async def refund(order: str, key: Key) -> None:
+    if not await aio.horde.call("shop", (Order, order), Order.refund(), request_id=key):
+        raise HTTPException(409, "only a paid order can be refunded")

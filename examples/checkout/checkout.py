@@ -1,0 +1,102 @@
+"""An order takes an item from the stock and charges a card, even if the program is killed.
+
+Each method saves its next step together with its change, so no order stops halfway.
+"""
+
+import os
+from dataclasses import dataclass
+from typing import Literal
+
+from tenacity import retry_if_not_exception_type, stop_never
+
+from examples.checkout import payments
+from otpy import GenServer, Ok, gen_server, horde
+
+STORE = os.environ.get("CHECKOUT_STORE", "sqlite:///checkout.db")
+children = [horde.child_spec(name="shop", store=STORE, idle_timeout=60)]
+Status = Literal["unknown", "placed", "sold out", "declined", "paid", "refunding", "refunded"]
+
+
+@dataclass
+class Shelf:
+    count: int = 0
+
+
+@dataclass
+class Purchase:
+    status: Status = "unknown"
+    item: str = ""
+    card: str = ""
+    payment: str = ""
+
+
+class SoldOut(Exception):
+    pass
+
+
+# After any other error the card may have been charged, so only a refusal ends the attempts.
+@horde.task_options(
+    timeout=30, retry=retry_if_not_exception_type(payments.CardDeclined), stop=stop_never
+)
+async def charge(card: str) -> str:
+    return await payments.charge(card, idempotency_key=horde.task_id())
+
+
+async def pay_back(payment: str) -> None:
+    await payments.refund(payment, idempotency_key=horde.task_id())
+
+
+class Stock(GenServer[Shelf], green=True):
+    def init(self, item: str) -> Ok[Shelf]:
+        return Ok(Shelf())
+
+    @gen_server.request(raises=SoldOut)
+    def add(self, shelf: Shelf, count: int) -> int:
+        if shelf.count + count < 0:
+            raise SoldOut
+        shelf.count += count
+        return shelf.count
+
+
+class Order(GenServer[Purchase], green=True):
+    def init(self, order: str) -> Ok[Purchase]:
+        return Ok(Purchase())
+
+    @gen_server.request
+    def place(self, order: Purchase, item: str, card: str) -> None:
+        if order.status == "unknown":
+            order.status = "placed"
+            order.item = item
+            order.card = card
+            take = Stock.add(-1)
+            horde.tell("shop", (Stock, item), take, then=Order.pay, on_error=Order.sold_out)
+
+    @gen_server.request
+    def sold_out(self, order: Purchase) -> None:
+        order.status = "sold out"
+
+    @gen_server.request
+    def pay(self, order: Purchase) -> None:
+        horde.start_task(charge, order.card, then=Order.paid, on_error=Order.put_back)
+
+    @gen_server.request
+    def paid(self, order: Purchase, payment: str) -> None:
+        order.status = "paid"
+        order.payment = payment
+
+    @gen_server.request
+    def refund(self, order: Purchase) -> bool:
+        if order.status != "paid":
+            return False
+        order.status = "refunding"
+        horde.start_task(pay_back, order.payment, then=Order.put_back)
+        return True
+
+    @gen_server.request
+    def put_back(self, order: Purchase) -> None:
+        order.status = "refunded" if order.payment else "declined"
+        horde.tell("shop", (Stock, order.item), Stock.add(1))
+
+    @gen_server.request
+    def status(self, order: Purchase) -> Status:
+        return order.status
