@@ -23,6 +23,7 @@ from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write, table_a
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import module_of
+from tests.horde import task_sql
 
 ROOT = Path(__file__).parents[2]
 POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
@@ -500,3 +501,8 @@ def test_only_old_rows_of_proofs_are_removed(table):
     assert table.write([new_proof(0.0, 1), young]) == [True, True]
     remove_leftovers(table, 1001.0)
     assert table.keys(PROOF, None, 10) == [young.identity]
+
+
+@pytest.mark.parametrize("check", task_sql.CHECKS)
+def test_the_sql_of_tasks_and_receipts(table, check):
+    check(table)
