@@ -93,7 +93,7 @@ def test_a_later_request_does_not_overtake_one_that_was_refused(workshop, monkey
         monkeypatch.delitem(Worker._otpy_methods, "failed")
 
     s.do(send)
-    assert (s.after(10, "bob"), s.problems()) == (None, ["horde_tasks"])
+    assert (s.after(10, "bob"), s.problems()) == ([], ["horde_tasks"])
     monkeypatch.undo()
     assert s.after(30, "bob") == ["'first'", "second"]
 
@@ -262,3 +262,21 @@ def test_bad_ids_and_requests_are_refused(workshop):
             s.once(id_, Worker.note(1))
     with pytest.raises(NotSendable, match="value"):
         s.once("a", Worker.note(threading.Lock()))
+
+
+def test_a_replaced_process_does_not_save_a_request_that_has_deleted_its_new_key(workshop):
+    s = workshop(takeover_after=1)
+    home, *others = s.places()
+
+    def forward(_):
+        process.sleep(40 if process.self_pid().node == home else 0)
+        horde.tell("carts", (Worker, "bob"), Worker.note("coin"))
+        horde.delete("carts", (Worker, "ann"))
+
+    request = running(forward)
+    with pytest.raises(CallTimeout):
+        s.once("a", request, home, timeout=0.5)
+    s.sim.partition([home], others)
+    s.once("a", request, others[0])
+    assert (s.after(5), s.saved("bob")) == (None, ["coin"])
+    assert (s.after(60), s.saved("bob")) == (None, ["coin"])

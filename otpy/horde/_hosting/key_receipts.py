@@ -3,8 +3,13 @@
 A receipt is saved in the key's row, together with the changes of its request. Later it is copied to
 the archive (``_storage/archive.py``), and only then removed from the row. So a process that has a
 current row finds each receipt in one of the two.
+
+Only a row can be current: a key that has none may have been created and deleted in the meantime.
+So a new key saves its first state before it handles such a request.
 """
 
+from collections.abc import Generator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -56,8 +61,12 @@ class KeyReceipts:
         try:
             self._tidy()
             receipt = self._find(once.id)
+            if receipt is None and not self.loop._has_row():
+                self.life.books = replace(self.life.books)  # which counts as a change
+                self._save_now()
+                receipt = self._find(once.id)
             is_in_order = once.previous is None or self._find(once.previous) is not None
-        except (StoreError, Refused) as error:
+        except StoreError as error:
             decline(self.loop.proc, from_, ("store_failed", str(error)))
             return
         if receipt is not None:
@@ -75,6 +84,12 @@ class KeyReceipts:
             self.open[from_] = OpenCall(once)
             if len(self.open) > MAX_OPEN:
                 del self.open[next(iter(self.open))]
+
+    def _save_now(self) -> None:
+        """Save the changes so far. Raises as ``Saving.flush``."""
+        self.loop._commit(at_once=self.life.phase != "retrying")
+        if self.life.gate.unsaved:
+            raise StoreError("the key cannot save its earlier changes")
 
     def _answer(self, reply: HeldReply) -> None:
         """Answer a call that no callback sees, once the changes so far are saved."""
@@ -130,7 +145,9 @@ class KeyReceipts:
         if (receipt := self.life.books.receipts.get(id_)) is not None:
             return receipt
         if id_ not in self.archived:
-            self.archived = self.store.archived([id_, *self._queued_ids()])
+            queued_ids = self._queued_ids() if self.loop._has_row() else []
+            with _declining():
+                self.archived = self.store.archived([id_, *queued_ids])
         return self.archived.pop(id_)
 
     def _queued_ids(self) -> list[str]:
@@ -149,9 +166,19 @@ class KeyReceipts:
             return
         is_old = self.wall() - next(iter(receipts.values())).at > RETENTION
         if is_old or len(receipts) >= MAX_IN_ROW or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
-            self.store.archive(receipts)
+            with _declining():
+                self.store.archive(receipts)
             self.archived.clear()
             life.books = replace(life.books, receipts={})
+
+
+@contextmanager
+def _declining() -> Generator[None]:
+    """Let a refusal of the archive fail one request. That of a save would end the process."""
+    try:
+        yield
+    except Refused as error:
+        raise StoreError(str(error)) from None
 
 
 def _from_receipt(from_: From, once: Once, data: bytes | None) -> HeldReply:
