@@ -12,6 +12,7 @@ from otpy import (
     NotSendable,
     Stop,
     aio,
+    gen_server,
     horde,
     hours,
     process,
@@ -280,3 +281,22 @@ def test_a_replaced_process_does_not_save_a_request_that_has_deleted_its_new_key
     s.once("a", request, others[0])
     assert (s.after(5), s.saved("bob")) == (None, ["coin"])
     assert (s.after(60), s.saved("bob")) == (None, ["coin"])
+
+
+def test_receipts_leave_the_row_even_if_each_shares_the_save_of_a_cast(workshop):
+    s = workshop(hosts="a")
+    pid = s.call(A, "pid")
+    wait = running(lambda _: process.sleep(0.01))
+    large = running(lambda _: bytes(5_000))
+    for number in range(12):
+        s.sim.call(A, lambda: [gen_server.cast(pid, one) for one in (wait, Worker.note(0))])
+        s.once(number, large)
+    assert len(s.body().books.receipts) <= 4
+
+
+def test_a_huge_reply_is_given_but_not_saved(workshop):
+    s = workshop(hosts="a")
+    huge = running(lambda _: bytes(3_000_000))
+    assert len(s.once("a", huge)) == 3_000_000
+    with pytest.raises(MaybeHandled, match="its reply was not saved"):
+        s.once("a", huge)

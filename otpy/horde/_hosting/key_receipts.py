@@ -34,6 +34,7 @@ from otpy.terms.handover import Failure, Unhandled
 
 MAX_IN_ROW = 16  # receipts at which they move to the archive
 MAX_BYTES_IN_ROW = 2**14  # the same for their replies
+MAX_REPLY = 2**21  # bytes; with the state and the tasks, it must fit into one statement
 MAX_OPEN = 10_000  # calls without a reply that a process remembers
 
 
@@ -124,6 +125,8 @@ class KeyReceipts:
         if is_error and isinstance(value.error, Unhandled):
             return reply
         data = stored_or_empty(value if is_error or call.once.wants_reply else None)
+        if len(data) > MAX_REPLY:
+            data = b""
         if is_error and not data:
             data = stored_or_empty(Failure(TaskFailed(error_text(value.error))))
         self._save(call.once, data)
@@ -135,8 +138,6 @@ class KeyReceipts:
         life = self.life
         receipt = Receipt(self.wall(), once.fingerprint, once.sender, reply)
         life.books = life.books.with_receipt(once.id, receipt)
-        if self._bytes_in_row() >= MAX_BYTES_IN_ROW:
-            life.end_batch()
 
     def _bytes_in_row(self) -> int:
         return sum(len(one.reply or b"") for one in self.life.books.receipts.values())
@@ -162,14 +163,18 @@ class KeyReceipts:
         """Move the receipts to the archive if they are many or old. All must be saved for that."""
         life = self.life
         receipts = life.books.receipts
-        if not receipts or life.gate.unsaved:
+        if not receipts:
             return
+        most = MAX_IN_ROW + (MAX_SNAPSHOTS if life.gate.unsaved else 0)  # a batch is not cut short
         is_old = self.wall() - next(iter(receipts.values())).at > RETENTION
-        if is_old or len(receipts) >= MAX_IN_ROW or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
+        if is_old or len(receipts) >= most or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
+            if life.gate.unsaved:
+                self._save_now()
             with _declining():
                 self.store.archive(receipts)
             self.archived.clear()
-            life.books = replace(life.books, receipts={})
+            rest = {x: one for x, one in life.books.receipts.items() if one is not receipts.get(x)}
+            life.books = replace(life.books, receipts=rest)
 
 
 @contextmanager
