@@ -386,3 +386,16 @@ def test_a_key_that_is_not_saved_before_each_reply_refuses_with_the_reason(works
         s.start(work, 1)
     with pytest.raises(BadArgument, match=text):
         s.once("id", Worker.note(1))
+
+
+def test_a_deletion_waits_for_a_due_task_even_if_the_clock_goes_back(workshop):
+    s = workshop(hosts="a", max_running_tasks=1)
+
+    def close(_):
+        horde.start_task(work, 1, 1)
+        horde.start_task(work, 2)
+        horde.delete("carts", (Worker, "ann"))
+
+    s.do(close)
+    s.sim.sched.clock.jumped -= 5
+    assert (s.after(10), World.finished) == (None, [1, 2])

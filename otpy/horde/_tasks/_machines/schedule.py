@@ -119,8 +119,10 @@ class Schedule:
             for task in books.tasks.values()
             if (not books.is_deleting if task.at is None else _is_delayed(task, wall))
         ]
-        if dropped or not books.is_deleting:
-            rest = books.with_tasks(removed=[task.id for task in dropped])
+        # The others count as begun, or they would look delayed to a node whose clock is behind.
+        begun = [replace(task, began=wall) for task in books.tasks.values() if task.began is None]
+        if begun or not books.is_deleting:
+            rest = books.with_tasks(begun, removed=[task.id for task in dropped])
             self.holder.books = replace(rest, is_deleting=True).edited()
         return dropped
 
