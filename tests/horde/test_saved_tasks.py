@@ -399,3 +399,15 @@ def test_a_deletion_waits_for_a_due_task_even_if_the_clock_goes_back(workshop):
     s.do(close)
     s.sim.sched.clock.jumped -= 5
     assert (s.after(10), World.finished) == (None, [1, 2])
+
+
+@horde.task_options(retry=retry_if_result(lambda result: result.status == 503))
+def has_a_broken_policy():
+    return work("paid")
+
+
+def test_a_policy_that_raises_leaves_its_task_to_an_operator(workshop):
+    s = workshop(hosts="a")
+    s.start(has_a_broken_policy, **BOTH)
+    assert (s.after(10), World.finished, s.problems()) == ([], ["paid"], ["horde_tasks"])
+    assert "AttributeError" in s.tasks()[0].error

@@ -53,9 +53,14 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     result, error = _end_of(worker, ends, options.timeout)
     if isinstance(result, (GeneratorType, AsyncGeneratorType)):
         return Failed("it has returned a generator, which nobody runs; use return, not yield", None)
-    if error is None and not options.is_failure(task, result):
+    try:
+        is_success = error is None and not options.is_failure(task, result)
+        pause = None if is_success else options.pause(task, result, error)
+    except Exception as mistake:  # noqa: BLE001 - nobody knows whether it may run again
+        LOG.error("a policy of the task %s of %s has failed", task.name, key, exc_info=mistake)
+        return Failed(f"a policy in its task_options has raised {error_text(mistake)}", None)
+    if is_success:
         return Ended(True, result, stored_or_empty(result) if task.then else b"")
-    pause = options.pause(task, result, error)
     error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
     sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"
     text = "attempt %d of the task %s of %s has failed, and %s"
