@@ -205,7 +205,8 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     has a row starts for this, and an unknown one does not. If the key's code raises, the row is
     removed all the same. The next request begins with a new state. A callback may delete its own
     key, which takes effect when the callback returns and the saved tasks that are due have ended.
-    Its requests wait until then. Any other tasks that a deletion drops are logged.
+    Until then it handles only calls from the processes of those tasks, even if a task fails and is
+    kept. Any other tasks that a deletion drops are logged.
 
     Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
     """

@@ -14,7 +14,7 @@ from tenacity import (
     wait_fixed,
 )
 
-from otpy import BadArgument, MaybeHandled, Ok, Stop, horde
+from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde
 from otpy.distribution.codec import encode_stored
 from tests.horde import workers
 from tests.horde.carts import Store
@@ -411,3 +411,28 @@ def test_a_policy_that_raises_leaves_its_task_to_an_operator(workshop):
     s.start(has_a_broken_policy, **BOTH)
     assert (s.after(10), World.finished, s.problems()) == ([], ["paid"], ["horde_tasks"])
     assert "AttributeError" in s.tasks()[0].error
+
+
+def reads_its_key():
+    World.finished.append(horde.call("carts", (Worker, "ann"), Worker.notes()))
+
+
+async def reads_its_key_async():
+    call = aio.horde.call("carts", (Worker, "ann"), Worker.notes(), request_id=horde.task_id())
+    World.finished.append(await call)
+
+
+@pytest.mark.parametrize("function", [reads_its_key, reads_its_key_async])
+def test_a_key_that_waits_for_its_deletion_answers_its_tasks_and_repeats(workshop, function):
+    s = workshop()
+
+    def close(notes):
+        notes.append("old")
+        horde.start_task(function)
+        horde.start_task(work, "slow", 3)
+        horde.delete("carts", (Worker, "ann"))
+        return "closed"
+
+    request = running(close)
+    assert [s.once("a", request, timeout=1) for _ in range(2)] == ["closed"] * 2
+    assert (s.after(4), World.finished) == (None, [["old"], "slow"])

@@ -79,7 +79,7 @@ class DurableLoop(TableKeyLoop):
             and item.request.owner == OWNER
         ):
             return self._handle_own_call(item)
-        if self.life.books.is_deleting and kind is not TaskStep:
+        if self.life.books.is_deleting and not (kind is TaskStep or self._is_of_own_task(item)):
             return self._hold(item)
         return SavedKeyLoop.handle(self, item)
 
@@ -93,7 +93,9 @@ class DurableLoop(TableKeyLoop):
             return SavedKeyLoop.handle(self, call)  # which refuses it as unknown
         once = Once.received(request)
         # A saved request is refused instead, because its sender's deletion may wait for it.
-        if self.life.books.is_deleting and once.sender is None:
+        books = self.life.books
+        is_new_call = once.sender is None and once.id not in books.receipts
+        if books.is_deleting and is_new_call and not self._is_of_own_task(call):
             return self._hold(call)
         receipts = self.receipts = self.receipts or KeyReceipts(self, self.store)
 
@@ -119,6 +121,15 @@ class DurableLoop(TableKeyLoop):
         return TableKeyLoop._without_reply(self, from_, result)
 
     # Deleting.
+
+    def _is_of_own_task(self, item: Any) -> bool:
+        """Return whether this is a call of a saved task, for which a deletion would wait."""
+        is_call = issubclass(type_of(item), Call)
+        return is_call and self.tasks is not None and self.tasks.has_process(item.from_.pid)
+
+    def _can_wait(self, request: Any) -> bool:
+        is_awaited = not self.life.is_moving and self._is_of_own_task(request)
+        return not is_awaited and TableKeyLoop._can_wait(self, request)
 
     def _may_be_deleted(self) -> bool:
         """Return whether a key that deletes itself has no tasks to finish first."""

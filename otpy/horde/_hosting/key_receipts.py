@@ -79,7 +79,7 @@ class KeyReceipts:
         elif once.given_up is not None:
             self._save(once, once.given_up)
             self._answer(HeldReply(from_, (TOLD, once.given_up)))
-        elif self.life.books.is_deleting:
+        elif self.life.books.is_deleting and once.sender is not None:
             self._refuse(from_, DELETING)
         else:
             self.open[from_] = OpenCall(once)

@@ -18,7 +18,7 @@ from otpy.horde._tasks.methods import request_with
 from otpy.horde._tasks.runner import Run
 from otpy.runtime.process_state import Cast
 from otpy.terms.errors import TaskFailed
-from otpy.terms.pid import Ref
+from otpy.terms.pid import Pid, Ref
 
 TIMER_SLACK = 0.001  # seconds; rounding must not make a timer fire before its task is due
 
@@ -135,6 +135,13 @@ class KeyTasks:
         if task.blocks == 0:
             text = "the task %s of %s is kept and will be tried again: %s"
             LOG.warning(text, task.name, self.loop.local.title, error)
+
+    def has_process(self, pid: Pid) -> bool:
+        """Return whether a process is that of a run, or was started by one."""
+        if (proc := self.node.procs.get(pid)) is None:
+            return False
+        family = {pid, *proc.callers, *proc.ancestors}
+        return any(family.intersection(run.pids) for run in self.runs.values())
 
     def kill_runs(self) -> None:
         """End the runs, because the key leaves this node or is deleted."""
