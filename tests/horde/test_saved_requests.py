@@ -300,3 +300,14 @@ def test_a_huge_reply_is_given_but_not_saved(workshop):
     assert len(s.once("a", huge)) == 3_000_000
     with pytest.raises(MaybeHandled, match="its reply was not saved"):
         s.once("a", huge)
+
+
+class Narrow(Worker, max_queue=3, overflow="exit"):
+    pass
+
+
+def test_the_requests_of_one_sender_do_not_overflow_their_receiver(workshop, batches):
+    s = workshop(Narrow, hosts="a")
+    pid = s.call(A, "pid", "bob")
+    tell(s, *range(20))
+    assert (s.after(2, "bob"), s.call(A, "pid", "bob")) == ([*range(20)], pid)

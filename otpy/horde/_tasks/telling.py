@@ -56,8 +56,8 @@ class Telling:
         return current().node.own(Targets).known.get((self.horde, self.child))
 
     def send_ahead(self) -> None:
-        """Send the request without waiting, if the process of its receiver is known."""
-        if (pid := self._known()) is not None:
+        """Send the request without waiting, if the process of its receiver is known and has room."""
+        if self.child[0]._otpy_limit is None and (pid := self._known()) is not None:
             self.sent = gen_server.send_request(pid, self.once.sent())
 
     def outcome(self) -> Outcome:
