@@ -14,8 +14,10 @@ from tenacity import (
     wait_fixed,
 )
 
-from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde
+from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde, process
 from otpy.distribution.codec import encode_stored
+from otpy.horde._hosting.horde import Hordes
+from otpy.runtime._current import current
 from tests.horde import workers
 from tests.horde.carts import Store
 from tests.horde.key_shop import A, errors
@@ -436,3 +438,15 @@ def test_a_key_that_waits_for_its_deletion_answers_its_tasks_and_repeats(worksho
     request = running(close)
     assert [s.once("a", request, timeout=1) for _ in range(2)] == ["closed"] * 2
     assert (s.after(4), World.finished) == (None, [["old"], "slow"])
+
+
+def loses_its_run():
+    (run,) = current().node.own(Hordes).table["carts"].runner.runs.values()
+    process.exit(run.pids[0], "kill")
+    work("orphan", 0.01)
+
+
+def test_an_attempt_ends_with_the_process_that_keeps_its_time_limit(workshop):
+    s = workshop(hosts="a")
+    s.start(loses_its_run)
+    assert (s.after(0.1), World.finished) == ([], [])

@@ -14,7 +14,7 @@ from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
-from otpy.terms.messages import Down
+from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
 from otpy.terms.plain import error_name, sendable
 from otpy.terms.reasons import KILL
@@ -48,7 +48,8 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     options = options_of(function)
     work = _work_async if is_coroutine_function(function) else _work
     ends: list[End] = []
-    worker, _ = process.spawn_monitor(work, task.id, partial(function, *args, **keywords), ends)
+    process.flag(trap_exit=True)
+    worker = process.spawn_link(work, task.id, partial(function, *args, **keywords), ends)
     note_worker(worker)
     result, error = _end_of(worker, ends, options.timeout)
     if isinstance(result, (GeneratorType, AsyncGeneratorType)):
@@ -73,7 +74,7 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
 def _end_of(worker: Pid, ends: list[End], timeout: float | None) -> End:
     error: Exception
     try:
-        down = process.receive(Down, timeout=timeout)
+        down = process.receive(Exit, timeout=timeout)
         error = TaskFailed(f"its process has ended with {shown(down.reason, MAX_ERROR)}")
     except ReceiveTimeout:
         error = TimeoutError(f"the attempt has taken more than {timeout:g} s")
