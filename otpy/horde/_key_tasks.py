@@ -21,6 +21,7 @@ from otpy.horde._key_alarms import timestamp
 from otpy.horde._key_values import KeyedChild, has_callbacks
 from otpy.horde._keys import checked_key
 from otpy.horde._storage._machines.books import Task
+from otpy.horde._storage.row_names import name_in, renamed
 from otpy.horde._storage.store import digest_of
 from otpy.horde._tasks._machines.schedule import MAX_BYTES, MAX_TASKS
 from otpy.horde._tasks.attempts import TASK_ID
@@ -167,7 +168,9 @@ def tell(
         raise BadArgument(f"horde.tell cannot send this to {cls.__qualname__}: {why}")
     title = f"{request_name(request)} to {shown(key, MAX_NAME // 2)}"
     work = encode_stored((name, child, request), f"the request {title}")
-    receiver = digest_of(encode_stored((name, identity)))
+    # The module is left out, because its name depends on how the program was started.
+    anywhere = renamed(identity, name_in(identity).partition(":")[2])
+    receiver = digest_of(encode_stored((name, anywhere)))
     _add(loop, title, work, then, on_error, at=loop.proc.node.clock.wall(), receiver=receiver)
 
 

@@ -311,3 +311,13 @@ def test_the_requests_of_one_sender_do_not_overflow_their_receiver(workshop, bat
     pid = s.call(A, "pid", "bob")
     tell(s, *range(20))
     assert (s.after(2, "bob"), s.call(A, "pid", "bob")) == ([*range(20)], pid)
+
+
+def test_requests_stand_in_one_line_whether_or_not_their_class_is_in_a_script(
+    workshop, monkeypatch
+):
+    s = workshop(hosts="a")
+    in_script = type("Worker", (Worker,), {"__module__": "__main__"})
+    monkeypatch.setattr("__main__.Worker", in_script, raising=False)
+    s.do(lambda _: [horde.tell("carts", (cls, "bob"), "later") for cls in (in_script, Worker)])
+    assert [len(line) for line in s.body().books.lines] == [2]
