@@ -83,7 +83,7 @@ def call(
     the first reply or declared exception, even if the key was deleted. Another request with that id
     raises ``RequestIdReused``; the order of a dict's items counts. Within ``timeout``, otpy itself
     repeats the call after a superseded save, and up to three times after the loss of a node. If the
-    first reply was never given or could not be stored, a repeat raises ``MaybeHandled``.
+    first reply was never given, is not sendable or exceeds 2 MiB, a repeat raises ``MaybeHandled``.
 
     Raises ``MaybeHandled`` if the process crashed, lost its connection or did not reply within
     ``timeout`` after it may have taken the request. All other errors mean that the request was not
@@ -205,7 +205,8 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     has a row starts for this, and an unknown one does not. If the key's code raises, the row is
     removed all the same. The next request begins with a new state. A callback may delete its own
     key, which takes effect when the callback returns and the saved tasks that are due have ended.
-    Its requests wait until then. Any other tasks that a deletion drops are logged.
+    Until then it handles only calls from the processes of those tasks, even if a task fails and is
+    kept. Any other tasks that a deletion drops are logged.
 
     Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
     """

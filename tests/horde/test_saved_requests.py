@@ -12,6 +12,7 @@ from otpy import (
     NotSendable,
     Stop,
     aio,
+    gen_server,
     horde,
     hours,
     process,
@@ -93,7 +94,7 @@ def test_a_later_request_does_not_overtake_one_that_was_refused(workshop, monkey
         monkeypatch.delitem(Worker._otpy_methods, "failed")
 
     s.do(send)
-    assert (s.after(10, "bob"), s.problems()) == (None, ["horde_tasks"])
+    assert (s.after(10, "bob"), s.problems()) == ([], ["horde_tasks"])
     monkeypatch.undo()
     assert s.after(30, "bob") == ["'first'", "second"]
 
@@ -262,3 +263,61 @@ def test_bad_ids_and_requests_are_refused(workshop):
             s.once(id_, Worker.note(1))
     with pytest.raises(NotSendable, match="value"):
         s.once("a", Worker.note(threading.Lock()))
+
+
+def test_a_replaced_process_does_not_save_a_request_that_has_deleted_its_new_key(workshop):
+    s = workshop(takeover_after=1)
+    home, *others = s.places()
+
+    def forward(_):
+        process.sleep(40 if process.self_pid().node == home else 0)
+        horde.tell("carts", (Worker, "bob"), Worker.note("coin"))
+        horde.delete("carts", (Worker, "ann"))
+
+    request = running(forward)
+    with pytest.raises(CallTimeout):
+        s.once("a", request, home, timeout=0.5)
+    s.sim.partition([home], others)
+    s.once("a", request, others[0])
+    assert (s.after(5), s.saved("bob")) == (None, ["coin"])
+    assert (s.after(60), s.saved("bob")) == (None, ["coin"])
+
+
+def test_receipts_leave_the_row_even_if_each_shares_the_save_of_a_cast(workshop):
+    s = workshop(hosts="a")
+    pid = s.call(A, "pid")
+    wait = running(lambda _: process.sleep(0.01))
+    large = running(lambda _: bytes(5_000))
+    for number in range(12):
+        s.sim.call(A, lambda: [gen_server.cast(pid, one) for one in (wait, Worker.note(0))])
+        s.once(number, large)
+    assert len(s.body().books.receipts) <= 4
+
+
+def test_a_huge_reply_is_given_but_not_saved(workshop):
+    s = workshop(hosts="a")
+    huge = running(lambda _: bytes(3_000_000))
+    assert len(s.once("a", huge)) == 3_000_000
+    with pytest.raises(MaybeHandled, match="its reply was not saved"):
+        s.once("a", huge)
+
+
+class Narrow(Worker, max_queue=3, overflow="exit"):
+    pass
+
+
+def test_the_requests_of_one_sender_do_not_overflow_their_receiver(workshop, batches):
+    s = workshop(Narrow, hosts="a")
+    pid = s.call(A, "pid", "bob")
+    tell(s, *range(20))
+    assert (s.after(2, "bob"), s.call(A, "pid", "bob")) == ([*range(20)], pid)
+
+
+def test_requests_stand_in_one_line_whether_or_not_their_class_is_in_a_script(
+    workshop, monkeypatch
+):
+    s = workshop(hosts="a")
+    in_script = type("Worker", (Worker,), {"__module__": "__main__"})
+    monkeypatch.setattr("__main__.Worker", in_script, raising=False)
+    s.do(lambda _: [horde.tell("carts", (cls, "bob"), "later") for cls in (in_script, Worker)])
+    assert [len(line) for line in s.body().books.lines] == [2]

@@ -14,8 +14,10 @@ from tenacity import (
     wait_fixed,
 )
 
-from otpy import BadArgument, MaybeHandled, Ok, Stop, horde
+from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde, process
 from otpy.distribution.codec import encode_stored
+from otpy.horde._hosting.horde import Hordes
+from otpy.runtime._current import current
 from tests.horde import workers
 from tests.horde.carts import Store
 from tests.horde.key_shop import A, errors
@@ -386,3 +388,65 @@ def test_a_key_that_is_not_saved_before_each_reply_refuses_with_the_reason(works
         s.start(work, 1)
     with pytest.raises(BadArgument, match=text):
         s.once("id", Worker.note(1))
+
+
+def test_a_deletion_waits_for_a_due_task_even_if_the_clock_goes_back(workshop):
+    s = workshop(hosts="a", max_running_tasks=1)
+
+    def close(_):
+        horde.start_task(work, 1, 1)
+        horde.start_task(work, 2)
+        horde.delete("carts", (Worker, "ann"))
+
+    s.do(close)
+    s.sim.sched.clock.jumped -= 5
+    assert (s.after(10), World.finished) == (None, [1, 2])
+
+
+@horde.task_options(retry=retry_if_result(lambda result: result.status == 503))
+def has_a_broken_policy():
+    return work("paid")
+
+
+def test_a_policy_that_raises_leaves_its_task_to_an_operator(workshop):
+    s = workshop(hosts="a")
+    s.start(has_a_broken_policy, **BOTH)
+    assert (s.after(10), World.finished, s.problems()) == ([], ["paid"], ["horde_tasks"])
+    assert "AttributeError" in s.tasks()[0].error
+
+
+def reads_its_key():
+    World.finished.append(horde.call("carts", (Worker, "ann"), Worker.notes()))
+
+
+async def reads_its_key_async():
+    call = aio.horde.call("carts", (Worker, "ann"), Worker.notes(), request_id=horde.task_id())
+    World.finished.append(await call)
+
+
+@pytest.mark.parametrize("function", [reads_its_key, reads_its_key_async])
+def test_a_key_that_waits_for_its_deletion_answers_its_tasks_and_repeats(workshop, function):
+    s = workshop()
+
+    def close(notes):
+        notes.append("old")
+        horde.start_task(function)
+        horde.start_task(work, "slow", 3)
+        horde.delete("carts", (Worker, "ann"))
+        return "closed"
+
+    request = running(close)
+    assert [s.once("a", request, timeout=1) for _ in range(2)] == ["closed"] * 2
+    assert (s.after(4), World.finished) == (None, [["old"], "slow"])
+
+
+def loses_its_run():
+    (run,) = current().node.own(Hordes).table["carts"].runner.runs.values()
+    process.exit(run.pids[0], "kill")
+    work("orphan", 0.01)
+
+
+def test_an_attempt_ends_with_the_process_that_keeps_its_time_limit(workshop):
+    s = workshop(hosts="a")
+    s.start(loses_its_run)
+    assert (s.after(0.1), World.finished) == ([], [])

@@ -3,8 +3,13 @@
 A receipt is saved in the key's row, together with the changes of its request. Later it is copied to
 the archive (``_storage/archive.py``), and only then removed from the row. So a process that has a
 current row finds each receipt in one of the two.
+
+Only a row can be current: a key that has none may have been created and deleted in the meantime.
+So a new key saves its first state before it handles such a request.
 """
 
+from collections.abc import Generator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -29,6 +34,7 @@ from otpy.terms.handover import Failure, Unhandled
 
 MAX_IN_ROW = 16  # receipts at which they move to the archive
 MAX_BYTES_IN_ROW = 2**14  # the same for their replies
+MAX_REPLY = 2**21  # bytes; with the state and the tasks, it must fit into one statement
 MAX_OPEN = 10_000  # calls without a reply that a process remembers
 
 
@@ -56,8 +62,12 @@ class KeyReceipts:
         try:
             self._tidy()
             receipt = self._find(once.id)
+            if receipt is None and not self.loop._has_row():
+                self.life.books = replace(self.life.books)  # which counts as a change
+                self._save_now()
+                receipt = self._find(once.id)
             is_in_order = once.previous is None or self._find(once.previous) is not None
-        except (StoreError, Refused) as error:
+        except StoreError as error:
             decline(self.loop.proc, from_, ("store_failed", str(error)))
             return
         if receipt is not None:
@@ -69,12 +79,18 @@ class KeyReceipts:
         elif once.given_up is not None:
             self._save(once, once.given_up)
             self._answer(HeldReply(from_, (TOLD, once.given_up)))
-        elif self.life.books.is_deleting:
+        elif self.life.books.is_deleting and once.sender is not None:
             self._refuse(from_, DELETING)
         else:
             self.open[from_] = OpenCall(once)
             if len(self.open) > MAX_OPEN:
                 del self.open[next(iter(self.open))]
+
+    def _save_now(self) -> None:
+        """Save the changes so far. Raises as ``Saving.flush``."""
+        self.loop._commit(at_once=self.life.phase != "retrying")
+        if self.life.gate.unsaved:
+            raise StoreError("the key cannot save its earlier changes")
 
     def _answer(self, reply: HeldReply) -> None:
         """Answer a call that no callback sees, once the changes so far are saved."""
@@ -109,6 +125,8 @@ class KeyReceipts:
         if is_error and isinstance(value.error, Unhandled):
             return reply
         data = stored_or_empty(value if is_error or call.once.wants_reply else None)
+        if len(data) > MAX_REPLY:
+            data = b""
         if is_error and not data:
             data = stored_or_empty(Failure(TaskFailed(error_text(value.error))))
         self._save(call.once, data)
@@ -120,8 +138,6 @@ class KeyReceipts:
         life = self.life
         receipt = Receipt(self.wall(), once.fingerprint, once.sender, reply)
         life.books = life.books.with_receipt(once.id, receipt)
-        if self._bytes_in_row() >= MAX_BYTES_IN_ROW:
-            life.end_batch()
 
     def _bytes_in_row(self) -> int:
         return sum(len(one.reply or b"") for one in self.life.books.receipts.values())
@@ -130,7 +146,9 @@ class KeyReceipts:
         if (receipt := self.life.books.receipts.get(id_)) is not None:
             return receipt
         if id_ not in self.archived:
-            self.archived = self.store.archived([id_, *self._queued_ids()])
+            queued_ids = self._queued_ids() if self.loop._has_row() else []
+            with _declining():
+                self.archived = self.store.archived([id_, *queued_ids])
         return self.archived.pop(id_)
 
     def _queued_ids(self) -> list[str]:
@@ -145,13 +163,27 @@ class KeyReceipts:
         """Move the receipts to the archive if they are many or old. All must be saved for that."""
         life = self.life
         receipts = life.books.receipts
-        if not receipts or life.gate.unsaved:
+        if not receipts:
             return
+        most = MAX_IN_ROW + (MAX_SNAPSHOTS if life.gate.unsaved else 0)  # a batch is not cut short
         is_old = self.wall() - next(iter(receipts.values())).at > RETENTION
-        if is_old or len(receipts) >= MAX_IN_ROW or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
-            self.store.archive(receipts)
+        if is_old or len(receipts) >= most or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
+            if life.gate.unsaved:
+                self._save_now()
+            with _declining():
+                self.store.archive(receipts)
             self.archived.clear()
-            life.books = replace(life.books, receipts={})
+            rest = {x: one for x, one in life.books.receipts.items() if one is not receipts.get(x)}
+            life.books = replace(life.books, receipts=rest)
+
+
+@contextmanager
+def _declining() -> Generator[None]:
+    """Let a refusal of the archive fail one request. That of a save would end the process."""
+    try:
+        yield
+    except Refused as error:
+        raise StoreError(str(error)) from None
 
 
 def _from_receipt(from_: From, once: Once, data: bytes | None) -> HeldReply:

@@ -14,7 +14,7 @@ from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
-from otpy.terms.messages import Down
+from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
 from otpy.terms.plain import error_name, sendable
 from otpy.terms.reasons import KILL
@@ -48,14 +48,20 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     options = options_of(function)
     work = _work_async if is_coroutine_function(function) else _work
     ends: list[End] = []
-    worker, _ = process.spawn_monitor(work, task.id, partial(function, *args, **keywords), ends)
+    process.flag(trap_exit=True)
+    worker = process.spawn_link(work, task.id, partial(function, *args, **keywords), ends)
     note_worker(worker)
     result, error = _end_of(worker, ends, options.timeout)
     if isinstance(result, (GeneratorType, AsyncGeneratorType)):
         return Failed("it has returned a generator, which nobody runs; use return, not yield", None)
-    if error is None and not options.is_failure(task, result):
+    try:
+        is_success = error is None and not options.is_failure(task, result)
+        pause = None if is_success else options.pause(task, result, error)
+    except Exception as mistake:  # noqa: BLE001 - nobody knows whether it may run again
+        LOG.error("a policy of the task %s of %s has failed", task.name, key, exc_info=mistake)
+        return Failed(f"a policy in its task_options has raised {error_text(mistake)}", None)
+    if is_success:
         return Ended(True, result, stored_or_empty(result) if task.then else b"")
-    pause = options.pause(task, result, error)
     error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
     sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"
     text = "attempt %d of the task %s of %s has failed, and %s"
@@ -68,7 +74,7 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
 def _end_of(worker: Pid, ends: list[End], timeout: float | None) -> End:
     error: Exception
     try:
-        down = process.receive(Down, timeout=timeout)
+        down = process.receive(Exit, timeout=timeout)
         error = TaskFailed(f"its process has ended with {shown(down.reason, MAX_ERROR)}")
     except ReceiveTimeout:
         error = TimeoutError(f"the attempt has taken more than {timeout:g} s")
