@@ -245,7 +245,8 @@ class Node:
         The node drains first (``drain``). Then the ``before_stop`` hooks run, which also stop the
         applications; together they have ``timeout`` seconds. Then every process is killed.
         ``reason`` is passed to the hooks. Cron, hordes, stages and pools take their time from
-        ``timeout``, and the log names what they cannot finish.
+        ``timeout``, and the log names what they cannot finish. The threads of saved tasks are
+        neither awaited nor returned, because those tasks run again.
 
         In a coroutine it blocks the event loop; use ``await aio.Node.stop(node)``.
 
@@ -273,7 +274,7 @@ class Node:
         finally:
             self.state = "stopped"
             self.stopping.end()
-        return list(self.orphans)
+        return list(self.orphans.awaited())
 
     def _end(self, timeout: float) -> None:
         if self.router is not None:

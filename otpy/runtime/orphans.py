@@ -159,9 +159,13 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         first = min((case.at for case in list(self._cases.values())), default=inf)
         return max(0.0, first - now)
 
+    def awaited(self) -> "dict[Pid, ThreadProcess]":
+        """Return the orphans whose work the end of the program would cut short for good."""
+        return {pid: proc for pid, proc in self.copy().items() if not proc.is_dispensable}
+
     def join(self, seconds: float) -> None:
         """Wait for each thread to end, until ``seconds`` after its process's death."""
-        for pid, proc in list(self.items()):
+        for pid, proc in self.awaited().items():
             died = self._died.get(pid, 0.0)  # not the node's clock: threads end in real time
             proc.join_body(max(0.0, died + seconds - time.monotonic()))
 

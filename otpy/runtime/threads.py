@@ -331,6 +331,7 @@ class ThreadProcess(Parking):
         "_wakeup_lock",
         "actor",
         "cpu_clock",
+        "is_dispensable",
         "on_loop",
         "os_process",
         "thread",
@@ -346,6 +347,7 @@ class ThreadProcess(Parking):
         self.actor: ThreadActor | None = None
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None
+        self.is_dispensable = False  # True if its work is repeated, so that no stop waits for it
         self.thread_state: int | None = None  # see ``_thread_states.py``
         self.os_process: OsProcess | None = None
         self.on_loop: asyncio.AbstractEventLoop | None = None  # ran when the thread became this

@@ -12,6 +12,8 @@ from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
+from otpy.runtime._current import current
+from otpy.runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
 from otpy.terms.messages import Down, Exit
@@ -84,6 +86,8 @@ def _end_of(worker: Pid, ends: list[End], timeout: float | None) -> End:
 
 
 def _work(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
+    if isinstance(me := current(), ThreadProcess):
+        me.is_dispensable = True
     token = TASK_ID.set(id_)
     try:
         result = function()
