@@ -9,15 +9,23 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy.behaviours._methods import MethodCall
+from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied
 from otpy.horde._hosting.loop import KeyLoop
+from otpy.horde._routing.repeats import ONCE_ONLY
 from otpy.runtime.process_state import Call, From
+from otpy.terms.values import type_of
 
 
 def copy_of_request(cls: type, request: Any) -> Any:
     """Return a request for a key of ``cls``. An argument that has no copy spares the others."""
     if type(request) is not MethodCall:
         return copied(request, cls.__module__)
+    if request.name == ONCE_ONLY:  # the rest of this wrapper is immutable
+        inner = copy_of_request(cls, request.arguments["request"])
+        return replace(request, arguments={**request.arguments, "request": inner})
+    if PLAIN.issuperset(map(type_of, request.arguments.values())):
+        return replace(request, arguments=request.arguments.copy())
     arguments = copied(request.arguments, cls.__module__)
     if arguments is request.arguments:
         arguments = {name: copied(one, cls.__module__) for name, one in arguments.items()}
