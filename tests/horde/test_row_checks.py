@@ -2,8 +2,9 @@
 
 import pytest
 
-from otpy import MaybeHandled, NoReply, Ok, StartError, horde, process
+from otpy import GenServer, MaybeHandled, NoReply, Ok, Reply, StartError, horde, process
 from otpy.distribution.codec import encode_stored
+from otpy.horde._storage import archive
 from otpy.horde._storage.table import Table
 from tests.horde.carts import AsyncCart, Cart, Store, ThreadCart, Unlocked
 from tests.horde.key_shop import A, B, C, errors
@@ -194,3 +195,24 @@ def test_a_key_that_was_deleted_while_its_node_was_away_stays_deleted(
         assert [s.call(C, "items", key) for key in KEYS] == [[]] * len(KEYS)
     assert bool(checks) == check_rows
     assert s.problems() == []
+
+
+class Counting(GenServer):
+    def init(self, key):
+        return Ok(0)
+
+    def handle_call(self, request, from_, count):
+        return Reply(count, count + 1)
+
+
+def test_the_check_also_finds_out_that_an_id_is_new(start_supervised, tmp_path, monkeypatch):
+    start_supervised(horde.child_spec(name="counters", store=tmp_path / "keys.db"))
+
+    def count(numbers):
+        return [horde.call("counters", (Counting, 1), "add", 60, request_id=x) for x in numbers]
+
+    count([0])
+    with monkeypatch.context() as patch:
+        patch.delattr(archive, "find")
+        count(range(1, 40))
+    assert count(range(40)) == [*range(40)]

@@ -71,6 +71,11 @@ class DurableLoop(TableKeyLoop):
 
     # Requests with ids, and the commands of operators.
 
+    def _is_outdated(self, messages: tuple[Any, ...]) -> bool:
+        if self.receipts is None or not self._has_row():
+            return self.store.is_outdated()
+        return self.receipts.is_row_outdated(messages)
+
     def _handle_current(self, item: Any) -> Any:
         kind = type_of(item)
         if (

@@ -8,7 +8,7 @@ Only a row can be current: a key that has none may have been created and deleted
 So a new key saves its first state before it handles such a request.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -31,10 +31,12 @@ from otpy.runtime.mailbox import queued, unread
 from otpy.runtime.process_state import Call, From
 from otpy.terms.errors import StoreError, TaskFailed
 from otpy.terms.handover import Failure, Unhandled
+from otpy.terms.values import type_of
 
 MAX_IN_ROW = 16  # receipts at which they move to the archive
 MAX_BYTES_IN_ROW = 2**14  # the same for their replies
 MAX_REPLY = 2**21  # bytes; with the state and the tasks, it must fit into one statement
+MAX_IN_CHECK = 50  # ids that are looked up with the check of the row
 MAX_OPEN = 10_000  # calls without a reply that a process remembers
 
 
@@ -56,6 +58,12 @@ class KeyReceipts:
         self.wall = loop.proc.node.clock.wall
         self.open: dict[From, OpenCall] = {}
         self.archived: dict[str, Receipt | None] = {}  # the latest answer of the archive
+
+    def is_row_outdated(self, messages: Iterable[Any]) -> bool:
+        """Check the row, and learn from the same query which of these requests are new."""
+        is_outdated, missing = self.store.check_with_ids(_ids_in(messages)[:MAX_IN_CHECK])
+        self.archived = dict.fromkeys(missing)
+        return is_outdated
 
     def admit(self, from_: From, once: Once) -> None:
         """Answer a request, or else make it ``open``, to be handled. This may wait."""
@@ -153,11 +161,7 @@ class KeyReceipts:
 
     def _queued_ids(self) -> list[str]:
         proc = self.loop.proc
-        items = queued(proc, MAX_SNAPSHOTS) if unread(proc) else ()
-        requests = (item.request for item in items if isinstance(item, Call))
-        return [
-            x.arguments["id"] for x in requests if type(x) is MethodCall and x.name == ONCE_ONLY
-        ]
+        return _ids_in(queued(proc, MAX_SNAPSHOTS) if unread(proc) else ())
 
     def _tidy(self) -> None:
         """Move the receipts to the archive if they are many or old. All must be saved for that."""
@@ -172,9 +176,14 @@ class KeyReceipts:
                 self._save_now()
             with _declining():
                 self.store.archive(receipts)
-            self.archived.clear()
+            self.archived = {x: one for x, one in self.archived.items() if x not in receipts}
             rest = {x: one for x, one in life.books.receipts.items() if one is not receipts.get(x)}
             life.books = replace(life.books, receipts=rest)
+
+
+def _ids_in(messages: Iterable[Any]) -> list[str]:
+    requests = (one.request for one in messages if issubclass(type_of(one), Call))
+    return [x.arguments["id"] for x in requests if type(x) is MethodCall and x.name == ONCE_ONLY]
 
 
 @contextmanager

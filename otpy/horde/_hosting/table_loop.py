@@ -110,7 +110,7 @@ class TableKeyLoop(SavedKeyLoop):
         began = self.now()
         waiting = queued(self.proc, MAX_SNAPSHOTS) if unread(self.proc) else ()
         try:
-            is_outdated = self.store.is_outdated()
+            is_outdated = self._is_outdated((*taken, *waiting))
         except StoreError:  # the node has reported that its keys answer from memory
             life.must_check_row |= not taken
             return
@@ -121,6 +121,9 @@ class TableKeyLoop(SavedKeyLoop):
                 self._leave_to_successor(taken, is_request)
                 raise Superseded("its row was changed")
         life.checked(began, filter(self._reaches_callback, waiting), is_request)
+
+    def _is_outdated(self, messages: tuple[Any, ...]) -> bool:
+        return self.store.is_outdated()
 
     def _note_other_writer(self) -> None:
         if not self.life.must_check_row:

@@ -43,6 +43,12 @@ def _row_id(prefix: str, identity: bytes, request_id: str) -> str:
     return prefix + _digest(identity + request_id.encode(), 56)
 
 
+def row_ids(table: Table, identity: bytes, request_ids: Sequence[str]) -> list[str]:
+    """Return the ids that the rows of some receipts of a key would have."""
+    prefix = _prefix(table)
+    return [_row_id(prefix, identity, id_) for id_ in request_ids]
+
+
 def find(table: Table, lookups: Sequence[Lookup]) -> list[dict[str, Receipt | None] | StoreError]:
     """Return the receipts for each lookup, all in one query."""
     prefix = _prefix(table)

@@ -46,19 +46,19 @@ class RowChecks:
             return now
         return max(self.doubted_at, now - self.validity)
 
-    def tag(self, *identities: bytes) -> str | None:
-        """Return the tag of the first of some rows that exists, or None. Raises ``StoreError``."""
+    def tags(self, ids: list[str]) -> list[str | None]:
+        """Return the tag of each of these rows, or None if it is missing. Raises ``StoreError``."""
         queue = self.queue
         if self.failed_after == queue.answers:
             raise StoreError("the database is away")
-        job = Job(identities)
+        job = Job(ids)
         with queue.lock:
             self.pending[job] = None
             was_watching, self.is_watching = self.is_watching, True
         if not was_watching:
             self._watch(queue.answers, 0)
         try:
-            tag: str | None = queue.ask("tags", job)
+            tags: list[str | None] = queue.ask("tags", job)
         except StoreError as error:
             self.failed_after = queue.answers
             self.unchecked.report(
@@ -70,7 +70,7 @@ class RowChecks:
             with queue.lock:
                 del self.pending[job]
         self.unchecked.clear()
-        return tag
+        return tags
 
     def _watch(self, answers: int, silent_steps: int) -> None:
         """Fail the pending checks if the database stays silent."""

@@ -143,15 +143,14 @@ class Table:
         }
         return [found.get(one) for one in ids]
 
-    def tags(self, groups: Sequence[Sequence[bytes]]) -> list[str | None]:
-        """Return the tag of each key's row, which may have one of several identities, or None."""
-        grouped = [[*map(self._id, group)] for group in groups]
-        ids = [one for group in grouped for one in group]
+    def tags(self, groups: Sequence[Sequence[str]]) -> list[list[str | None]]:
+        """Return the tags of the rows with these ids, or None for a missing row."""
+        ids = [one for group in groups for one in group]
         with self._request() as sql:
             found: dict[str, str] = dict(
                 sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(ids)}")
             )
-        return [next((found[x] for x in group if x in found), None) for group in grouped]
+        return [[*map(found.get, group)] for group in groups]
 
     def write(self, writes: Sequence[Write]) -> list[bool | StoreError]:
         """Change the rows that have the expected tags; return for each whether it was changed."""

@@ -100,7 +100,19 @@ class TableStore(Store):
     def is_outdated(self) -> bool:
         """Return whether another process has changed the row. Raises ``StoreError``."""
         has_row = self.known.version is not None
-        tag = self.checks.tag(self.identity, *(() if has_row else self.vacant))
+        identities = self.identity, *(() if has_row else self.vacant)
+        tags = self.checks.tags([*map(self.queue.table._id, identities)])
+        return self._is_foreign(next((tag for tag in tags if tag is not None), None))
+
+    def check_with_ids(self, ids: list[str]) -> tuple[bool, list[str]]:
+        """Return whether the existing row is outdated, and the ids that the archive lacks."""
+        table = self.queue.table
+        receipts = archive.row_ids(table, self.identity, ids)
+        own, *tags = self.checks.tags([table._id(self.identity), *receipts])
+        missing = [id_ for id_, tag in zip(ids, tags, strict=True) if tag is None]
+        return self._is_foreign(own), missing
+
+    def _is_foreign(self, tag: str | None) -> bool:
         return tag not in (self.known.version, *self.known.attempts)
 
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
