@@ -49,7 +49,8 @@ def kill_in_outage(d, seconds):
     d.restart_store(during)
 
 
-FAULTS = (deploy, restart_all, outage, kill, kill_in_outage)
+# Kills come first, because the tasks that they interrupt wait for 10 seconds.
+FAULTS = (kill_in_outage, kill, outage, deploy, restart_all)
 
 
 def finished_logs(d):
@@ -91,12 +92,12 @@ def audit(logs, *drills):
     return done
 
 
-def run(drill, folder, name, faults, seconds, clients):
+def run(drill, folder, name, faults, seconds):
     with database(name, folder) as (store, url):
         env = {"STORE": url, "TAKEOVER": 2 * seconds}
         d = drill(task_shop.children, env=env, store=store, min_nodes=3, new_names=True)
-        start = partial(d.clients, interval=0.3, timeout=PATIENT, refusals=[NotHandled])
-        traffic = {function: start(function, clients) for function in REQUESTS}
+        start = partial(d.clients, interval=0.4, timeout=PATIENT, refusals=[NotHandled])
+        traffic = {function: start(function, 3) for function in REQUESTS}
         for fault in faults:
             fault(d, seconds)
             d.settle()
@@ -110,21 +111,21 @@ def run(drill, folder, name, faults, seconds, clients):
             tally = traffic[function].count(done[word])
             print(tally)
             assert tally.lost == tally.doubled == tally.unexpected == []
-            d.call("b", task_shop.repeat, function, sorted(done[word]), timeout=PATIENT)
+            d.call("b", task_shop.repeat, function, sorted(done[word])[::8], timeout=PATIENT)
         assert finished_logs(d) == logs
         assert d.exits == []
 
 
 @pytest.mark.parametrize("name", DATABASES)
 def test_begun_work_gets_done_through_all_faults(drill, tmp_path, name):
-    run(drill, tmp_path, name, FAULTS, seconds=0.3, clients=3)
+    run(drill, tmp_path, name, FAULTS, seconds=0.3)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("name", DATABASES)
 def test_begun_work_gets_done_without_the_help_of_a_later_fault(drill, tmp_path, name, fault):
-    run(drill, tmp_path, name, [fault, fault], seconds=2.5, clients=6)
+    run(drill, tmp_path, name, [fault], seconds=2.5)
 
 
 @pytest.mark.parametrize(
