@@ -321,3 +321,13 @@ def test_requests_stand_in_one_line_whether_or_not_their_class_is_in_a_script(
     monkeypatch.setattr("__main__.Worker", in_script, raising=False)
     s.do(lambda _: [horde.tell("carts", (cls, "bob"), "later") for cls in (in_script, Worker)])
     assert [len(line) for line in s.body().books.lines] == [2]
+
+
+def test_a_retried_request_waits_for_the_one_that_is_under_way(workshop):
+    s = workshop(hosts="a")
+    tell(s, "declined")
+    s.sim.let_pass(1)
+    s.do(lambda _: horde.tell("carts", (Worker, "bob"), "later"))
+    s.command("retry", s.tasks()[0].id)
+    s.sim.let_pass(1)
+    assert [one.refusals for one in s.tasks()] == [0, 1]

@@ -106,10 +106,11 @@ class Schedule:
 
     def retry(self, task: Task, wall: float) -> None:
         """Let a task begin anew, with the outcome that it may have."""
-        if task.id not in self.running | self.delivering:
-            self._change(
-                task, at=wall, began=None, failures=0, unfinished=0, blocks=0, deliveries=0
-            )
+        if task.id in self.running | self.delivering:
+            return
+        if task.at is None:  # it has left its line, and joins it at the end
+            self.holder.books = self.holder.books.with_tasks(removed=[task.id])
+        self._change(task, at=wall, began=None, failures=0, unfinished=0, blocks=0, deliveries=0)
 
     def prepare_deletion(self, wall: float) -> list[Task]:
         """Mark the key, and remove and return the tasks for which its deletion does not wait."""
