@@ -450,3 +450,16 @@ def test_an_attempt_ends_with_the_process_that_keeps_its_time_limit(workshop):
     s = workshop(hosts="a")
     s.start(loses_its_run)
     assert (s.after(0.1), World.finished) == ([], [])
+
+
+def test_requests_that_end_the_process_do_not_use_up_the_deliveries(workshop, batches):
+    s = workshop(hosts="a")
+    stop = running(lambda _: process.sleep(0.1) or Stop("normal", reply=None))
+
+    def keep_stopping():
+        while True:
+            horde.call("carts", (Worker, "ann"), stop)
+
+    s.start(Worker.note("due"), after=0.5)
+    s.sim.call(A, process.spawn, keep_stopping)
+    assert s.after(5) == ["due"]

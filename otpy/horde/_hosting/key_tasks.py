@@ -79,7 +79,7 @@ class KeyTasks:
             self.prepare_deletion()
         if life.ending is None and not life.is_moving:
             for id_ in self.schedule.begin(wall, self._reserve):
-                self._after_save(self.loop.proc.put, TaskStep(partial(self._deliver, id_)))
+                self._queue_delivery(life.books.tasks[id_])
             self._arm(wall)
             if life.books.is_deleting and not life.books.tasks:
                 self._after_save(self.loop.proc.put, Step(self._finish_deletion))
@@ -149,6 +149,14 @@ class KeyTasks:
             self.runner.drop(self.runs.popitem()[1])
 
     # Deliveries.
+
+    def _queue_delivery(self, task: Task) -> None:
+        step = TaskStep(partial(self._deliver, task.id))
+        if task.deliveries == 1:
+            self._after_save(self.loop.proc.put, step)
+        else:  # other messages that end the process must not use up its attempts
+            self.life.end_batch()
+            self._after_save(self.loop.proc.put_first, [step])
 
     def _deliver(self, id_: str) -> Any:
         loop = self.loop
