@@ -110,7 +110,7 @@ class Schedule:
             return
         if task.at is None:  # it has left its line, and joins it at the end
             self.holder.books = self.holder.books.with_tasks(removed=[task.id])
-        self._change(task, at=wall, began=None, failures=0, unfinished=0, blocks=0, deliveries=0)
+        self._change(task, at=wall, began=wall, failures=0, unfinished=0, blocks=0, deliveries=0)
 
     def prepare_deletion(self, wall: float) -> list[Task]:
         """Mark the key, and remove and return the tasks for which its deletion does not wait."""
