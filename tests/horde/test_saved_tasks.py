@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import queue
 import threading
 from functools import partial
 
@@ -14,7 +15,7 @@ from tenacity import (
     wait_fixed,
 )
 
-from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde, process
+from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde, process, supervisor
 from otpy.distribution.codec import encode_stored
 from otpy.horde._hosting.horde import Hordes
 from otpy.runtime._current import current
@@ -463,3 +464,28 @@ def test_requests_that_end_the_process_do_not_use_up_the_deliveries(workshop, ba
     s.start(Worker.note("due"), after=0.5)
     s.sim.call(A, process.spawn, keep_stopping)
     assert s.after(5) == ["due"]
+
+
+@horde.task_options(timeout=0.2, stop=stop_after_attempt(1))
+def blocks():
+    World.callbacks[0]()
+
+
+def test_a_function_whose_killed_attempts_keep_their_threads_waits(workshop, otpy_node, tmp_path):
+    events = queue.SimpleQueue()
+    unblock = threading.Event()
+    World.callbacks += [lambda: [events.put("blocks"), unblock.wait()], lambda _: events.put("end")]
+
+    def begin(_):
+        for _ in range(2):
+            horde.start_task(blocks, on_error=Worker.failed)
+        horde.start_task(int, 1, then=Worker.do)
+
+    store = f"sqlite:///{tmp_path}/keys.db"
+    supervisor.start_link([horde.child_spec(name="carts", store=store, max_running_tasks=1)])
+    horde.call("carts", (Worker, "ann"), running(begin))
+    try:
+        assert [events.get(timeout=30) for _ in range(2)] == ["blocks", "end"]
+    finally:
+        unblock.set()
+    assert events.get(timeout=30) == "blocks"

@@ -22,6 +22,10 @@ from otpy.terms.reasons import KILL
 
 MAX_TELLING = 1_000  # runs that send requests; slow functions do not hold these up
 UNCLAIMED_TICKS = 30  # seconds for which a run outlives the process of its key
+TOO_MANY_ORPHANS = (
+    "too many killed attempts of its function still block their threads; give its blocking calls "
+    "a timeout"
+)
 
 
 class Owner(Protocol):
@@ -64,6 +68,7 @@ class Runner:
         self.requests = Pool(MAX_TELLING)
         self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
         self.watches_server = False
+        self.orphans: dict[Pid, str] = {}  # killed attempts whose threads go on, with their names
 
     def _pool(self, run: Run) -> Pool:
         return self.functions if run.tasks[0].receiver is None else self.requests
@@ -92,16 +97,26 @@ class Runner:
         first = run.tasks[0]
         outcomes: list[Outcome] = []
         try:
-            if first.receiver is None:
-                outcomes.append(attempt(first, key, run.pids.append))
-            else:
+            if first.receiver is not None:
                 outcomes.extend(tell(run.tasks, sender, run.began))
+            elif self._count_orphans(first.name) >= self.functions.size:
+                outcomes.append(Blocked(TOO_MANY_ORPHANS))
+            else:
+                outcomes.append(attempt(first, key, run.pids.append))
         except Exception as error:  # noqa: BLE001 - of a policy; or there is no thread
             LOG.error("the task %s of %s cannot be attempted", first.name, key, exc_info=error)
             outcomes.append(Blocked(error_text(error)))
         self._ended(run, outcomes)
 
+    def _count_orphans(self, name: str) -> int:
+        """Return how many threads a function has kept. They do not hold up other functions."""
+        with self.lock:
+            self.orphans = {pid: x for pid, x in self.orphans.items() if pid in self.node.orphans}
+            return [*self.orphans.values()].count(name)
+
     def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
+        with self.lock:
+            self.orphans |= {pid: run.tasks[0].name for pid in run.pids if pid in self.node.orphans}
         run.outcomes = outcomes
         self._free(run)
         run.owner.notify()

@@ -56,7 +56,7 @@ class Telling:
         return current().node.own(Targets).known.get((self.horde, self.child))
 
     def send_ahead(self) -> None:
-        """Send the request without waiting, if the process of its receiver is known and has room."""
+        """Send the request without waiting, if its receiver is known and has no ``max_queue``."""
         if self.child[0]._otpy_limit is None and (pid := self._known()) is not None:
             self.sent = gen_server.send_request(pid, self.once.sent())
 
