@@ -1,16 +1,19 @@
 """Connections, transactions and settings, inside a program that has the app installed."""
 
+import os
 from pathlib import Path
 
 import pytest
 
 LONG = pytest.mark.long
+ROOT = Path(__file__).parents[2]
 PROBE = Path(__file__).with_name("probe")
 
 
 def run_cases(project, kind, *words, **env):
     pytest.importorskip("pytest_django")
-    billing = project(kind, PYTEST_DISABLE_PLUGIN_AUTOLOAD=1, PYTHONPATH=PROBE, **env)
+    path = f"{PROBE}{os.pathsep}{ROOT}"
+    billing = project(kind, PYTEST_DISABLE_PLUGIN_AUTOLOAD=1, PYTHONPATH=path, **env)
     plugins = ["-p", "otpy.testing.plugin", "-p", "pytest_django.plugin", "-p", "no:cacheprovider"]
     options = ["-c", "pytest.ini", "--ds", "probe_settings", "--noconftest", "--tb=short"]
     return billing.run("-m", "pytest", "-q", *plugins, *options, *words, PROBE / "probe_cases.py")

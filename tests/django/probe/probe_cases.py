@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from functools import partial
 
 import pytest
 from asgiref.sync import sync_to_async
@@ -13,6 +14,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from django.test import TestCase
 from probe_tree import Isolated, count_in_a_new_horde
+from tenacity import stop_after_attempt
 
 import otpy.django
 from billing.models import Subscription
@@ -30,6 +32,7 @@ from otpy import (
     cron,
     gen_server,
     gen_statem,
+    horde,
     process,
     task,
 )
@@ -39,6 +42,7 @@ from otpy.django._databases import _mysql_url
 from otpy.horde._key_values import identity
 from otpy.horde._storage.table import Row, Write, table_at
 from otpy.testing import assert_receive, eventually, suites
+from tests.horde import task_sql
 
 commits = pytest.mark.django_db(transaction=True)
 RARELY = "0 0 29 2 *"
@@ -408,6 +412,75 @@ def test_stored_keys_do_not_outlast_their_test(node, mode, by_url, tmp_path):
 @commits
 def test_stored_keys_outlast_their_horde(node):
     assert [count_in_a_new_horde() for _ in range(2)] == [1, 2]
+
+
+@commits
+@pytest.mark.parametrize("check", task_sql.CHECKS)
+def test_the_sql_of_tasks_and_receipts(node, check):
+    check(table_at(DatabaseStore(), "carts"))
+
+
+async def awaiting_query():
+    return await Subscription.objects.acount()
+
+
+def decorated_query():
+    return awaiting_query()
+
+
+@horde.task_options(stop=stop_after_attempt(1))
+def failing_query():
+    return query() / 0
+
+
+@horde.task_options(timeout=1.0, stop=stop_after_attempt(1))
+def hanging_query():
+    query()
+    process.sleep(3600)
+
+
+@horde.task_options(timeout=1.0, stop=stop_after_attempt(1))
+async def awaiting_for_ever():
+    await awaiting_query()
+    await aio.sleep(3600)
+
+
+class Querying(GenServer, green=True):
+    def init(self, key):
+        return Ok([])
+
+    @gen_server.request
+    def start(self, outcomes, function):
+        horde.start_task(function, then=Querying.note, on_error=Querying.note)
+
+    @gen_server.request
+    def note(self, outcomes, outcome):
+        outcomes.append(type(outcome).__name__)
+
+    @gen_server.request
+    def outcomes(self, outcomes):
+        return outcomes
+
+
+@commits
+@pytest.mark.parametrize(
+    ("function", "outcome", "count"),
+    [
+        (query, "int", 6),  # more than the pool has
+        (awaiting_query, "int", 6),
+        (decorated_query, "int", 6),
+        (failing_query, "ZeroDivisionError", 6),
+        (hanging_query, "TimeoutError", 1),
+        (awaiting_for_ever, "TimeoutError", 1),
+    ],
+)
+def test_saved_tasks_return_their_connections(opened, start_supervised, function, outcome, count):
+    start_supervised(horde.child_spec(name="queries", store=DatabaseStore()))
+    ask = partial(horde.call, "queries", (Querying, 1), timeout=60)
+    for number in range(count):
+        ask(Querying.start(function), request_id=number)
+    eventually(lambda: ask(Querying.outcomes()) == [outcome] * count, 60)
+    all_are_returned(opened, count)
 
 
 class TestWithDataOfTheClass(TestCase):
