@@ -185,7 +185,13 @@ def _tune(plain: socket.socket) -> None:
 
 def has_ended(guard: socket.socket) -> bool:
     """Return whether an idle connection is closed or has something to read, which is its end."""
-    return guard.fileno() < 0 or wait(guard.fileno(), selectors.EVENT_READ, 0.0)
+    if guard.fileno() < 0:
+        return True
+    # poll needs one system call, and epoll three, at each of which another thread takes over.
+    kind = getattr(selectors, "PollSelector", selectors.DefaultSelector)
+    with kind() as selector:
+        selector.register(guard, selectors.EVENT_READ)
+        return bool(selector.select(0.0))
 
 
 def wait(descriptor: int, event: int, seconds: float) -> bool:
