@@ -27,6 +27,10 @@ FAILED = Task("1", "charge", b"\xff", None, None, at=None, error="declined")
 REQUEST = Task("2", "credit", b"", None, None, at=NOW, receiver=b"bob")
 
 
+def add(table, key, receipts):
+    assert archive.add(table, [(key, receipts)]) == [None]
+
+
 def found(table, *ids):
     return [*archive.find(table, [(ANN, ids)])[0].values()]
 
@@ -38,7 +42,7 @@ def save(table, expected, tag, books, alarm):
 
 
 def receipts_belong_to_one_key_and_are_no_keys(table):
-    archive.add(table, ANN, {"a": DONE, "A": HELD})
+    add(table, ANN, {"a": DONE, "A": HELD})
     assert archive.find(table, [(ANN, ["a", "A", "b"]), (BOB, ["a"])]) == [
         {"a": DONE, "A": HELD, "b": None},
         {"a": None},
@@ -48,19 +52,19 @@ def receipts_belong_to_one_key_and_are_no_keys(table):
 
 def a_receipt_gains_its_reply_and_never_loses_it(table):
     for given, kept in [(OPEN, OPEN), (OPEN, OPEN), (DONE, DONE), (DONE, DONE), (OPEN, DONE)]:
-        archive.add(table, ANN, {"a": given})
+        add(table, ANN, {"a": given})
         assert found(table, "a") == [kept]
 
 
 def receipts_expire_page_by_page_and_not_early(table):
-    archive.add(table, ANN, dict.fromkeys("abc", DONE))
+    add(table, ANN, dict.fromkeys("abc", DONE))
     assert archive.expire(table, NOW + RETENTION - 1, 2) == (0, {})
     assert [archive.expire(table, NOW + RETENTION, 2)[0] for _ in range(3)] == [2, 1, 0]
     assert found(table, *"abc") == [None] * 3
 
 
 def a_held_receipt_expires_only_after_its_release(table):
-    archive.add(table, ANN, {"held": HELD, "released": HELD})
+    add(table, ANN, {"held": HELD, "released": HELD})
     wall = NOW + 10 * RETENTION
     rows = {hold.request_id: row for row, hold in archive.expire(table, wall, 10)[1].items()}
     archive.renew(table, wall, [rows["held"]], [rows["released"]])
@@ -94,9 +98,16 @@ def a_removed_row_loses_its_requests_and_keeps_its_receipts(table):
     assert found(table, "a") == [DONE]
 
 
+def one_batch_archives_several_keys_and_prefers_a_reply(table):
+    entries = [(ANN, {"a": OPEN, "b": DONE}), (BOB, {"a": HELD}), (ANN, {"a": DONE, "b": OPEN})]
+    assert archive.add(table, entries) == [None] * 3
+    assert found(table, "a", "b") == [DONE, DONE]
+    assert archive.find(table, [(BOB, ["a"])]) == [{"a": HELD}]
+
+
 def two_programs_can_archive_the_same_receipts_at_once(table):
     def add_to(one, number):
-        archive.add(one, ANN, {f"{number} {part}": DONE for part in range(16)})
+        add(one, ANN, {f"{number} {part}": DONE for part in range(16)})
 
     with closing(table.again()) as other, ThreadPoolExecutor(2) as threads:
         for number in range(20):
@@ -110,5 +121,6 @@ CHECKS = (
     a_held_receipt_expires_only_after_its_release,
     a_troubled_row_is_found_and_woken_until_it_recovers,
     a_removed_row_loses_its_requests_and_keeps_its_receipts,
+    one_batch_archives_several_keys_and_prefers_a_reply,
     two_programs_can_archive_the_same_receipts_at_once,
 )

@@ -7,6 +7,7 @@ sender no longer has the request: ``identity`` names both, and ``alarm`` is the 
 
 import time
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -23,6 +24,7 @@ OPEN = "open"  # the tag of a receipt without a reply
 DONE = "done"
 _STATE = msgspec.msgpack.Decoder(tuple[Literal["otpy receipt 1"], Receipt])
 Lookup = tuple[bytes, Sequence[str]]  # the identity of a key's row, and the ids of requests
+Entry = tuple[bytes, Mapping[str, Receipt]]  # the same with their receipts
 
 
 class Hold(NamedTuple):
@@ -71,20 +73,35 @@ def _decoded(
         return RowRefused(f"the table otpy_keys has a receipt that cannot be read: {error}")
 
 
-def add(table: Table, identity: bytes, receipts: Mapping[str, Receipt]) -> None:
-    """Make sure that the archive has these receipts of a key. Raises ``StoreError``."""
-    until = time.monotonic() + TIMEOUT
+def add(table: Table, entries: Sequence[Entry]) -> list[StoreError | None]:
+    """Make sure that the archive has the receipts of some keys; return the error for each key."""
     with table._request() as sql:
-        changes = sorted(_insert(table, sql, identity, *one) for one in receipts.items())
-        written = _written(sql, changes, until)
-        rest = {one.id: one for one in changes if written.get(one.id) is not True}
-        if not rest:
-            return
-        _written(sql, [x._replace(expected=OPEN) for x in rest.values() if x.tag == DONE], until)
-        tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(rest)}"))
-    for id_, change in rest.items():
-        if tags.get(id_) not in (DONE, change.tag):
-            raise StoreError(f"a receipt was not saved: {written.get(id_, 'its row is locked')}")
+        groups = [
+            [_insert(table, sql, identity, *one) for one in receipts.items()]
+            for identity, receipts in entries
+        ]
+        changes: dict[str, Change] = {}
+        for change in chain(*groups):
+            if change.id not in changes or change.tag == DONE:
+                changes[change.id] = change
+        errors = _unsaved(sql, sorted(changes.values()))
+    return [next((errors[x.id] for x in group if x.id in errors), None) for group in groups]
+
+
+def _unsaved(sql: Dialect, changes: list[Change]) -> dict[str, StoreError]:
+    """Insert or complete the rows of receipts; return the errors by id."""
+    until = time.monotonic() + TIMEOUT
+    written = _written(sql, changes, until)
+    rest = {one.id: one for one in changes if written.get(one.id) is not True}
+    if not rest:
+        return {}
+    _written(sql, [x._replace(expected=OPEN) for x in rest.values() if x.tag == DONE], until)
+    tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(rest)}"))
+    return {
+        id_: StoreError(f"a receipt was not saved: {written.get(id_, 'its row is locked')}")
+        for id_, change in rest.items()
+        if tags.get(id_) not in (DONE, change.tag)
+    }
 
 
 def _insert(table: Table, sql: Dialect, identity: bytes, id_: str, receipt: Receipt) -> Change:

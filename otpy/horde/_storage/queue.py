@@ -22,7 +22,7 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import text_of, type_name
 
 T = TypeVar("T")
-Kind = Literal["tags", "receipts", "find", "load", "write", "query"]
+Kind = Literal["tags", "receipts", "find", "load", "write", "archive", "query"]
 # The most jobs in one batch.
 BATCHES: dict[Kind, int] = {
     "tags": 500,
@@ -30,6 +30,7 @@ BATCHES: dict[Kind, int] = {
     "find": 200,
     "load": 500,
     "write": 500,
+    "archive": 16,
     "query": 1,
 }
 FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
@@ -156,4 +157,6 @@ class TableQueue:
 def _results(table: Table, kind: Kind, subjects: list[Any]) -> list[Any]:
     if kind == "query":
         return [subjects[0](table)]
+    if kind == "archive":
+        return archive.add(table, subjects)
     return archive.find(table, subjects) if kind == "receipts" else getattr(table, kind)(subjects)

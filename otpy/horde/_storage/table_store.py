@@ -5,7 +5,6 @@ says whether that write has arrived.
 """
 
 from collections.abc import Iterable, Mapping
-from functools import partial
 from operator import methodcaller
 from typing import Any, NamedTuple
 
@@ -83,7 +82,7 @@ class TableStore(Store):
 
     def archive(self, receipts: Mapping[str, Receipt]) -> None:
         """Copy saved receipts to the archive. Raises ``StoreError``."""
-        self._ask("query", partial(archive.add, identity=self.identity, receipts=receipts))
+        self._ask("archive", (self.identity, receipts))
 
     def archived(self, ids: list[str]) -> dict[str, Receipt | None]:
         """Look for receipts in the archive. Raises ``StoreError`` and ``Refused``."""

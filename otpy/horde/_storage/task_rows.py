@@ -48,8 +48,8 @@ def first_troubled(table: Table) -> tuple[str, Task | None] | None:
 def remove_row(table: Table, identity: bytes) -> None:
     """Delete a row whose key cannot do that itself. Its receipts stay."""
     books = books_in(table.load([identity])[0]) or NO_BOOKS
-    if books.receipts:
-        archive.add(table, identity, books.receipts)
+    if books.receipts and (error := archive.add(table, [(identity, books.receipts)])[0]):
+        raise error
     table.remove(identity)
     key = decode(bytes(PARTS.decode(identity)[2]))
     log_dropped(f"{shown(key, 200)} of the horde {table.horde}", books.tasks.values())
