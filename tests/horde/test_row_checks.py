@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy import GenServer, MaybeHandled, NoReply, Ok, Reply, StartError, horde, process
+from otpy import Down, GenServer, MaybeHandled, NoReply, Ok, Reply, StartError, horde, process
 from otpy.distribution.codec import encode_stored
 from otpy.horde._storage import archive
 from otpy.horde._storage.table import Table
@@ -202,7 +202,7 @@ class Counting(GenServer):
         return Ok(0)
 
     def handle_call(self, request, from_, count):
-        return Reply(count, count + 1)
+        return Reply(process.self_pid()) if request == "pid" else Reply(count, count + 1)
 
 
 def test_the_check_also_finds_out_that_an_id_is_new(start_supervised, tmp_path, monkeypatch):
@@ -216,3 +216,31 @@ def test_the_check_also_finds_out_that_an_id_is_new(start_supervised, tmp_path, 
         patch.delattr(archive, "find")
         count(range(1, 40))
     assert count(range(40)) == [*range(40)]
+
+
+class GreenCounting(Counting, green=True):
+    pass
+
+
+class AsyncCounting(Counting):
+    async def handle_call(self, request, from_, count):
+        return Reply(process.self_pid()) if request == "pid" else Reply(count, count + 1)
+
+
+@pytest.mark.parametrize("cls", [Counting, GreenCounting, AsyncCounting])
+def test_a_caller_learns_that_its_key_has_died_during_the_check(
+    start_supervised, tmp_path, monkeypatch, cls
+):
+    start_supervised(horde.child_spec(name="counters", store=tmp_path / "keys.db"))
+    horde.call("counters", (cls, 1), "add", 60)
+    pid = horde.call("counters", (cls, 1), "pid", 60)
+
+    def kill(table, groups):
+        monkeypatch.undo()
+        ref = process.monitor(pid)
+        process.exit(pid, "kill")
+        process.receive(Down, where=lambda down: down.ref == ref)
+        return table.tags(groups)
+
+    monkeypatch.setattr(Table, "tags", kill)
+    assert horde.call("counters", (cls, 1), "add", 60, request_id="repeated") == 1

@@ -85,8 +85,10 @@ class TableKeyLoop(SavedKeyLoop):
         is_call = issubclass(type_of(item), Call)
         if self.suspended or not (is_call or self._reaches_callback(item)):
             return SavedKeyLoop.handle(self, item)
-        if is_call and item.from_.tag > 0:
-            copy_plain_call(self, item)
+        if is_call:
+            self.proc.handling = item.from_  # the process may end before the callback begins
+            if item.from_.tag > 0:
+                copy_plain_call(self, item)
         is_request = is_call or type_of(item) is Posted
         now = self.now()
         if not self.life.needs_check(item, is_request, self.store.checks.valid_after(now)):
