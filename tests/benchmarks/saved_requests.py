@@ -51,7 +51,7 @@ def many_ids(plan: Plan) -> list[Figure]:
             server.sql(f"CREATE DATABASE after{count}")
             url = server.url(database=f"after{count}")
             end = stack.enter_context(worker("saved_requests_ends:Keys", url))
-            end.do("add_to_one", plan.count(count))
+            end.do("fill", plan.count(count))
             candidates[name] = partial(end.do, "add_to_one", plan.count(32))
         made = figures("call with an id", "op", alternate(candidates, 3 * plan.rounds))
     judge(made, MANY, Reach("<= 1.2 x after 1,000", 1.2, FEW))

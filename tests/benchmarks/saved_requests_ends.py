@@ -1,6 +1,7 @@
 """Accounts for ``saved_requests.py``: as the keys of a horde, and as DBOS's durable objects."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from uuid import uuid4
 
@@ -51,6 +52,10 @@ class Keys(Accounts):
 
     def read(self, key):
         return horde.call("accounts", (Account, key), Account.add(0))
+
+    def fill(self, count):
+        with ThreadPoolExecutor(50) as threads:
+            list(threads.map(self.add, ["one"] * count))
 
     def add_to_one(self, times):
         began = time.perf_counter()
