@@ -2,8 +2,9 @@
 
 import pytest
 
-from otpy import MaybeHandled, NoReply, Ok, StartError, horde, process
+from otpy import Down, GenServer, MaybeHandled, NoReply, Ok, Reply, StartError, horde, process
 from otpy.distribution.codec import encode_stored
+from otpy.horde._storage import archive
 from otpy.horde._storage.table import Table
 from tests.horde.carts import AsyncCart, Cart, Store, ThreadCart, Unlocked
 from tests.horde.key_shop import A, B, C, errors
@@ -194,3 +195,52 @@ def test_a_key_that_was_deleted_while_its_node_was_away_stays_deleted(
         assert [s.call(C, "items", key) for key in KEYS] == [[]] * len(KEYS)
     assert bool(checks) == check_rows
     assert s.problems() == []
+
+
+class Counting(GenServer):
+    def init(self, key):
+        return Ok(0)
+
+    def handle_call(self, request, from_, count):
+        return Reply(process.self_pid()) if request == "pid" else Reply(count, count + 1)
+
+
+def test_the_check_also_finds_out_that_an_id_is_new(start_supervised, tmp_path, monkeypatch):
+    start_supervised(horde.child_spec(name="counters", store=tmp_path / "keys.db"))
+
+    def count(numbers):
+        return [horde.call("counters", (Counting, 1), "add", 60, request_id=x) for x in numbers]
+
+    count([0])
+    with monkeypatch.context() as patch:
+        patch.delattr(archive, "find")
+        count(range(1, 40))
+    assert count(range(40)) == [*range(40)]
+
+
+class GreenCounting(Counting, green=True):
+    pass
+
+
+class AsyncCounting(Counting):
+    async def handle_call(self, request, from_, count):
+        return Reply(process.self_pid()) if request == "pid" else Reply(count, count + 1)
+
+
+@pytest.mark.parametrize("cls", [Counting, GreenCounting, AsyncCounting])
+def test_a_caller_learns_that_its_key_has_died_during_the_check(
+    start_supervised, tmp_path, monkeypatch, cls
+):
+    start_supervised(horde.child_spec(name="counters", store=tmp_path / "keys.db"))
+    horde.call("counters", (cls, 1), "add", 60)
+    pid = horde.call("counters", (cls, 1), "pid", 60)
+
+    def kill(table, groups):
+        monkeypatch.undo()
+        ref = process.monitor(pid)
+        process.exit(pid, "kill")
+        process.receive(Down, where=lambda down: down.ref == ref)
+        return table.tags(groups)
+
+    monkeypatch.setattr(Table, "tags", kill)
+    assert horde.call("counters", (cls, 1), "add", 60, request_id="repeated") == 1

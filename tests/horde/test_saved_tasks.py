@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import queue
 import threading
 from functools import partial
 
@@ -14,8 +15,10 @@ from tenacity import (
     wait_fixed,
 )
 
-from otpy import BadArgument, MaybeHandled, Ok, Stop, horde
+from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde, process, supervisor
 from otpy.distribution.codec import encode_stored
+from otpy.horde._hosting.horde import Hordes
+from otpy.runtime._current import current
 from tests.horde import workers
 from tests.horde.carts import Store
 from tests.horde.key_shop import A, errors
@@ -386,3 +389,103 @@ def test_a_key_that_is_not_saved_before_each_reply_refuses_with_the_reason(works
         s.start(work, 1)
     with pytest.raises(BadArgument, match=text):
         s.once("id", Worker.note(1))
+
+
+def test_a_deletion_waits_for_a_due_task_even_if_the_clock_goes_back(workshop):
+    s = workshop(hosts="a", max_running_tasks=1)
+
+    def close(_):
+        horde.start_task(work, 1, 1)
+        horde.start_task(work, 2)
+        horde.delete("carts", (Worker, "ann"))
+
+    s.do(close)
+    s.sim.sched.clock.jumped -= 5
+    assert (s.after(10), World.finished) == (None, [1, 2])
+
+
+@horde.task_options(retry=retry_if_result(lambda result: result.status == 503))
+def has_a_broken_policy():
+    return work("paid")
+
+
+def test_a_policy_that_raises_leaves_its_task_to_an_operator(workshop):
+    s = workshop(hosts="a")
+    s.start(has_a_broken_policy, **BOTH)
+    assert (s.after(10), World.finished, s.problems()) == ([], ["paid"], ["horde_tasks"])
+    assert "AttributeError" in s.tasks()[0].error
+
+
+def reads_its_key():
+    World.finished.append(horde.call("carts", (Worker, "ann"), Worker.notes()))
+
+
+async def reads_its_key_async():
+    call = aio.horde.call("carts", (Worker, "ann"), Worker.notes(), request_id=horde.task_id())
+    World.finished.append(await call)
+
+
+@pytest.mark.parametrize("function", [reads_its_key, reads_its_key_async])
+def test_a_key_that_waits_for_its_deletion_answers_its_tasks_and_repeats(workshop, function):
+    s = workshop()
+
+    def close(notes):
+        notes.append("old")
+        horde.start_task(function)
+        horde.start_task(work, "slow", 3)
+        horde.delete("carts", (Worker, "ann"))
+        return "closed"
+
+    request = running(close)
+    assert [s.once("a", request, timeout=1) for _ in range(2)] == ["closed"] * 2
+    assert (s.after(4), World.finished) == (None, [["old"], "slow"])
+
+
+def loses_its_run():
+    (run,) = current().node.own(Hordes).table["carts"].runner.runs.values()
+    process.exit(run.pids[0], "kill")
+    work("orphan", 0.01)
+
+
+def test_an_attempt_ends_with_the_process_that_keeps_its_time_limit(workshop):
+    s = workshop(hosts="a")
+    s.start(loses_its_run)
+    assert (s.after(0.1), World.finished) == ([], [])
+
+
+def test_requests_that_end_the_process_do_not_use_up_the_deliveries(workshop, batches):
+    s = workshop(hosts="a")
+    stop = running(lambda _: process.sleep(0.1) or Stop("normal", reply=None))
+
+    def keep_stopping():
+        while True:
+            horde.call("carts", (Worker, "ann"), stop)
+
+    s.start(Worker.note("due"), after=0.5)
+    s.sim.call(A, process.spawn, keep_stopping)
+    assert s.after(5) == ["due"]
+
+
+@horde.task_options(timeout=0.2, stop=stop_after_attempt(1))
+def blocks():
+    World.callbacks[0]()
+
+
+def test_a_function_whose_killed_attempts_keep_their_threads_waits(workshop, node, tmp_path):
+    events = queue.SimpleQueue()
+    unblock = threading.Event()
+    World.callbacks += [lambda: [events.put("blocks"), unblock.wait()], lambda _: events.put("end")]
+
+    def begin(_):
+        for _ in range(2):
+            horde.start_task(blocks, on_error=Worker.failed)
+        horde.start_task(int, 1, then=Worker.do)
+
+    store = f"sqlite:///{tmp_path}/keys.db"
+    supervisor.start_link([horde.child_spec(name="carts", store=store, max_running_tasks=1)])
+    horde.call("carts", (Worker, "ann"), running(begin))
+    try:
+        assert [events.get(timeout=30) for _ in range(2)] == ["blocks", "end"]
+    finally:
+        unblock.set()
+    assert events.get(timeout=30) == "blocks"

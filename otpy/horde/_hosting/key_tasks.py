@@ -18,7 +18,7 @@ from otpy.horde._tasks.methods import request_with
 from otpy.horde._tasks.runner import Run
 from otpy.runtime.process_state import Cast
 from otpy.terms.errors import TaskFailed
-from otpy.terms.pid import Ref
+from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import type_of
 
 TIMER_SLACK = 0.001  # seconds; rounding must not make a timer fire before its task is due
@@ -80,7 +80,7 @@ class KeyTasks:
             self.prepare_deletion()
         if life.ending is None and not life.is_moving:
             for id_ in self.schedule.begin(wall, self._reserve):
-                self._after_save(self.loop.proc.put, TaskStep(partial(self._deliver, id_)))
+                self._queue_delivery(life.books.tasks[id_])
             self._arm(wall)
             if life.books.is_deleting and not life.books.tasks:
                 self._after_save(self.loop.proc.put, Step(self._finish_deletion))
@@ -137,12 +137,27 @@ class KeyTasks:
             text = "the task %s of %s is kept and will be tried again: %s"
             LOG.warning(text, task.name, self.loop.local.title, error)
 
+    def has_process(self, pid: Pid) -> bool:
+        """Return whether a process is that of a run, or was started by one."""
+        if (proc := self.node.procs.get(pid)) is None:
+            return False
+        family = {pid, *proc.callers, *proc.ancestors}
+        return any(family.intersection(run.pids) for run in self.runs.values())
+
     def kill_runs(self) -> None:
         """End the runs, because the key leaves this node or is deleted."""
         while self.runs:
             self.runner.drop(self.runs.popitem()[1])
 
     # Deliveries.
+
+    def _queue_delivery(self, task: Task) -> None:
+        step = TaskStep(partial(self._deliver, task.id))
+        if task.deliveries == 1:
+            self._after_save(self.loop.proc.put, step)
+        else:  # other messages that end the process must not use up its attempts
+            self.life.end_batch()
+            self._after_save(self.loop.proc.put_first, [step])
 
     def _deliver(self, id_: str) -> Any:
         loop = self.loop

@@ -85,8 +85,10 @@ class TableKeyLoop(SavedKeyLoop):
         is_call = issubclass(type_of(item), Call)
         if self.suspended or not (is_call or self._reaches_callback(item)):
             return SavedKeyLoop.handle(self, item)
-        if is_call and item.from_.tag > 0:
-            copy_plain_call(self, item)
+        if is_call:
+            self.proc.handling = item.from_  # the process may end before the callback begins
+            if item.from_.tag > 0:
+                copy_plain_call(self, item)
         is_request = is_call or type_of(item) is Posted
         now = self.now()
         if not self.life.needs_check(item, is_request, self.store.checks.valid_after(now)):
@@ -110,7 +112,7 @@ class TableKeyLoop(SavedKeyLoop):
         began = self.now()
         waiting = queued(self.proc, MAX_SNAPSHOTS) if unread(self.proc) else ()
         try:
-            is_outdated = self.store.is_outdated()
+            is_outdated = self._is_outdated((*taken, *waiting))
         except StoreError:  # the node has reported that its keys answer from memory
             life.must_check_row |= not taken
             return
@@ -121,6 +123,9 @@ class TableKeyLoop(SavedKeyLoop):
                 self._leave_to_successor(taken, is_request)
                 raise Superseded("its row was changed")
         life.checked(began, filter(self._reaches_callback, waiting), is_request)
+
+    def _is_outdated(self, messages: tuple[Any, ...]) -> bool:
+        return self.store.is_outdated()
 
     def _note_other_writer(self) -> None:
         if not self.life.must_check_row:

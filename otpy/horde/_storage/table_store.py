@@ -5,7 +5,6 @@ says whether that write has arrived.
 """
 
 from collections.abc import Iterable, Mapping
-from functools import partial
 from operator import methodcaller
 from typing import Any, NamedTuple
 
@@ -83,7 +82,7 @@ class TableStore(Store):
 
     def archive(self, receipts: Mapping[str, Receipt]) -> None:
         """Copy saved receipts to the archive. Raises ``StoreError``."""
-        self._ask("query", partial(archive.add, identity=self.identity, receipts=receipts))
+        self._ask("archive", (self.identity, receipts))
 
     def archived(self, ids: list[str]) -> dict[str, Receipt | None]:
         """Look for receipts in the archive. Raises ``StoreError`` and ``Refused``."""
@@ -100,7 +99,19 @@ class TableStore(Store):
     def is_outdated(self) -> bool:
         """Return whether another process has changed the row. Raises ``StoreError``."""
         has_row = self.known.version is not None
-        tag = self.checks.tag(self.identity, *(() if has_row else self.vacant))
+        identities = self.identity, *(() if has_row else self.vacant)
+        tags = self.checks.tags([*map(self.queue.table._id, identities)])
+        return self._is_foreign(next((tag for tag in tags if tag is not None), None))
+
+    def check_with_ids(self, ids: list[str]) -> tuple[bool, list[str]]:
+        """Return whether the existing row is outdated, and the ids that the archive lacks."""
+        table = self.queue.table
+        receipts = archive.row_ids(table, self.identity, ids)
+        own, *tags = self.checks.tags([table._id(self.identity), *receipts])
+        missing = [id_ for id_, tag in zip(ids, tags, strict=True) if tag is None]
+        return self._is_foreign(own), missing
+
+    def _is_foreign(self, tag: str | None) -> bool:
         return tag not in (self.known.version, *self.known.attempts)
 
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:

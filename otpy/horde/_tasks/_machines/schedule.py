@@ -106,10 +106,11 @@ class Schedule:
 
     def retry(self, task: Task, wall: float) -> None:
         """Let a task begin anew, with the outcome that it may have."""
-        if task.id not in self.running | self.delivering:
-            self._change(
-                task, at=wall, began=None, failures=0, unfinished=0, blocks=0, deliveries=0
-            )
+        if task.id in self.running | self.delivering:
+            return
+        if task.at is None:  # it has left its line, and joins it at the end
+            self.holder.books = self.holder.books.with_tasks(removed=[task.id])
+        self._change(task, at=wall, began=wall, failures=0, unfinished=0, blocks=0, deliveries=0)
 
     def prepare_deletion(self, wall: float) -> list[Task]:
         """Mark the key, and remove and return the tasks for which its deletion does not wait."""
@@ -119,8 +120,10 @@ class Schedule:
             for task in books.tasks.values()
             if (not books.is_deleting if task.at is None else _is_delayed(task, wall))
         ]
-        if dropped or not books.is_deleting:
-            rest = books.with_tasks(removed=[task.id for task in dropped])
+        # The others count as begun, or they would look delayed to a node whose clock is behind.
+        begun = [replace(task, began=wall) for task in books.tasks.values() if task.began is None]
+        if begun or not books.is_deleting:
+            rest = books.with_tasks(begun, removed=[task.id for task in dropped])
             self.holder.books = replace(rest, is_deleting=True).edited()
         return dropped
 
