@@ -335,7 +335,7 @@ MODULES = [
     (suites, "ElectionSuite LedgerSuite StoreServer"),
     (
         horde,
-        "DynamicSupervisor Horde Registry StoredKey "
+        "DynamicSupervisor Horde Registry StoredKey StoredTask "
         "call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
         "set_alarm stop stored_keys stored_states RequestIdReused TaskFailed TooManyTasks "
         "after_save cancel_task start_task task_id task_options tell",

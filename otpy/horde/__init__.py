@@ -71,7 +71,7 @@ from otpy.horde import _program_end, dynamic_supervisor, registry
 from otpy.horde._key_alarms import get_alarm, set_alarm
 from otpy.horde._key_tasks import after_save, cancel_task, start_task, task_id, tell
 from otpy.horde._keys import call, cast, delete, stop
-from otpy.horde._storage.stored_key import StoredKey
+from otpy.horde._storage.stored_key import StoredKey, StoredTask
 from otpy.horde._stored_keys import stored_keys, stored_states
 from otpy.horde._tasks.options import task_options
 from otpy.horde.dynamic_supervisor import DynamicSupervisor, child_spec, handed_over
@@ -87,6 +87,7 @@ __all__ = [
     "Registry",
     "RequestIdReused",
     "StoredKey",
+    "StoredTask",
     "TaskFailed",
     "TooManyTasks",
     "after_save",

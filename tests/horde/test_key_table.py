@@ -16,11 +16,14 @@ import pytest
 from otpy import GenServer, formerly, horde
 from otpy.distribution.codec import encode_stored
 from otpy.horde._key_values import identity
-from otpy.horde._storage import browsing
+from otpy.horde._storage import archive, browsing
+from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
+from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import MySQL, Postgres
-from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, Write, table_at
+from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
+from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import module_of
@@ -160,6 +163,65 @@ def test_a_page_has_only_one_large_state(table):
         rows, cursor = browsing.page(names, table, prefix, cursor, True)
         assert len(rows) == expected
     assert cursor is None
+
+
+def with_task(key, at, alarm=None, state=b"", **fields):
+    task = Task(f"task {key}", "charge", b"", None, None, at, **fields)
+    body = Body(encode_stored(state), alarm, Books({task.id: task}))
+    write = put(key, state=packed(body), alarm=at or LAST_TIME)
+    return write._replace(is_troubled=task.is_troubled)
+
+
+def task_pages(table, troubled):
+    cursor = None
+    while True:
+        rows, cursor = browsing.task_page(table, troubled, cursor)
+        yield [int(browsing.Columns(*row).key_text) for row in rows]
+        if cursor is None:
+            return
+
+
+def test_the_pages_of_tasks_have_each_key_with_tasks_once(db, table):
+    table.write([with_task(key, None if key < 30 else 4e9 + key % 3 / 7) for key in range(70)])
+    table.write([put(key, alarm=3e9) for key in range(100, 130)])
+    db.table("others").write([with_task(200, None), with_task(201, 4e9)])
+    archive.add(table, of(1), {"id": Receipt(4e9, b"", None)})
+    for troubled, keys in ((True, range(30)), (False, range(30, 70))):
+        assert sorted(key for page in task_pages(table, troubled) for key in page) == [*keys]
+    assert len(browsing.first_rows(table)) == 1
+
+
+def test_a_page_of_tasks_has_only_one_large_state(table):
+    table.write([with_task(key, 4e9 + key, state=bytes(browsing.PAGE_BYTES)) for key in range(2)])
+    assert [*task_pages(table, False)] == [[0], [1]]
+
+
+def test_a_list_has_the_alarms_of_the_user_and_not_those_of_tasks(table):
+    table.write([with_task(0, None), with_task(1, 3e9, alarm=4e9), put(2, alarm=5e9)])
+    names = RowNames("carts")
+    page, _ = browsing.page(names, table, browsing.prefixes(names, table, Cart)[0], None, False)
+    rows = sorted(map(browsing.Columns._make, page), key=lambda row: row.key_text)
+    assert [views.listed(names, row)["alarm"] for row in rows] == [None, 4e9, 5e9]
+    assert rows[2].state == b""
+    assert views.detailed(names, rows[0])["state_bytes"] == len(encode_stored(b""))
+
+
+@only("sqlite")
+@pytest.mark.parametrize(
+    ("at", "fields", "expected"),
+    [
+        (1e30, {}, ("pending", 0, 9999, None)),
+        (4e9, {"failures": 2, "unfinished": 1, "error": "down"}, ("running", 3, None, "down")),
+        (4e9, {"deliveries": 4}, ("stuck", 4, 2096, "its method crashes")),
+        (None, {"failures": 5, "error": "down"}, ("failed", 5, None, "down")),
+    ],
+)
+def test_stored_states_has_the_tasks(db, table, start_supervised, at, fields, expected):
+    table.write([with_task(0, at, **fields)])
+    start_supervised(horde.child_spec(name="carts", store=db.url))
+    (task,) = next(horde.stored_states("carts", Cart)).tasks
+    year = task.next_attempt and task.next_attempt.year
+    assert (task.status, task.attempts, year, task.last_error) == expected
 
 
 @only("postgres")

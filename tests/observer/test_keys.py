@@ -3,6 +3,8 @@
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from tenacity import stop_after_attempt
+
 from otpy import GenServer, MaybeHandled, Reply, horde
 
 
@@ -42,12 +44,13 @@ def fill():
             horde.call("trials", (Trial, "crashes"), None)
 
 
-def test_the_search_shows_stored_keys(page, observe, cluster, tmp_path):
-    def search(text):
-        page.press("/")
-        page.send("Input.insertText", text=text)
-        page.press("Enter", "\r")
+def search(page, text):
+    page.press("/")
+    page.send("Input.insertText", text=text)
+    page.press("Enter", "\r")
 
+
+def test_the_search_shows_stored_keys(page, observe, cluster, tmp_path):
     nodes = cluster(2, modules=[__name__])
     nodes.start_all([horde.child_spec(name="trials", store=f"sqlite:///{tmp_path}/keys.db")])
     nodes.call("a", fill)
@@ -55,14 +58,40 @@ def test_the_search_shows_stored_keys(page, observe, cluster, tmp_path):
     page.open(observe(nodes).link)
     page.wait_text("Four processes crashed on")
     assert "All is well" not in page.run("document.body.innerText")
-    search("'7'")
+    search(page, "'7'")
     page.wait_text("{'plan': '<b>idle</b>', 'token': '***'}")
     for text in ("stored in the horde trials", "/06/2077", "Failures of the alarm", "Last save"):
         assert page.run("document.body.innerText").count(text) == 1
-    search("7")
+    search(page, "7")
     for text in ("'plan': 'running'", "In the store", "<b>idle</b>"):
         page.wait_text(text)
     assert page.run("document.body.innerText").count("/06/2077") == 2
     page.picture(tmp_path / "stored.png")
-    search("8")
+    search(page, "8")
     page.wait_text("No process 8")
+
+
+@horde.task_options(stop=stop_after_attempt(1))
+def charge(card):
+    raise ConnectionError("the <b>bank</b> does not answer")
+
+
+class Order(GenServer, green=True):
+    def handle_call(self, timers, from_, state):
+        for _ in range(timers):
+            horde.start_task(charge, "visa", after=9000)
+        return Reply(horde.start_task(charge, "visa"))
+
+
+def test_a_key_shows_its_tasks(page, observe, cluster, tmp_path):
+    nodes = cluster(1, modules=[__name__])
+    nodes.start_all([horde.child_spec(name="orders", store=f"sqlite:///{tmp_path}/keys.db")])
+    id_ = nodes.call("a", horde.call, "orders", (Order, "ann"), 21)
+    page.look()
+    page.open(observe(nodes).link)
+    page.wait_text("Busiest processes")
+    search(page, "ann")
+    for text in (id_, "the <b>bank</b> does not answer", "pending", "20 of 22", "--retry ID"):
+        page.wait_text(text)
+    assert "visa" not in page.run("document.body.innerText")
+    page.picture(tmp_path / "tasks.png")

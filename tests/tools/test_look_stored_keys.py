@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from otpy.tools.look._keys import _of_one_group
+from otpy.tools.look._stores import _of_one_group
 from otpy.tools.look.errors import CommandError
 from tests.tools.looking import Shop, Terminal
 from tests.tools.running import Running

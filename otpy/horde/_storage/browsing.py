@@ -14,9 +14,10 @@ from msgspec import Raw, msgpack
 from otpy.distribution.codec import encode_key
 from otpy.distribution.codec.format import NAMED, write
 from otpy.horde._storage.proof_rows import is_proof
+from otpy.horde._storage.row_body import BEGINNING
 from otpy.horde._storage.row_names import RowNames, is_of_script, name_in
 from otpy.horde._storage.scripts import owner_marks
-from otpy.horde._storage.sql import Dialect, Rows
+from otpy.horde._storage.sql import Dialect, Rows, listed
 from otpy.horde._storage.table import PARTS, Table, _intact
 from otpy.horde._storage.task_rows import request_ids
 
@@ -26,16 +27,22 @@ PAGE_ROWS = 500
 # MySQL reads a state to tell its length, so pages begin small, and grow while the states allow it.
 FIRST_PAGE_ROWS = 8
 IN_RANGE = "id > :after AND id <= :last"
+NO_STATE = "substr(identity, 1, 0)"
+# In such a row, only the column ``state`` has the user's alarm.
+MAY_HAVE_TASKS = f"alarm IS NOT NULL AND substr(state, 1, {len(BEGINNING)}) = :beginning"
 QUERIES = (
     "prefixes",
     "samples",
     "count",
     "page",
+    "task_page",
+    "rows_of_id",
     "rows_of_identity",
     "rows_of_keys",
     "request_ids",
 )
 Cursor = tuple[str, int]  # the last id of a page, and the most rows of the next one
+TaskCursor = tuple[str, str, int]  # the same, after the last alarm
 Page = tuple[Rows, Cursor | None]  # the last page has no cursor
 
 
@@ -72,7 +79,7 @@ def first_rows(table: Table) -> list[Columns]:
     found: list[Columns] = []
     after = table._horde_id
     with table._request() as sql:
-        query = f"{_select(sql, False)} WHERE {IN_RANGE} ORDER BY id LIMIT {FIRST_PAGE_ROWS}"
+        query = f"{_select(sql, NO_STATE)} WHERE {IN_RANGE} ORDER BY id LIMIT {FIRST_PAGE_ROWS}"
         while rows := sql.ask(query, after=after, last=_end(table._horde_id)):
             prefix = rows[0][0][:PREFIX_DIGITS]
             same = [Columns(*row) for row in rows if row[0].startswith(prefix)]
@@ -92,7 +99,7 @@ def samples(names: RowNames, table: Table) -> Rows:
             query = f"SELECT min(id) FROM otpy_keys WHERE {IN_RANGE} GROUP BY substr(tag, 33)"
             with table._request() as sql:
                 for (id_,) in sql.ask(query, after=prefix, last=_end(prefix)):
-                    found += sql.ask(f"{_select(sql, False)} WHERE id = :id", id=id_)
+                    found += sql.ask(f"{_select(sql, NO_STATE)} WHERE id = :id", id=id_)
     return found
 
 
@@ -111,23 +118,61 @@ def page(
     with_states: bool,
     cls: type | None = None,
 ) -> Page:
-    """Return the next rows with a prefix, ordered by id. With ``cls``, only those that it uses."""
+    """Return the next rows with a prefix, ordered by id. With ``cls``, only those that it uses.
+
+    Rows that may have tasks always come with their states.
+    """
     after, limit = cursor or (prefix, FIRST_PAGE_ROWS)
     rest = f"WHERE {IN_RANGE} ORDER BY id"
+    is_wanted = "TRUE" if with_states else MAY_HAVE_TASKS
+    state = f"CASE WHEN {is_wanted} THEN state ELSE {NO_STATE} END"
     with table._request() as sql:
-        length = "length(state)" if with_states else "0"
-        query = f"SELECT id, {length} FROM otpy_keys {rest} LIMIT {limit:d}"
-        ids = _fitting(sql.ask(query, after=after, last=_end(prefix)))
+        ask = partial(sql.ask, after=after, beginning=BEGINNING)
+        query = f"SELECT id, {_length_if(is_wanted)} FROM otpy_keys {rest} LIMIT {limit:d}"
+        ids = _fitting(ask(query, last=_end(prefix)))
         if not ids:
             return [], None
-        rows = sql.ask(f"{_select(sql, with_states)} {rest}", after=after, last=ids[-1])
+        rows = ask(f"{_select(sql, state)} {rest}", last=ids[-1])
     return _shown(names, table, rows, cls), (ids[-1], min(PAGE_ROWS, 2 * len(ids)))
+
+
+def task_page(
+    table: Table, troubled: bool, cursor: TaskCursor | None
+) -> tuple[Rows, TaskCursor | None]:
+    """Return the next rows that may have tasks, of the troubled keys or of the others.
+
+    A page covers a part of the index of alarms, so it may be empty without being the last one.
+    """
+    alarm, after, limit = cursor or (None, None, FIRST_PAGE_ROWS)
+    with table._request() as sql:
+        rest = "alarm IS NOT NULL" if cursor is None else sql.after_cursor
+        found = sql.ask(
+            f"SELECT id, {_length_if(MAY_HAVE_TASKS)}, {sql.alarm} FROM otpy_keys {sql.by_alarm} "
+            f"WHERE horde_id = :horde AND {rest} ORDER BY alarm, id LIMIT {limit:d}",
+            horde=table.troubled_id if troubled else table._horde_id,
+            alarm=alarm,
+            id=after,
+            beginning=BEGINNING,
+        )
+        taken = len(_fitting(found))
+        ids = [id_ for id_, length, _ in found[:taken] if length]
+        query = f"{_select(sql)} WHERE {listed(ids)} ORDER BY alarm, id"
+        rows = sql.ask(query) if ids else []
+    if taken == len(found) < limit:
+        return rows, None
+    after, _, alarm = found[taken - 1]
+    return rows, (alarm, after, min(PAGE_ROWS, 2 * taken))
+
+
+def rows_of_id(table: Table, id_: str) -> Rows:
+    """Return the row with an id, if there is one."""
+    with table._request() as sql:
+        return sql.ask(f"{_select(sql)} WHERE id = :id", id=id_)
 
 
 def rows_of_identity(table: Table, identity: bytes) -> Rows:
     """Return the row of one key of one class, if it has one."""
-    with table._request() as sql:
-        return sql.ask(f"{_select(sql, True)} WHERE id = :id", id=table._id(identity))
+    return rows_of_id(table, table._id(identity))
 
 
 def rows_of_keys(names: RowNames, table: Table, keys: list[Any]) -> Rows:
@@ -154,12 +199,15 @@ def _shown(names: RowNames, table: Table, rows: Rows, cls: type | None) -> Rows:
     return [row for row in rows if Columns(*row).identity not in unused]
 
 
-def _select(sql: Dialect, with_state: bool) -> str:
-    state = "state" if with_state else "substr(identity, 1, 0)"
+def _select(sql: Dialect, state: str = "state") -> str:
     columns = Columns(*Columns._fields)._replace(
         state=state, alarm=sql.alarm, saved_at=sql.saved_at
     )
     return f"SELECT {', '.join(columns)} FROM otpy_keys"
+
+
+def _length_if(condition: str) -> str:
+    return f"CASE WHEN {condition} THEN length(state) ELSE 0 END"
 
 
 def _end(prefix: str) -> str:
@@ -171,7 +219,7 @@ def _fitting(lengths: Rows) -> list[str]:
     """Return the first ids, up to the one whose state fills a page."""
     ids: list[str] = []
     total = 0
-    for id_, length in lengths:
+    for id_, length, *_ in lengths:
         ids.append(id_)
         total += length
         if total >= PAGE_BYTES:
@@ -187,6 +235,8 @@ def queries(names: RowNames) -> dict[str, Callable[..., Any]]:
         "count": count,
         "request_ids": request_ids,
         "page": partial(page, names),
+        "task_page": task_page,
+        "rows_of_id": rows_of_id,
         "rows_of_identity": rows_of_identity,
         "rows_of_keys": partial(rows_of_keys, names),
     }

@@ -2,13 +2,39 @@
 
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, Literal
 
 from otpy.distribution.codec import DecodeError, decode, decode_exact
+from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.row_names import RowNames
-from otpy.horde._storage.table import PARTS, RowRefused, _intact, _row, _seconds
+from otpy.horde._storage.table import LAST_TIME, PARTS, RowRefused, _intact, _row, _seconds
+from otpy.horde._storage.trouble import last_error
+
+Status = Literal["pending", "running", "stuck", "failed"]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredTask:
+    """A task, timer or request of a ``StoredKey``. It lacks the arguments, which may be secret.
+
+    - ``id``: what ``horde.start_task`` has returned, and ``otpy tasks`` takes.
+    - ``name``: the name of its function or request.
+    - ``status``: ``"pending"``; ``"running"`` if an attempt has begun and no end is saved;
+      ``"stuck"`` if it is still attempted but makes no progress; or ``"failed"`` if it is no longer
+      attempted. The last two are the problem ``horde_tasks``.
+    - ``attempts``: those that have failed or are still running, also of ``then`` and ``on_error``.
+    - ``next_attempt``: the earliest time of the next attempt; None if it is running or has failed.
+    - ``last_error``: the text of its latest error, or None.
+    """
+
+    id: str
+    name: str
+    status: Status
+    attempts: int
+    next_attempt: datetime | None
+    last_error: str | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,6 +46,8 @@ class StoredKey:
     - ``alarm``: the time of the alarm, or of its next attempt; None without an alarm.
     - ``failures``: the attempts of the alarm that have failed, or are still running.
     - ``saved_at``: the time of the last save, by the database's clock.
+    - ``tasks``: a ``StoredTask`` for each unfinished task, the oldest first.
+    - ``is_deleting``: True if the key has deleted itself, and only waits for these tasks.
     """
 
     key: Any
@@ -27,6 +55,8 @@ class StoredKey:
     alarm: datetime | None
     failures: int
     saved_at: datetime | None
+    tasks: tuple[StoredTask, ...] = ()
+    is_deleting: bool = False
 
 
 def stored_key(
@@ -52,7 +82,27 @@ def stored_key(
         alarm=_time(body.alarm),
         failures=row.failures,
         saved_at=_time(_seconds(columns.saved_at)),
+        tasks=tuple(map(_stored_task, body.books.tasks.values())),
+        is_deleting=body.books.is_deleting,
     )
+
+
+def _stored_task(task: Task) -> StoredTask:
+    status = _status(task)
+    return StoredTask(
+        id=task.id,
+        name=task.name,
+        status=status,
+        attempts=task.failures + task.unfinished + task.blocks + task.deliveries,
+        next_attempt=None if status == "running" else _time(task.at),
+        last_error=last_error(task),
+    )
+
+
+def _status(task: Task) -> Status:
+    if task.is_troubled:
+        return "failed" if task.at is None else "stuck"
+    return "running" if task.unfinished else "pending"
 
 
 def class_in(names: RowNames, columns: Columns) -> Any:
@@ -82,4 +132,6 @@ def _part_of_identity(columns: Columns, index: int) -> Any:
 
 
 def _time(seconds: float | None) -> datetime | None:
-    return None if seconds is None else datetime.fromtimestamp(seconds, UTC)
+    if seconds is None:
+        return None
+    return datetime.fromtimestamp(min(LAST_TIME, max(0.0, seconds)), UTC)

@@ -11,13 +11,18 @@ def trouble_text(key: str, task: Task | None) -> str:
     if task is None:
         return f"cannot read the saved tasks of {key}"
     what = "has failed" if task.at is None else "makes no progress"
-    why = task.error
-    if task.at is not None and not task.blocks:
-        why = "its method crashes" if task.deliveries else "its attempts end with their node"
+    why = last_error(task)
     return (
         f"keeps a task that {what}: {task.name} of {key}: {why}. 'otpy tasks' lists such tasks, "
         "and retries or discards them"
     )
+
+
+def last_error(task: Task) -> str | None:
+    """Return the latest error of a task, or why its attempts end without one."""
+    if task.is_troubled and task.at is not None and not task.blocks:
+        return "its method crashes" if task.deliveries else "its attempts end with their node"
+    return task.error
 
 
 def log_dropped(key: str, tasks: Iterable[Task]) -> None:

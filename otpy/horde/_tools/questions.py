@@ -8,13 +8,15 @@ wanted class, ``only`` is the name of that class.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from otpy.behaviours._methods import MethodCall
 from otpy.horde._hosting.horde import Hordes
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import described
-from otpy.horde._keys import delete
+from otpy.horde._keys import call, delete
+from otpy.horde._routing.repeats import OWNER, TASK_COMMAND
 from otpy.horde._routing.table_questions import ask_table
-from otpy.horde._storage.browsing import Columns, Cursor
+from otpy.horde._storage.browsing import Columns, Cursor, TaskCursor
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.stored_key import class_in, key_in
 from otpy.horde._tools import views
@@ -37,6 +39,8 @@ def add_questions(node: Node) -> None:
         stored_key=_find,
         stored_page=_page,
         stored_delete=_delete,
+        stored_tasks=_tasks,
+        stored_task_command=_task_command,
     )
     node.details["stored"] = _of_process
 
@@ -163,5 +167,35 @@ def _delete(
                 LOG.warning("%s: %s deletes %s", node.name, asker, described(horde, child))
                 delete(horde, child, seconds)
                 yield views.listed(names, row)
+
+    return _answer([horde], items)
+
+
+def _tasks(
+    node: Node, horde: str, troubled: bool, cursor: TaskCursor | None, seconds: float
+) -> Answer:
+    """Return the next keys that may have tasks, and the ``cursor`` for the rest, or None."""
+    try:
+        rows, cursor = ask_table(current(), horde, seconds, "task_page", troubled, cursor)
+    except OtpyError as error:
+        return {"items": [], "failed": text_of(error)}
+    items = [views.listed(_names(node, horde), Columns(*row)) for row in rows]
+    return {"items": items, "failed": None, "cursor": cursor}
+
+
+def _task_command(
+    node: Node, horde: str, row_id: str, command: str, task_id: str, seconds: float, asker: str
+) -> Answer:
+    """Have the key of a row retry or discard a task. The item says whether it had the task."""
+
+    def items(_: str) -> Iterator[bool]:
+        for row in _rows(horde, seconds, "rows_of_id", row_id):
+            child = class_in(_names(node, horde), row), key_in(row)
+            verb = "discards" if command == "discard" else "retries"
+            text = "%s: %s %s the task %s of %s"
+            LOG.warning(text, node.name, asker, verb, task_id, described(horde, child))
+            arguments = {"command": command, "id": task_id}
+            request: Any = MethodCall(OWNER, TASK_COMMAND, arguments, [])
+            yield call(horde, child, request, seconds)
 
     return _answer([horde], items)

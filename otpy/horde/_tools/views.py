@@ -11,9 +11,10 @@ from typing import Any
 
 from otpy.gen_server import GenServer
 from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
+from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.row_names import RowNames, is_of_script
 from otpy.horde._storage.sql import RowRefused
-from otpy.horde._storage.stored_key import class_in, key_in, stored_key
+from otpy.horde._storage.stored_key import StoredTask, class_in, key_in, stored_key
 from otpy.horde._tools.json_form import JsonForm
 from otpy.inspection._key_labels import label_of
 from otpy.terms.plain import class_name, error_name, sendable
@@ -45,7 +46,7 @@ def listed(names: RowNames, row: Columns) -> View:
         "horde": names.horde,
         "class": of_class(names, row)["class"],
         "key_label": str(row.key_text),
-        **dict.fromkeys(("alarm", "failures", "saved_at", "error")),
+        **dict.fromkeys(("alarm", "failures", "saved_at", "tasks", "is_deleting", "error")),
     }
     try:
         view["key_label"] = label_of(key_in(row))
@@ -56,6 +57,20 @@ def listed(names: RowNames, row: Columns) -> View:
         "alarm": stored.alarm and stored.alarm.timestamp(),
         "failures": stored.failures,
         "saved_at": stored.saved_at and stored.saved_at.timestamp(),
+        "tasks": sorted(map(_of_task, stored.tasks), key=lambda task: not task["is_troubled"]),
+        "is_deleting": stored.is_deleting,
+    }
+
+
+def _of_task(task: StoredTask) -> View:
+    return {
+        "id": task.id,
+        "name": task.name,
+        "status": task.status,
+        "is_troubled": task.status in ("stuck", "failed"),
+        "attempts": task.attempts,
+        "next_attempt": task.next_attempt and task.next_attempt.timestamp(),
+        "last_error": task.last_error,
     }
 
 
@@ -67,7 +82,8 @@ def detailed(names: RowNames, row: Columns) -> View:
         state = _visible(cls, stored_key(names, row, cls).state)
     except RowRefused as error:
         return view | {"error": str(error)}
-    return view | {"state": sendable(shown(state, MAX_TEXT)), "state_bytes": len(row.state)}
+    length = len(unpacked(row.state, None).state)
+    return view | {"state": sendable(shown(state, MAX_TEXT)), "state_bytes": length}
 
 
 def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
@@ -75,8 +91,9 @@ def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
     line: View = listed(names, row) | {"key": None}
     del line["id"]
     for name in ("alarm", "saved_at"):
-        if line[name] is not None:
-            line[name] = datetime.fromtimestamp(line[name], UTC).isoformat()
+        line[name] = _iso(line[name])
+    for task in line["tasks"] or ():
+        task["next_attempt"] = _iso(task["next_attempt"])
     with suppress(RowRefused):
         line["key"] = JsonForm(with_secrets=True).of(key_in(row))
     form = JsonForm(with_secrets)
@@ -92,6 +109,10 @@ def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
     except RecursionError:
         line["error"] = "JSON has no form for a state that contains itself; use horde.stored_states"
     return {"line": json.dumps(line), "error": line["error"], "lacks_secrets": form.has_hidden}
+
+
+def _iso(seconds: float | None) -> str | None:
+    return None if seconds is None else datetime.fromtimestamp(seconds, UTC).isoformat()
 
 
 def _formats_status(cls: Any) -> bool:

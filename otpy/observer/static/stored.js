@@ -1,7 +1,7 @@
 // What the store of a horde has of a key.
 
 import { h } from "./dom.js";
-import { figures, soft, text, title } from "./parts.js";
+import { figures, soft, table, text, title } from "./parts.js";
 import { clock, duration, number, plural, shortKey } from "./words.js";
 
 // The keys that a search has found. `now` is in seconds.
@@ -26,6 +26,24 @@ const row = (one, now, withState) => [
     ["Size", one.state_bytes == null ? "–" : plural(one.state_bytes, "byte")],
   ]),
   one.error ? h("p", { class: "note warn" }, `This key is unreadable: ${one.error}.`) : withState && [title("Saved state"), text(one.state)],
+  one.is_deleting && h("p", { class: "note" }, "This key is deleted when its tasks have ended."),
+  one.tasks?.length > 0 && tasks(one.tasks, now),
+];
+
+const MAX_TASKS = 20;
+const TASK_COLUMNS = [["Task", { class: "main" }], ["Status"], ["Attempts", { class: "n" }], ["Next attempt", { class: "wrap" }], ["Last error", { class: "wrap whole" }]];
+
+const tasks = (all, now) => [
+  title("Tasks", all.length > MAX_TASKS && `${MAX_TASKS} of ${number(all.length)}; otpy tasks lists all`),
+  table(TASK_COLUMNS, all.slice(0, MAX_TASKS).map((one) => [
+    one.id,
+    h("span", {}, h("b", {}, one.name), h("code", { class: "soft below" }, one.id)),
+    h("span", { class: one.is_troubled ? "bad" : "" }, one.status),
+    number(one.attempts),
+    one.next_attempt == null ? soft("–") : moment(one.next_attempt, now),
+    one.last_error ?? soft("–"),
+  ])),
+  all[0].is_troubled && h("p", { class: "soft" }, "Use ", h("code", {}, "otpy tasks --retry ID"), " or ", h("code", {}, "otpy tasks --discard ID"), "."),
 ];
 
 const moment = (at, now) => [clock(at), soft(at > now ? ` in ${duration(at - now)}` : ` ${duration(now - at)} ago`)];

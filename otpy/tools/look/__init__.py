@@ -10,6 +10,7 @@ LOOKS = {
     "top": "the busiest processes, live",
     "inspect": "the details of one process, alive or dead",
     "keys": "the stored keys of hordes, to list, export or delete",
+    "tasks": "the saved tasks of stored keys, to list, retry or discard",
     "names": "the holder of each name, lease or election",
     "events": "recent events, such as crashes and elections",
     "trace": "the messages of one process, live",

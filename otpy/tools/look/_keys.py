@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look._progress import Progress
 from otpy.tools.look._stored import described_key, moment, title
-from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer, unanswered
+from otpy.tools.look._stores import ask_node, find_classes, pages
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer
 from otpy.tools.look.eval import _asker
 from otpy.tools.look.inspect import print_parts
 from otpy.tools.look.output import BOLD, RED, Output, complain
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 Item = dict[str, Any]
-WORK_TIME = 30.0  # seconds that a node has beyond its wait for the database
 ROW = "{:<23}  {:<23}  {:>8}  {}"  # fixed widths, because rows are printed as they arrive
 DESCRIPTION = """\
 List, export or delete the stored keys of hordes. A node of the horde must be running.
@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     action = parser.add_mutually_exclusive_group().add_argument
     action("--all", action="store_true", help="list all keys, also on a terminal")
     action("--export", action="store_true", help="print the keys and their states as JSON lines")
-    action("--delete", action="store_true", help="delete KEY with its state and its alarm")
+    action("--delete", action="store_true", help="delete KEY with its state, alarm and tasks")
     parser.add_argument(
         "--with-secrets", action="store_true", help="also export secrets and hidden states"
     )
@@ -76,25 +76,13 @@ class Keys:
         self.cluster = cluster
         self.options = options
         self.output = output
-        self.answers = cluster.ask(
-            "stored_classes", horde=options.horde, seconds=0.8 * cluster.timeout
-        )
-        self.answers = _of_one_group(self.answers, options.horde, options.node)
-        self.classes = _classes_in(self.answers, options.horde)
+        self.answers, self.classes = find_classes(cluster, options)
         if options.cls is not None:
             self.classes = _called(options.cls, self.classes)
 
     def _ask(self, question: str, cls: Item, **options: Any) -> Item:
         """Ask the first node of a class. Raises ``NoAnswer``."""
-        seconds = self.cluster.timeout
-        options |= {"horde": cls["horde"], "prefix": cls["prefix"], "seconds": seconds}
-        options["only"] = None if cls["has_all_rows"] else cls["class"]
-        (answer,) = self.cluster.ask(
-            question, cls["nodes"][:1], seconds + WORK_TIME, asker=_asker(), **options
-        )
-        if failure := _failure(answer):
-            raise NoAnswer(failure)
-        return answer
+        return ask_node(self.cluster, cls["nodes"][0], question, **_choice(cls), **options)
 
     def _count(self, cls: Item) -> int | None:
         try:
@@ -107,21 +95,9 @@ class Keys:
         return None if None in counts else sum(filter(None, counts))
 
     def _pages(self) -> Iterator[list[Item]]:
-        """Yield all keys. If a node fails, as in a deploy, the next one goes on."""
         options = {"exports": self.options.export, "with_secrets": self.options.with_secrets}
         for cls in self.classes:
-            cursor = None
-            while True:
-                try:
-                    answer = self._ask("stored_page", cls, cursor=cursor, **options)
-                except NoAnswer as error:
-                    del cls["nodes"][0]
-                    if cls["nodes"]:
-                        continue
-                    raise NoAnswer(f"the output is incomplete: {error}") from None
-                yield answer["items"]
-                if (cursor := answer["cursor"]) is None:
-                    break
+            yield from pages(self.cluster, cls["nodes"], "stored_page", **_choice(cls), **options)
 
     def list_classes(self) -> int:
         """Print each class with the number of its keys."""
@@ -208,54 +184,10 @@ class Keys:
         ]
 
 
-def _failure(answer: Item) -> str | None:
-    if answer["error"]:
-        return f"{clean(answer['node'])} {unanswered(answer['error'])}"
-    return clean(answer["failed"]) if answer["failed"] else None
-
-
-def _of_one_group(answers: list[Item], horde: str | None, node: str | None) -> list[Item]:
-    """Return only the answer of ``node`` if hordes of one name may have different databases."""
-    first: dict[str, Item] = {}
-    for answer in answers:
-        for name, members in answer.get("hordes", {}).items():
-            other = first.setdefault(name, answer)
-            if (
-                other is answer
-                or horde not in (None, name)
-                or {*members} & {*other["hordes"][name]}
-            ):
-                continue
-            if chosen := [one for one in answers if f"{node}:".startswith(f"{one['node']}:")]:
-                return chosen
-            text = f"{other['node']} and {answer['node']} run separate hordes called {name}"
-            raise CommandError(f"{clean(text)}; choose one with --node")
-    return answers
-
-
-def _classes_in(answers: list[Item], horde: str | None) -> list[Item]:
-    """Return each class once for each of its prefixes, with the ``nodes`` that can list it."""
-    answers = [one for one in answers if one["error"] != "unknown_question"]
-    failures = [*filter(None, map(_failure, answers))]
-    known = {name for one in answers for name in one.get("hordes", ())}
-    read = {name for one in answers if not _failure(one) for name in one["hordes"]}
-    wanted = known if horde is None else {horde}
-    if not wanted or not wanted <= read:
-        if failures:
-            raise NoAnswer(failures[0])
-        if not known:
-            raise CommandError("no node of otpy 0.5 or later runs a horde with store=")
-        raise CommandError(clean(f"no horde {horde} has a store; try {joined(sorted(known))}"))
-    pairs = [(one["node"], cls) for one in answers for cls in one.get("items", ())]
-    found: dict[tuple[str, str], Item] = {}
-    deciders: dict[str, str] = {}  # nodes may disagree about the classes of a prefix
-    for node, cls in sorted(pairs, key=lambda pair: not pair[1]["is_loaded"]):
-        key = cls["prefix"], cls["class"]
-        if deciders.setdefault(cls["prefix"], node) == node:
-            found[key] = {**cls, "nodes": [node]}
-        elif key in found and node not in found[key]["nodes"]:
-            found[key]["nodes"].append(node)
-    return sorted(found.values(), key=lambda cls: (cls["horde"], cls["class"]))
+def _choice(cls: Item) -> Item:
+    """Return the options with which a question names a class."""
+    only = None if cls["has_all_rows"] else cls["class"]
+    return {"horde": cls["horde"], "prefix": cls["prefix"], "only": only, "asker": _asker()}
 
 
 def _called(text: str, classes: list[Item]) -> list[Item]:

@@ -5,10 +5,11 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
-from otpy.tools.look.text import MAX_KEY_WIDTH, UNKNOWN, ago, clean, cut, period, size
+from otpy.tools.look.text import MAX_KEY_WIDTH, UNKNOWN, ago, clean, cut, period, plural, size
 
 Item = dict[str, Any]
 Part = tuple[str, str]  # a label and a text
+MAX_TASKS = 10  # of one key
 
 
 def moment(at: float | None) -> str:
@@ -50,6 +51,22 @@ def _row(key: Item) -> Iterator[Part]:
         yield "failures", str(key["failures"])
         length = "" if key["state_bytes"] is None else f", {size(key['state_bytes'])}"
         yield "last save", f"{moment(key['saved_at'])}, {ago(key['saved_at'])}{length}"
+        yield from _tasks(key)
+
+
+def _tasks(key: Item) -> Iterator[Part]:
+    if key["is_deleting"]:
+        yield "deletion", "the key is deleted when its tasks have ended"
+    for task in key["tasks"][:MAX_TASKS]:
+        attempts = plural(task["attempts"], "attempt")
+        yield "task", clean(f"{task['name']}: {task['status']}, {attempts}")
+        yield "  id", clean(task["id"])
+        if task["next_attempt"] is not None:
+            yield "  next", _alarm(task["next_attempt"])
+        if task["last_error"]:
+            yield "  last error", clean(task["last_error"])
+    if rest := key["tasks"][MAX_TASKS:]:
+        yield "", f"and {plural(len(rest), 'more task')}; otpy tasks lists all"
 
 
 def _alarm(at: float | None) -> str:

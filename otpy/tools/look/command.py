@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from otpy.tools.look import LOOKS, _keys, eval, events, inspect, ls, names, top, trace, tree
+from otpy.tools.look import LOOKS, _keys, _tasks, eval, events, inspect, ls, names, top, trace, tree
 from otpy.tools.look.arguments import seconds
 from otpy.tools.look.errors import CLOSED, INTERRUPTED, MISUSED, CommandError
 from otpy.tools.look.output import complain, standard
@@ -18,6 +18,7 @@ COMMANDS: dict[str, Any] = {
     "top": top,
     "inspect": inspect,
     "keys": _keys,
+    "tasks": _tasks,
     "names": names,
     "events": events,
     "trace": trace,
