@@ -36,8 +36,8 @@ Limits of ``store=``:
   instead if the row is gone, if it owes a reply, or if it has ``hand_off`` or an ``init`` with
   ``handed_over`` or ``continue_=``. Messages to its old pid are then lost.
 - Local calls are copied, but plain messages and casts to the pid are not. Immutable values keep
-  their identity. So does an instance with ``eq=False`` that is an attribute of its class, of that
-  class's module or of the server's module.
+  their identity. So does an instance that is an attribute of its class, of that class's module or
+  of the server's module, if it is a whole reply or has ``eq=False``.
 - A reply with ``continue_=`` ends the batch of requests that share a save.
 - When a key stops, a task's reply is dropped if the task has sent a message that the key has not
   handled. otpy does not know who has sent the casts and messages that were queued before the stop,

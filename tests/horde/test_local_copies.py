@@ -33,6 +33,10 @@ class Box(GenServer, green=True):
         return values[0]
 
     @gen_server.request
+    def search(self, values):
+        return NOT_FOUND
+
+    @gen_server.request
     def echo(self, values, value):
         return value
 
@@ -87,6 +91,7 @@ class Color(enum.Enum):
 
 
 NOTHING = Unique()
+NOT_FOUND = Plain(404)
 ANN = Box, "ann"
 
 
@@ -135,6 +140,11 @@ def test_a_constant_keeps_its_identity_also_inside_a_copy(s, constant):
     received = s.call(A, Box.echo(sent))
     assert received is not sent
     assert received[0] is constant
+
+
+def test_a_mutable_instance_of_a_module_is_a_constant_as_a_reply_but_not_as_an_argument(s):
+    assert s.call(A, Box.search()) is NOT_FOUND
+    assert s.call(A, Box.echo(NOT_FOUND)) is not NOT_FOUND
 
 
 def test_a_value_that_cannot_be_copied_whole_passes_as_it_is(s, caplog):

@@ -40,6 +40,15 @@ def copied(value: Any, module: str) -> Any:
         return value
 
 
+def is_named_instance(value: Any, module: str) -> bool:
+    """Return whether a data class, its module or ``module`` has this instance as an attribute."""
+    kind = type_of(value)
+    if kind in OWN_TYPES or layout_of(kind) is None:
+        return False
+    owners = kind, sys.modules.get(kind.__module__), sys.modules.get(module)
+    return any(id(value) in map(id, [*vars(one).values()]) for one in owners if one)
+
+
 class _Copying:
     def __init__(self, module: str) -> None:
         self.module = module
@@ -97,7 +106,7 @@ class _Copying:
         attributes = layout.attributes.of(value)
         parts = [*layout.values(value), *attributes.values()]
         is_error = issubclass(layout.kind, BaseException)
-        if not parts or (layout.hashed() == "identity" and self._has_name(value)):
+        if not parts or (layout.hashed() == "identity" and is_named_instance(value, self.module)):
             return value
         if isinstance(layout, ConvertedLayout) and layout.hashed() == "fields":
             return value
@@ -117,8 +126,3 @@ class _Copying:
             for name in ("__traceback__", "__context__", "__cause__", "__suppress_context__"):
                 object.__setattr__(made, name, getattr(value, name))
         return layout.attributes.restore(made, dict(zip(attributes, copies[count:], strict=True)))
-
-    def _has_name(self, value: Any) -> bool:
-        kind = type_of(value)
-        owners = kind, sys.modules.get(kind.__module__), sys.modules.get(self.module)
-        return any(one is value for owner in owners if owner for one in [*vars(owner).values()])

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from otpy.behaviours._methods import MethodCall
 from otpy.distribution.codec import PLAIN
-from otpy.distribution.codec._copying import copied
+from otpy.distribution.codec._copying import copied, is_named_instance
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._routing.repeats import ONCE_ONLY
 from otpy.runtime.process_state import Call, From
@@ -41,4 +41,6 @@ def copy_plain_call(loop: KeyLoop, call: Call) -> None:
 
 def copy_of_reply(loop: KeyLoop, from_: From, value: Any) -> Any:
     """Return a reply for a caller. Sending it to another node makes a copy anyway."""
-    return copied(value, loop.child[0].__module__) if loop.proc.node.is_here(from_.pid) else value
+    module = loop.child[0].__module__
+    is_constant = value is not loop.state and is_named_instance(value, module)
+    return value if is_constant or not loop.proc.node.is_here(from_.pid) else copied(value, module)

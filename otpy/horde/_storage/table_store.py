@@ -43,6 +43,7 @@ class TableStore(Store):
         self.names = names
         self.own_identity = identity
         self.identity = identity  # that of the row, which may have another name of the class
+        self.row_id = ""  # made from that when it is first needed
         self.unused: tuple[bytes, ...] = ()  # further rows of the key, under yet other names
         self.vacant: tuple[bytes, ...] = ()  # further identities that its first row may get
         self.tag = ""  # the tag of this process's attempts on the known version
@@ -98,18 +99,21 @@ class TableStore(Store):
 
     def is_outdated(self) -> bool:
         """Return whether another process has changed the row. Raises ``StoreError``."""
-        has_row = self.known.version is not None
-        identities = self.identity, *(() if has_row else self.vacant)
-        tags = self.checks.tags([*map(self.queue.table._id, identities)])
+        if self.known.version is not None:
+            return self._is_foreign(self.checks.tags([self._row_id()])[0])
+        tags = self.checks.tags([*map(self.queue.table._id, (self.identity, *self.vacant))])
         return self._is_foreign(next((tag for tag in tags if tag is not None), None))
 
     def check_with_ids(self, ids: list[str]) -> tuple[bool, list[str]]:
         """Return whether the existing row is outdated, and the ids that the archive lacks."""
-        table = self.queue.table
-        receipts = archive.row_ids(table, self.identity, ids)
-        own, *tags = self.checks.tags([table._id(self.identity), *receipts])
+        receipts = archive.row_ids(self.queue.table, self.identity, ids)
+        own, *tags = self.checks.tags([self._row_id(), *receipts])
         missing = [id_ for id_, tag in zip(ids, tags, strict=True) if tag is None]
         return self._is_foreign(own), missing
+
+    def _row_id(self) -> str:
+        self.row_id = self.row_id or self.queue.table._id(self.identity)
+        return self.row_id
 
     def _is_foreign(self, tag: str | None) -> bool:
         return tag not in (self.known.version, *self.known.attempts)
@@ -168,6 +172,7 @@ class TableStore(Store):
             missing = [x for x, row in zip(identities, found, strict=True) if row is None]
             self.vacant = tuple(missing[1:])
         self.identity = next(iter(rows), self.own_identity)
+        self.row_id = ""
         self.unused = tuple(rows)[1:]
         row = rows.get(self.identity)
         if isinstance(row, StoreError):
