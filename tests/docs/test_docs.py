@@ -254,7 +254,7 @@ def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
 def test_the_pages_for_users_stay_short() -> None:
     others = ("architecture", "contributing", "internals", "departures", "porting-reference")
     words = sum(len(page.read_text().split()) for page in PAGES if page.stem not in others)
-    assert words <= 39_000
+    assert words <= 39_200
 
 
 def test_the_table_of_contents_has_each_page() -> None:

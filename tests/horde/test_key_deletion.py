@@ -6,6 +6,7 @@ from otpy import IGNORE, GenServer, Ok, Reply, Stop, aio, horde, process, self_p
 from tests.horde.key_shop import NODES, A, B, C, errors
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL, stored
+from tests.horde.stored_shop import batches as batches
 
 DAY = 86_400
 DELETED = ("shutdown", "deleted")
@@ -181,7 +182,10 @@ def test_a_key_that_was_deleted_just_before_the_loss_of_its_node_is_not_recovere
 
 
 @pytest.mark.parametrize("cls", [Session, WithEntry])
-def test_the_alarm_of_init_does_not_bring_back_a_key_that_was_deleted_in_a_split(shop, cls):
+def test_the_alarm_of_init_does_not_bring_back_a_key_that_was_deleted_in_a_split(
+    shop, batches, cls
+):
+    """With a slow first save, the others learn of the key before it has a row."""
     s = shop(cls, store=URL)
     home, *others = s.places()
     s.sim.let_pass(0.02)
