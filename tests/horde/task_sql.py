@@ -8,6 +8,7 @@ from otpy.horde._key_values import identity
 from otpy.horde._storage import archive, task_rows
 from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.archive import HOLD_TIME, RETENTION, Hold
+from otpy.horde._storage.browsing import first_rows
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.table import LAST_TIME, Row, Write
 
@@ -47,7 +48,7 @@ def receipts_belong_to_one_key_and_are_no_keys(table):
         {"a": DONE, "A": HELD, "b": None},
         {"a": None},
     ]
-    assert table.due(LAST_TIME, None, 10) == table.samples() == []
+    assert table.due(LAST_TIME, None, 10) == first_rows(table) == []
 
 
 def a_receipt_gains_its_reply_and_never_loses_it(table):

@@ -186,7 +186,7 @@ def test_the_pages_of_tasks_have_each_key_with_tasks_once(db, table):
     table.write([with_task(key, None if key < 30 else 4e9 + key % 3 / 7) for key in range(70)])
     table.write([put(key, alarm=3e9) for key in range(100, 130)])
     db.table("others").write([with_task(200, None), with_task(201, 4e9)])
-    archive.add(table, of(1), {"id": Receipt(4e9, b"", None)})
+    archive.add(table, [(of(1), {"id": Receipt(4e9, b"", None)})])
     for troubled, keys in ((True, range(30)), (False, range(30, 70))):
         assert sorted(key for page in task_pages(table, troubled) for key in page) == [*keys]
     assert len(browsing.first_rows(table)) == 1

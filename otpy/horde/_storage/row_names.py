@@ -260,7 +260,8 @@ class RowNames:
             return page
         groups = {one: self.identities(cls, renamed(one, own)) for one in page}
         identities = [one for group in groups.values() for one in group]
-        tags = dict(zip(identities, table.tags([[one] for one in identities]), strict=True))
+        (found,) = table.tags([[*map(table._id, identities)]])
+        tags = dict(zip(identities, found, strict=True))
         return [one for one in page if self._owned(cls, groups[one], tags)[:1] == [one]]
 
     def _remember_cursor(self, identity: bytes, name: str) -> None:
