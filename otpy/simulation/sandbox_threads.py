@@ -151,6 +151,10 @@ class SimulatedRLock(_Lock):
 
     # Methods that ``threading.Condition`` calls.
 
+    def locked(self) -> bool:
+        """Return whether anybody holds the lock."""
+        return self._block.locked()
+
     def _is_owned(self) -> bool:
         return self._owner is not None and self._owner == _me()
 
