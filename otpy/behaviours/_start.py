@@ -126,7 +126,7 @@ def _attach_and_hold_exit(me: Process, loop: BehaviourLoop, proc: Process) -> No
     loop.attach(proc)
     with me.owned:
         # A process whose name was taken has left an entry, but has never been linked.
-        held = {pid: x for pid, x in (me.start_exits or {}).items() if pid in (me.links or ())}
+        held = dict(x for x in (me.start_exits or {}).items() if x[0] in (me.links or ()))
         me.start_exits = {**held, proc.pid: None}
 
 

@@ -10,6 +10,7 @@ import logging
 import pkgutil
 import re
 import sys
+import tempfile
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing, suppress
@@ -167,6 +168,32 @@ class Saved(Server):
 
     def save_state(self, key, state, version):
         return True
+
+
+@horde.task_options(retry=lambda _: not ends())
+def saved_task():
+    ends()
+
+
+class WithTask(GenServer):
+    @gen_server.request
+    def begin(self, state):
+        horde.after_save(ends)
+        horde.start_task(saved_task, then=WithTask.done)
+
+    @gen_server.request
+    def done(self, state):
+        ends()
+
+
+def of_saved_task() -> list[bool]:
+    ANSWERS.clear()
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        server = horde.dynamic_supervisor.start_link(name="tasks", store=f"sqlite:///{folder}/db")
+        horde.call("tasks", (WithTask, None), WithTask.begin())
+        eventually(lambda: len(ANSWERS) >= 4)
+        gen_server.stop(server)
+    return list(ANSWERS)
 
 
 def of_key() -> list[bool]:
@@ -386,6 +413,7 @@ PLACES: dict[str, Callable[[], Any]] = {
     ),
     "a dynamic supervisor": lambda: of_class(otpy.DynamicSupervisor, dynamic_supervisor.init),
     "a consumer supervisor": of_consumer_supervisor,
+    "a saved task": of_saved_task,
     "a Raft machine": of_raft,
     "a timer's function": lambda: answers(lambda: timer.apply_after(0, ends)),
     "a dispatch of a registry": in_task(of_registry),
@@ -470,6 +498,7 @@ OWN_WORK = {
     *("observer.tracing.Trace.__init__", "ra._health.check", "ra._peers.connect"),
     *("ra._system.SystemState.join", "ra._system.SystemState.start"),
     "ra._system.System.handle_info",
+    "horde._hosting.waker.Waker._expire_receipts",
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
     *("horde._hosting.waker.Waker.start", "horde._storage.queue.TableQueue._employ"),
     *("horde._hosting.gateway.Gateway.handle_call", "horde._children.moves.Moves._child_ended"),
@@ -487,6 +516,8 @@ POOL_WORK = {
     ),
     *("testing.case.Case.start_supervised", "testing.case.Case.stop_supervised"),
 }
+# The functions that start only a task on the event loop, which is cancelled instead.
+LOOP_WORK = {"horde._tasks.attempts._work"}
 
 
 def callers(tree: ast.AST, name: str) -> Iterator[str]:
@@ -541,8 +572,8 @@ def test_each_behaviour_kind_of_process_and_starter_has_a_place(node: Node, monk
         return known - {started_by.get(proc) for proc in list(RAN)}
 
     with suppress(AssertionError):  # the assertion below shows the difference
-        eventually(lambda: without_a_place() <= OWN_WORK | POOL_WORK)
-    assert without_a_place() == OWN_WORK | POOL_WORK
+        eventually(lambda: without_a_place() <= OWN_WORK | POOL_WORK | LOOP_WORK)
+    assert without_a_place() == OWN_WORK | POOL_WORK | LOOP_WORK
     public = {getattr(otpy, name) for name in otpy.__all__ if name[0].isupper()}
     wanted = {one for one in subclasses(CallbackModule) if one in public and "init" in vars(one)}
     wanted -= {otpy.Cron, otpy.TaskSupervisor}  # their ``init`` is not for users to override

@@ -39,7 +39,7 @@ class UnfinishedCasts:
         self.busy = [loop for loop in saved_loops(node) if _has_cast(loop)]
         targets = node.own(Targets)
         with targets.lock:
-            backlogs = [one for one in targets.backlogs.values() if one.length]
+            backlogs = list(one for one in targets.backlogs.values() if one.length)
         self.backlogs: list[Backlog] = [x for x in backlogs if is_wanted(x.key[0], x.child)]
         self._is_outdated = before != _casts_taken(node)
 

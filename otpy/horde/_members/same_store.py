@@ -131,7 +131,7 @@ class StoreReplica(HordeReplica):
         me = self.me
         with me.owned:
             monitors = me.monitored_by or {}
-            refs = [ref for ref, (holder, _) in monitors.items() if holder == pid]
+            refs = list(ref for ref, (holder, _) in monitors.items() if holder == pid)
             for ref in refs:
                 del monitors[ref]
         for ref in refs:  # nothing else makes a server of otpy 0.4 give up a member

@@ -239,7 +239,7 @@ class Targets:
             if not barred:
                 del self.barred[horde]
                 return
-            for key in [key for key, pid in self.known.items() if pid.node in barred]:
+            for key in list(key for key, pid in self.known.items() if pid.node in barred):
                 del self.known[key]
         if foreign and self.routes:
             node.delivery.put_message(ROUTER, ("$foreign", horde, {one.node for one in foreign}))

@@ -111,12 +111,13 @@ class Runner:
     def _count_orphans(self, name: str) -> int:
         """Return how many threads a function has kept. They do not hold up other functions."""
         with self.lock:
-            self.orphans = {pid: x for pid, x in self.orphans.items() if pid in self.node.orphans}
+            self.orphans = dict(x for x in self.orphans.items() if x[0] in self.node.orphans)
             return [*self.orphans.values()].count(name)
 
     def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
+        orphans = {pid: run.tasks[0].name for pid in run.pids if pid in self.node.orphans}
         with self.lock:
-            self.orphans |= {pid: run.tasks[0].name for pid in run.pids if pid in self.node.orphans}
+            self.orphans |= orphans
         run.outcomes = outcomes
         self._free(run)
         run.owner.notify()
@@ -130,7 +131,7 @@ class Runner:
     def _offer_room(self, pool: Pool) -> None:
         with self.lock:
             count = min(len(pool.waiting), pool.size - len(pool.runs))
-            owners = [pool.waiting.popitem(last=False)[0] for _ in range(count)]
+            owners = list(pool.waiting.popitem(last=False)[0] for _ in range(count))
         for owner in owners:
             owner.notify()
 
