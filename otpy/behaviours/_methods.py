@@ -17,6 +17,7 @@ from otpy.runtime._mistakes import warn_once
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.handover import Failure, Unhandled
+from otpy.terms.names import FORMER_NAMES
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
@@ -220,6 +221,9 @@ def methods_of(cls: type) -> Methods:
     for name in found:
         if name in KEY_CALLBACKS or any(name in vars(base) for base in own):
             raise BadArgument(f"class {cls.__name__}: otpy uses {name}, so it cannot be a request")
+    for method in [*found.values()]:
+        for former in getattr(method.function, FORMER_NAMES, ()):
+            found.setdefault(former.replace(":", ".").rpartition(".")[2], method)
     return found
 
 

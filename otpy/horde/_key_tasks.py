@@ -32,7 +32,7 @@ from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, TooManyTasks
 from otpy.terms.plain import sendable
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, type_of
+from otpy.terms.values import CalledForEffect, Seconds, in_seconds, type_of
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -74,7 +74,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     its first argument that a ``partial`` has not bound. Either is handled exactly once. Without
     ``on_error`` a failed task is kept, and is the problem ``horde_tasks``. So is a task whose
     method has crashed 10 times. If a result cannot be stored, the task runs again after each such
-    crash. A task also fails if 10 attempts in a row end with their node.
+    crash. An attribute that cannot be stored, such as the response of an HTTP error, is missing if
+    the key restarts just then. A task also fails if 10 attempts in a row end with their node.
 
     A request to this key in place of the function, such as ``Order.expire()``, makes a timer.
 
@@ -199,7 +200,9 @@ def task_id() -> str:
     return id_
 
 
-def after_save(function: Callable[P, object], *args: P.args, **keywords: P.kwargs) -> None:
+def after_save(
+    function: CalledForEffect[Callable[P, object]], *args: P.args, **keywords: P.kwargs
+) -> None:
     """Call a function once the changes of the current callback are saved, and not if they are lost.
 
     It runs at most once, in the process of the key and before the reply, so it should be quick, as

@@ -17,6 +17,7 @@ from otpy.terms.released_names import stable_module
 from otpy.terms.texts import shown
 from otpy.terms.values import await_hint, is_tuple, is_whole
 
+FORMER_NAMES = "__otpy_former_names__"  # the attribute that ``formerly`` sets
 MAX_NAME = 255  # characters
 EXPECTED = "a str of 1 to 255 characters or a module-level class"
 NODE_EXPECTED = "'name@host', 3 to 255 printable characters without a space"

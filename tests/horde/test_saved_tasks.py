@@ -15,7 +15,18 @@ from tenacity import (
     wait_fixed,
 )
 
-from otpy import BadArgument, MaybeHandled, Ok, Stop, aio, horde, process, supervisor
+from otpy import (
+    BadArgument,
+    MaybeHandled,
+    Ok,
+    Stop,
+    aio,
+    formerly,
+    gen_server,
+    horde,
+    process,
+    supervisor,
+)
 from otpy.distribution.codec import encode_stored
 from otpy.horde._hosting.horde import Hordes
 from otpy.runtime._current import current
@@ -36,6 +47,10 @@ async def work_async(value, seconds):
     return value
 
 
+async def forgets_await(value, seconds):
+    return work_async(value, seconds)
+
+
 def plainly(function):
     @functools.wraps(function)
     def wrapper(*args):
@@ -50,7 +65,7 @@ async def work_decorated(value, seconds):
 
 
 @every_kind
-@pytest.mark.parametrize("function", [work, work_async, work_decorated])
+@pytest.mark.parametrize("function", [work, work_async, work_decorated, forgets_await])
 def test_a_task_runs_beside_its_key_and_leaves_a_plain_row(workshop, caplog, cls, function):
     s = workshop(cls, idle_timeout=1)
     id_ = s.start(function, "paid", 4, then=cls.note)
@@ -489,3 +504,36 @@ def test_a_function_whose_killed_attempts_keep_their_threads_waits(workshop, nod
     finally:
         unblock.set()
     assert events.get(timeout=30) == "blocks"
+
+
+@horde.task_options(stop=stop_after_attempt(1))
+def is_refused():
+    error = OSError("payment required")
+    error.response = threading.Event()
+    raise error
+
+
+class Inspecting(Worker):
+    @gen_server.request
+    def refused(self, notes, error):
+        notes.append(error.response.is_set())
+
+
+def test_an_error_arrives_with_attributes_that_cannot_be_stored(workshop):
+    s = workshop(Inspecting)
+    s.start(is_refused, on_error=Inspecting.refused)
+    assert s.after(1) == [False]
+
+
+class Renamed(Worker):
+    @formerly("refused")
+    @gen_server.request
+    def declined(self, notes, error):
+        notes.append(error)
+
+
+def test_a_timer_reaches_a_renamed_method(workshop, monkeypatch):
+    s = workshop(Inspecting)
+    s.start(Inspecting.refused("late"), after=1)
+    monkeypatch.setattr(Inspecting, "_otpy_methods", Renamed._otpy_methods)
+    assert s.after(2) == ["late"]

@@ -4,12 +4,13 @@ import enum
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from otpy.behaviours._methods import RequestMethod
 from otpy.distribution.codec import SIMPLE, layouts, matching, packing
 from otpy.distribution.codec.layouts import CHANGES, Changes, Conversion, new_layout
 from otpy.distribution.codec.naming import add_former_names, module_name
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import is_list, is_tuple
+from otpy.terms.values import is_list, is_tuple, type_of
 
 T = TypeVar("T", bound=Callable[..., Any])
 V = TypeVar("V")
@@ -35,7 +36,8 @@ def formerly(
             cents: int
 
     ``name`` is the former ``module:Class``, or only ``Class`` if the module is the same. Several
-    names are given in a list, the oldest first. Any class or function may have a former name.
+    names are given in a list, the oldest first. Any class or function may have a former name. So
+    may a request method, whose server then also takes requests under that name.
 
     ``fields`` gives the former name, or names, of each renamed field.
 
@@ -78,7 +80,8 @@ def formerly(
             _check(target, changes)
             setattr(target, CHANGES, changes)
         if names:
-            add_former_names(target, [_qualified(one, target) for one in reversed(names)])
+            named = vars(target)["function"] if type_of(target) is RequestMethod else target
+            add_former_names(named, [_qualified(one, named) for one in reversed(names)])
         return target
 
     return declare

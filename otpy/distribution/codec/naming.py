@@ -9,11 +9,10 @@ import types
 from typing import Any
 
 from otpy.distribution.codec.format import NEWER, DecodeError, Unfit
-from otpy.terms.names import module_of_program
+from otpy.terms.names import FORMER_NAMES, module_of_program
 from otpy.terms.released_names import PRESENT, current_name, released_name, stable_module
 from otpy.terms.texts import shown
 
-FORMER_NAMES = "__otpy_former_names__"  # the attribute that ``formerly`` sets
 _FUNCTIONS = (type, types.FunctionType, types.BuiltinFunctionType)
 _renamed: dict[str, tuple[str, str]] = {}  # by former name: module and qualname of today
 

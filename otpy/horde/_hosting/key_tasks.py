@@ -6,6 +6,7 @@ from math import inf
 from typing import Any
 
 from otpy.distribution.codec import DecodeError, decode_exact
+from otpy.distribution.codec._copying import copied
 from otpy.horde._hosting.loop import Step
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.saving import LOG
@@ -178,8 +179,8 @@ class KeyTasks:
 
     def _outcome(self, task: Task, is_success: bool, data: bytes) -> Any:
         ended = self.schedule.results.get(task.id)
-        if not data and ended is not None and ended.is_success == is_success:
-            return ended.value
+        if ended is not None and ended.is_success == is_success and data in (b"", ended.data):
+            return copied(ended.value, self.loop.child[0].__module__)
         try:
             return decode_exact(data)
         except DecodeError:

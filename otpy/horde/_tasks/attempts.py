@@ -105,6 +105,9 @@ def _work(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
 async def _work_async(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
     TASK_ID.set(id_)
     try:
-        ends.append((await function(), None))
+        result = await function()
+        while is_coroutine(result):  # a forgotten ``await`` must not count as a success
+            result = await result
+        ends.append((result, None))
     except Exception as error:  # noqa: BLE001 - the policies decide
         ends.append((None, error))

@@ -72,7 +72,9 @@ def request_with(cls: Server, saved: bytes, outcome: Any) -> MethodCall:
     parts: tuple[MethodCall, str | None] = decode_exact(saved)
     request, parameter = parts
     if (why := why_unknown(cls, request)) is not None:
-        raise DecodeError(why)
+        raise DecodeError(
+            f"{why}; declare a renamed method with @formerly, and keep its parameters"
+        )
     if parameter is None:
         return request
     return replace(request, arguments={**request.arguments, parameter: outcome})

@@ -125,4 +125,7 @@ def _why(refused: set[str], found: list[str]) -> str:
         return f"{', '.join(sorted(refused))}: {WRONG_COOKIE}"
     if found:
         return f"no answer from {', '.join(found)}"
-    return "no node of this user runs on this machine; for others give --node app@HOST:PORT"
+    return (
+        "no node of this user runs on this machine; for others give --node app@HOST:PORT. A web "
+        'application is a node only with node="web"'
+    )

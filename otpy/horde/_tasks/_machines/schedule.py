@@ -77,7 +77,7 @@ class Schedule:
         self.draw = draw
         self.running: set[str] = set()  # from the start of the attempt's save
         self.delivering: set[str] = set()
-        self.results: dict[str, Ended] = {}  # outcomes that could not be saved
+        self.results: dict[str, Ended] = {}  # the values themselves, which may not be storable
         self.lacks_room: set[str] = set()  # due tasks that wait for others of the node
 
     def _change(self, task: Task, **changes: Any) -> None:
@@ -238,7 +238,7 @@ class Schedule:
             task = replace(task, outcome=(True, data) if data else None, on_error=None)
         else:
             task = _given_up(replace(task, failures=task.failures + 1), data)
-        if task.at is not None and not data:
+        if task.at is not None:
             self.results[task.id] = ended
         self._change(task)
 
