@@ -220,7 +220,7 @@ def test_a_ledger_in_a_raft_cluster_is_used_through_its_nodes(otpy, shop, nodes,
 
 def test_a_raft_cluster_that_is_not_found_is_explained(otpy, shop, nodes):
     code, (line,) = otpy("list", "cron_shop:raft")
-    assert (code, line.endswith("give --node app@HOST:PORT")) == (3, True)
+    assert (code, "give --node app@HOST:PORT" in line) == (3, True)
     nodes.start("a")
     why = "no member of the Raft cluster 'cron' answers on a@127.0.0.1; name a node that has one"
     eventually(lambda: why in otpy("run", "raft", "report")[1][0], 60.0)

@@ -96,6 +96,7 @@ class Code(Logging, green=True):
 
     @gen_server.request
     def issue(self, log):
+        log.append(("issued", self.key))
         horde.start_task(Code.expire(), after=0.5)
         return self.key
 

@@ -54,11 +54,12 @@ FAULTS = (kill_in_outage, kill, outage, deploy, restart_all)
 
 
 def finished_logs(d):
-    """Wait until no row has a task and all codes are gone; return the logs by key."""
+    """Wait until no row has a task and all issued codes are gone; return the logs by key."""
 
     def logs():
         rows = d.call("a", task_shop.rows, timeout=PATIENT)
-        assert not {key: tasks for key, (_, tasks) in rows.items() if tasks or key[0] == "Code"}
+        assert not {key: tasks for key, (_, tasks) in rows.items() if tasks}
+        assert not [key for key, (log, _) in rows.items() if key[0] == "Code" and log]
         return {key: log for key, (log, _) in rows.items()}
 
     return eventually(logs, PATIENT)
@@ -83,6 +84,12 @@ def audit(logs, *drills):
     charges = {(one.key, one.details["id"]) for d in drills for one in d.records("charged")}
     assert sorted(number for number, _ in charges) == sorted(done["paid"])
     assert done["placed"] == done["reserved"] == done["paid"]
+
+    # A new key saves its first state before a call with an id. If the caller is killed before it
+    # can repeat a failed call, that row stays. But a code that has expired must not come back.
+    blank = {number for cls, number in logs if cls == "Code"}
+    print(f"{len(blank)} codes were created but never issued")
+    assert blank.isdisjoint(done["expired"])
 
     assert done["question"] == done["answer"]
     heard = [one.details["line"] for d in drills for one in d.records("heard")]
