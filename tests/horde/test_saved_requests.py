@@ -126,6 +126,30 @@ def test_a_receipt_lasts_as_long_as_its_sender_is_down_and_outlives_its_key(work
         assert archived(s) == count
 
 
+class Large(Worker):
+    def hand_off(self, notes):
+        process.sleep(0.2)  # as for a large state, and so also after a repeated request
+        return notes
+
+
+@pytest.mark.second_tier
+def test_the_repeats_of_many_senders_do_not_swamp_a_slow_receiver(workshop, caplog):
+    s = workshop(hosts="a")
+
+    def send(number, _):
+        horde.tell("carts", (Large, "bob"), Large.note(number))
+
+    senders = range(400)
+    for number in senders:
+        s.begin(A, running(partial(send, number)), number)
+    s.sim.let_pass(1)
+    tell(s, "x", to="cay")
+    assert s.after(1, "cay") == ["x"]
+    assert sorted(s.after(100, "bob")) == [*senders]
+    assert [number for number in senders if s.tasks(number)] == []
+    assert "timeout" not in caplog.text
+
+
 def test_two_keys_that_delete_themselves_do_not_wait_for_each_other_forever(workshop, batches):
     s = workshop(hosts="a")
 

@@ -21,6 +21,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
 MAX_TELLING = 1_000  # runs that send requests; slow functions do not hold these up
+# With a longer queue at the receiver, all attempts could time out and refill it with their repeats.
+MAX_TO_ONE_KEY = 100  # requests under way at which further runs wait
 UNCLAIMED_TICKS = 30  # seconds for which a run outlives the process of its key
 TOO_MANY_ORPHANS = (
     "too many killed attempts of its function still block their threads; give its blocking calls "
@@ -56,6 +58,19 @@ class Pool:
         self.runs: set[Run] = set()
         self.waiting: OrderedDict[Owner, None] = OrderedDict()
 
+    @property
+    def room(self) -> int:
+        """How many more runs may begin, at most."""
+        return self.size - len(self.runs)
+
+
+class ReceiverPool(Pool):
+    """The runs that send requests to one key. Its size counts the requests."""
+
+    @property
+    def room(self) -> int:
+        return self.size - sum(len(run.tasks) for run in self.runs)
+
 
 class Runner:
     """The runner of one horde. Any process of the node may call the methods."""
@@ -66,21 +81,30 @@ class Runner:
         self.lock = threading.RLock()
         self.functions = Pool(max_functions)
         self.requests = Pool(MAX_TELLING)
+        self.receivers: dict[bytes, Pool] = {}
         self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
         self.watches_server = False
         self.orphans: dict[Pid, str] = {}  # killed attempts whose threads go on, with their names
 
-    def _pool(self, run: Run) -> Pool:
-        return self.functions if run.tasks[0].receiver is None else self.requests
+    def _pools(self, run: Run) -> tuple[Pool, ...]:
+        """Return the pools in which a run needs room. The caller has the lock."""
+        receiver = run.tasks[0].receiver
+        if receiver is None:
+            return (self.functions,)
+        if receiver not in self.receivers:
+            self.receivers[receiver] = ReceiverPool(MAX_TO_ONE_KEY)
+        return self.receivers[receiver], self.requests
 
     def reserve(self, run: Run) -> bool:
         """Make room for a run, or return False and notify its owner when there may be room."""
-        pool = self._pool(run)
         with self.lock:
-            if len(pool.runs) >= pool.size:
-                pool.waiting[run.owner] = None
-                return False
-            pool.runs.add(run)
+            pools = self._pools(run)
+            for pool in pools:
+                if pool.room <= 0:
+                    pool.waiting[run.owner] = None
+                    return False
+            for pool in pools:
+                pool.runs.add(run)
             self.runs[run.tasks[0].id] = run
         return True
 
@@ -123,14 +147,16 @@ class Runner:
         run.owner.notify()
 
     def _free(self, run: Run) -> None:
-        pool = self._pool(run)
         with self.lock:
-            pool.runs.discard(run)
-        self._offer_room(pool)
+            pools = self._pools(run)
+            for pool in pools:
+                pool.runs.discard(run)
+        for pool in pools:
+            self._offer_room(pool)
 
     def _offer_room(self, pool: Pool) -> None:
         with self.lock:
-            count = min(len(pool.waiting), pool.size - len(pool.runs))
+            count = min(len(pool.waiting), pool.room)
             owners = list(pool.waiting.popitem(last=False)[0] for _ in range(count))
         for owner in owners:
             owner.notify()
@@ -169,8 +195,13 @@ class Runner:
                     self.drop(run)
             elif run.pids and run.pids[0] not in self.node.procs and run.outcomes is None:
                 self._kill(run)
-        self._offer_room(self.functions)
-        self._offer_room(self.requests)
+        with self.lock:
+            for receiver, pool in [*self.receivers.items()]:
+                if not (pool.runs or pool.waiting):
+                    del self.receivers[receiver]
+            pools = [self.functions, self.requests, *self.receivers.values()]
+        for pool in pools:
+            self._offer_room(pool)
 
     def _end_with_server(self) -> None:
         process.monitor(self.server)
