@@ -315,19 +315,24 @@ class AsyncExcInterrupter:
     def interrupt(self, turn: int, package: str, reason: Any) -> bool:
         """See ``Interrupter``."""
         frames = frames_of(self.target.thread)
-        if not frames or not _stands_safe(frames):
+        if not frames:
+            return False
+        at = frames[0].f_lasti  # read only once, because the thread may move during the checks
+        if not _stands_safe(frames, at):
             return False
         if not is_own(frames[0], own_package(frames, package)) or not may_end(frames):
             return False
-        return self._set_if_still(turn, frames[0], exit_class(reason))
+        return self._set_if_still(turn, frames[0], at, exit_class(reason))
 
-    def _set_if_still(self, turn: int, frame: FrameType, error: type[Interruption]) -> bool:
+    def _set_if_still(
+        self, turn: int, frame: FrameType, at: int, error: type[Interruption]
+    ) -> bool:
         """Set ``error`` if the thread is still at the same instruction, in a single C call.
 
         No bytecode runs within ``next``, so this thread keeps the GIL and the other cannot move.
         """
         ident = self.target.thread.ident  # type: ignore[union-attr]  # it has frames
-        wanted = {(turn, frame, frame.f_lasti): (ident, id(error))}
+        wanted = {(turn, frame, at): (ident, id(error))}
         # The young garbage is collected first (`() * n` is `()`), because a finalizer that ran
         # later could release the GIL.
         collected = map(mul, repeat(()), map(gc.collect, repeat(0)))
@@ -345,20 +350,19 @@ class AsyncExcInterrupter:
         """Do nothing, because an exception that was set has been raised already."""
 
 
-def _stands_safe(frames: list[FrameType]) -> bool:
+def _stands_safe(frames: list[FrameType], at: int) -> bool:
     """Return whether the thread waits for the GIL and will then check for exceptions at once.
 
     At a backward jump and at a function's beginning, only that check can release the GIL.
     """
     top = frames[0]
-    if _is_beginning(top):
+    if _is_beginning(top, at):
         return not _spared(frames)
-    return top.f_lasti >= 0 and top.f_code.co_code[top.f_lasti] in BACKWARD_JUMPS
+    return at >= 0 and top.f_code.co_code[at] in BACKWARD_JUMPS
 
 
-def _is_beginning(frame: FrameType) -> bool:
+def _is_beginning(frame: FrameType, at: int) -> bool:
     """Return whether a function is at its beginning; a generator that resumes is not."""
-    at = frame.f_lasti
     return at >= 0 and tuple(frame.f_code.co_code[at : at + 2]) == (_RESUME, 0)
 
 
@@ -543,7 +547,7 @@ else:
         def install(self, frame: FrameType) -> None:
             sys.settrace(self._begun)
             self.watch(list(outwards(frame)))
-            if _is_beginning(frame):  # this hook cannot raise, so the next event does
+            if _is_beginning(frame, frame.f_lasti):  # this hook cannot raise, but the next one can
                 frame.f_trace = self._first_step
 
         def _first_step(self, frame: FrameType, event: str, _: object) -> None:
@@ -553,7 +557,7 @@ else:
         def _begun(self, frame: FrameType, event: str, _: object) -> None:
             if self.pending.is_cancelled:
                 sys.settrace(None)
-            elif _is_beginning(frame):
+            elif _is_beginning(frame, frame.f_lasti):
                 self.pending.function_begins(frame)
 
         def _reached(self, places: frozenset[int], frame: FrameType, event: str, _: object) -> None:

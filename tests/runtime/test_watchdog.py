@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -401,6 +402,37 @@ def test_an_interruption_that_comes_late_hits_nobody_else() -> None:
     assert reasons["normal"] == 3000 - reasons[ENDED] >= 100
     if sys.version_info < (3, 12):  # what has been set there has come up, and nowhere else
         assert reasons[ENDED] == striker.hits
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 12), reason="the thread itself raises the exception")
+def test_a_thread_that_has_left_its_safe_place_is_not_interrupted(monkeypatch) -> None:
+    is_spinning = True
+    has_left = threading.Lock()
+    gate = threading.Lock()
+    has_left.acquire()
+    gate.acquire()
+
+    def work() -> None:
+        while is_spinning:
+            pass
+        has_left.release()
+        gate.acquire()
+
+    def move_on(frames: Any) -> bool:
+        nonlocal is_spinning
+        is_spinning = False
+        return has_left.acquire()
+
+    thread = threading.Thread(target=work)
+    way = interrupter(SimpleNamespace(thread=thread, turn=0))
+    monkeypatch.setattr("otpy.runtime.interrupt.may_end", move_on)
+    thread.start()
+    try:
+        while is_spinning:
+            assert not way.interrupt(0, "tests", ENDED)
+    finally:
+        gate.release()
+        thread.join()
 
 
 class SlowHandler(logging.Handler):
