@@ -4,6 +4,7 @@ import gc
 import logging
 import os
 import signal
+import sys
 from functools import cache
 
 import pytest
@@ -73,6 +74,8 @@ def pytest_runtest_setup(item):
     change(is_no_warning_of_a_held_scheduler)
     if "OTPY_LONG" not in os.environ and item.get_closest_marker("long"):
         pytest.skip("it takes long: tox -e search")
+    if sys.platform != "linux" and item.get_closest_marker("linux"):
+        pytest.skip("it needs Linux")
 
 
 @pytest.hookimpl(wrapper=True)
