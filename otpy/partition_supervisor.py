@@ -16,6 +16,7 @@ from typing import Any, Required, TypedDict, cast
 from msgspec.structs import replace
 
 from otpy import gen_server, process, supervisor
+from otpy._system.kernel import usable_cpus
 from otpy.behaviours._callback_module import SupervisorClass
 from otpy.behaviours._children import ChildCount, ChildInfo, accepted, ask
 from otpy.behaviours._internal_server import as_request
@@ -24,7 +25,6 @@ from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_not_elected,
 from otpy.behaviours.child_spec import child_spec as checked
 from otpy.behaviours.results import Reply
 from otpy.runtime._current import current, current_for_blocking
-from otpy.runtime.arguments import usable_cpus
 from otpy.runtime.names import where
 from otpy.supervisor import Driver, Flags
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS

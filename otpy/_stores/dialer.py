@@ -10,6 +10,8 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from otpy._stores.address import Changing
 from otpy._stores.route import Host, Route, is_socket_path, route_to
+from otpy._system.polling import READABLE, new_poll
+from otpy._system.sockets import set_tcp_option, unix_socket
 from otpy.runtime import resources
 from otpy.terms.errors import StoreError, StoreRefused
 
@@ -122,7 +124,7 @@ class Dialer(Generic[A, C]):
         name, port = self.hosts[self.index]
         is_local = is_socket_path(address)
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        plain = socket.socket(socket.AF_UNIX if is_local else family)
+        plain = unix_socket() if is_local else socket.socket(family)
         try:
             self._guard = guard = plain.dup()
             resources.own(guard, partial(self._close_guarded, guard))
@@ -179,8 +181,7 @@ def _tune(plain: socket.socket) -> None:
     plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     plain.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
-        if hasattr(socket, name):
-            plain.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        set_tcp_option(plain, name, value)
 
 
 def has_ended(guard: socket.socket) -> bool:
@@ -188,10 +189,9 @@ def has_ended(guard: socket.socket) -> bool:
     if guard.fileno() < 0:
         return True
     # poll needs one system call, and epoll three, at each of which another thread takes over.
-    kind = getattr(selectors, "PollSelector", selectors.DefaultSelector)
-    with kind() as selector:
-        selector.register(guard, selectors.EVENT_READ)
-        return bool(selector.select(0.0))
+    poll = new_poll()
+    poll.register(guard.fileno(), READABLE)
+    return bool(poll.poll(0))
 
 
 def wait(descriptor: int, event: int, seconds: float) -> bool:

@@ -7,7 +7,6 @@ verbose. psycopg does not wrap the function for this, so it is called through ``
 
 import ctypes
 import functools
-import os
 import re
 import selectors
 import socket
@@ -51,7 +50,7 @@ def connect(params: Params, until: float) -> pq.abc.PGconn:
                 raise _failure(connection)
             reading = state == pq.PollingStatus.READING
             event = selectors.EVENT_READ if reading else selectors.EVENT_WRITE
-            with socket.socket(fileno=os.dup(connection.socket)) as guard:
+            with socket.socket(fileno=socket.dup(connection.socket)) as guard:
                 resources.own(guard)  # it may be another one after each step
                 if not wait(guard.fileno(), event, until - time.monotonic()):
                     raise TimeoutError("no answer in time")

@@ -7,7 +7,6 @@ No session state is used and no statement is prepared, so a pooler may give each
 another connection to the server.
 """
 
-import os
 import selectors
 import socket
 import time
@@ -69,7 +68,7 @@ class Connection(psycopg.Connection[Row]):
     def to(cls, params: Params, until: float) -> "Connection":
         """Connect to one host. Raises ``TimeoutError`` and ``psycopg.OperationalError``."""
         connection = cls(libpq.connect(params, until), tuple_row)
-        connection.guard = socket.socket(fileno=os.dup(connection.fileno()))
+        connection.guard = socket.socket(fileno=socket.dup(connection.fileno()))
         resources.own(connection.guard, connection.close)
         connection.autocommit = True
         connection.prepare_threshold = None

@@ -1,13 +1,12 @@
 """Connections to SQLite. A file may be the application's own, so its journal mode is left alone."""
 
 import os
-import re
 import sqlite3
 import time
 from abc import ABC
 from contextlib import suppress
-from pathlib import Path
 
+from otpy._system.kernel import lock_holders
 from otpy.runtime import resources
 from otpy.runtime._current import current_or_none
 from otpy.runtime.marks import may_use_files
@@ -100,11 +99,7 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
 
     def _lock_holders(self) -> list[int]:
         """Return the other programs that have locked the file, where Linux tells."""
-        found: set[int] = set()
-        for path in (self.path, f"{self.path}-shm"):
-            with suppress(OSError):
-                lock = rf"POSIX +ADVISORY +\w+ +(\d+) +\w+:\w+:{os.stat(path).st_ino} "
-                found.update(map(int, re.findall(lock, Path("/proc/locks").read_text())))
+        found = lock_holders(self.path) | lock_holders(f"{self.path}-shm")
         return sorted(found - {os.getpid()})
 
     def close(self) -> None:

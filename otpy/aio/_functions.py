@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any, NoReturn, ParamSpec, TypeVar, overload
 
 from otpy import gen_server, gen_statem, task
+from otpy._system.clocks import LONGEST_WAIT
 from otpy.aio._run import own_process, persistent_process, process, receiver
 from otpy.behaviours import _calls
 from otpy.behaviours._calls import call_exit
@@ -21,13 +22,7 @@ from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
 from otpy.process import Dest
 from otpy.runtime._default import check_node
-from otpy.runtime.arguments import (
-    LONGEST_WAIT,
-    check_function,
-    check_number,
-    check_timeout,
-    check_wanted,
-)
+from otpy.runtime.arguments import check_function, check_number, check_timeout, check_wanted
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
 from otpy.runtime.tasks import TaskProcess, await_step, run_sync

@@ -57,6 +57,7 @@ from typing import Any, Unpack
 
 from otpy import process
 from otpy import supervisor as plain
+from otpy._system.signals import existing
 from otpy.aio import _run, receive, supervisor
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._successors import Successors
@@ -345,7 +346,7 @@ def _at_stop_signals(notify: Callable[[], object]) -> Generator[None, None, None
         return handle
 
     if threading.current_thread() is threading.main_thread():  # signals are handled only there
-        for number in (signal.SIGTERM, signal.SIGINT):
+        for number in existing("SIGTERM", "SIGINT", "SIGBREAK"):
             before = signal.getsignal(number)
             if callable(before):
                 handlers[number] = (chained(before), before)

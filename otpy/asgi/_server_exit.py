@@ -17,6 +17,7 @@ import sys
 import threading
 from collections.abc import Iterator
 
+from otpy._system.signals import CAN_BLOCK, send_to_self
 from otpy.runtime._current import running_loop
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
 from otpy.runtime.logger import LOG_THREAD
@@ -47,9 +48,9 @@ class ServerExit:
                 os._exit(code)
             loop.call_soon(sys.exit, code)
             return
-        if loop is not None and on_main and servers and hasattr(signal, "pthread_sigmask"):
+        if loop is not None and on_main and servers and CAN_BLOCK:
             self._waiting = loop.create_task(self._exit_after_server(loop))
-        os.kill(os.getpid(), signal.SIGTERM)
+        send_to_self(signal.SIGTERM)
 
     def tree_stopped(self) -> None:
         """Hold back the signal that the server may raise next, because it would end the program."""

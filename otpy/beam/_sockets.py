@@ -4,12 +4,12 @@ All functions that are called for a socket, and all jobs, run on that thread. So
 against each other.
 """
 
-import select
 import socket
 import threading
 from collections.abc import Callable
 from functools import partial
 
+from otpy._system.polling import READABLE, WRITABLE
 from otpy.distribution.zeromq import Wire
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
@@ -36,7 +36,7 @@ class PlainSockets:
         A socket whose ``readable`` raises is watched no more.
         """
         self._readable[sock.fileno()] = readable
-        self._wire.poll_for(sock.fileno(), select.POLLIN, partial(self._run, sock, readable))
+        self._wire.poll_for(sock.fileno(), READABLE, partial(self._run, sock, readable))
 
     def when_writable(self, sock: socket.socket, writable: Job) -> None:
         """Call ``writable`` once, as soon as the watched socket takes bytes again."""
@@ -45,12 +45,12 @@ class PlainSockets:
             return
 
         def either() -> None:
-            self._wire.poll_for(sock.fileno(), select.POLLIN, partial(self._run, sock, readable))
+            self._wire.poll_for(sock.fileno(), READABLE, partial(self._run, sock, readable))
             self._run(sock, writable)
             if self._readable.get(sock.fileno()) is readable:
                 self._run(sock, readable)  # the event does not tell which of the two it is
 
-        self._wire.poll_for(sock.fileno(), select.POLLIN | select.POLLOUT, either)
+        self._wire.poll_for(sock.fileno(), READABLE | WRITABLE, either)
 
     def forget(self, sock: socket.socket) -> None:
         """Watch a socket no more. Its owner closes it."""

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from otpy import gen_server, global_
+from otpy._system.clocks import LONGEST_WAIT
 from otpy.cluster.options import NodeOptions
 from otpy.discovery import Opens, Strategy
 from otpy.distribution._machines.dialing import AutoConnect
@@ -20,7 +21,6 @@ from otpy.global_._lease_store import Folder, checked_folder
 from otpy.global_._server import SERVER
 from otpy.inspection import answers as _answers  # pyright: ignore[reportUnusedImport]  # noqa: F401
 from otpy.runtime._current import check_may_wait
-from otpy.runtime.arguments import LONGEST_WAIT
 from otpy.runtime.node import Node
 from otpy.runtime.scheduler import start_thread
 from otpy.terms.defaults import (

@@ -4,6 +4,7 @@ import ipaddress
 import socket
 from typing import Any
 
+from otpy._system.sockets import bind_to_group
 from otpy.distribution._machines import gossip
 from otpy.distribution._machines.dialing import Entry, check_port
 from otpy.distribution.cookie import check_strength, gossip_key, spellings
@@ -155,8 +156,7 @@ def _socket(config: Gossip) -> socket.socket:
             _multicast(made, config)
         else:
             made.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
-        # Bound to the address itself, so that it receives only datagrams sent to that address.
-        made.bind((config.address, config.port))
+        bind_to_group(made, config.address, config.port)
     except OSError as error:
         made.close()
         raise NodeError(f"{config!r} cannot be used here: {error}") from error

@@ -17,6 +17,8 @@ from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
+from otpy._system.files import remove_file, rename_to_new, when_free
+from otpy._system.users import is_open_to_others
 from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError, WeakCookie
 from otpy.terms.secrets import trimmed
@@ -149,13 +151,13 @@ def _stored(path: Path) -> bytes:
     if path.is_dir():
         raise NodeError(f"{path} is a directory; expected a file with the cookie")
     if not path.exists():
-        # Written to a draft and linked, so that two nodes starting at once read the same cookie.
+        # Written to a draft first, so that two nodes starting at once read the same cookie.
         draft = path.with_name(f"{path.name}.{secrets.token_hex(8)}")
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
             file.write(secrets.token_hex(32))
         with contextlib.suppress(FileExistsError):
-            os.link(draft, path)
-        draft.unlink()
-    if path.stat().st_mode & 0o077:
+            rename_to_new(draft, path)
+        remove_file(draft)
+    if is_open_to_others(path):
         raise NodeError(f"{path} can be read by others; chmod 600 it")
-    return path.read_bytes()
+    return when_free(path.read_bytes)

@@ -28,8 +28,12 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import asdict
 
+from otpy._system.files import remove_file, rename_to_new, replace_file
+from otpy._system.locks import is_locked
+from otpy._system.signals import process_exists
+from otpy._system.users import session_folder, user_id
 from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.file_lock import FileLock, is_locked
+from otpy.distribution.file_lock import FileLock
 from otpy.runtime.arguments import checked_path, typed_path
 from otpy.terms.errors import NodeError, NodeNameTaken
 from otpy.terms.secrets import trimmed
@@ -82,9 +86,9 @@ def _usual_paths() -> list[Path]:
     with contextlib.suppress(OSError):  # raised if no directory is writable
         places.append(_temporary())
     if not runtime and "TMPDIR" not in os.environ:  # a program with its own TMPDIR stays separate
-        session = Path(f"/run/user/{os.getuid()}")
+        session = session_folder()
         places += [session] if session.is_dir() else []
-    return [place / f"otpy-nodes-{os.getuid()}" for place in dict.fromkeys(places)]
+    return [place / f"otpy-nodes-{user_id()}" for place in dict.fromkeys(places)]
 
 
 def _temporary() -> Path:
@@ -135,7 +139,7 @@ class _EntryFile(msgspec.Struct, frozen=True):
                 return False
             except OSError:
                 pass  # locks or the file cannot be used, so only the pid is left to check
-        return _is_there(pid)
+        return process_exists(pid)
 
 
 class Directory:
@@ -155,7 +159,7 @@ class Directory:
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         made = self.path.lstat()
         # Another user may have created it in a shared /tmp, to direct nodes to a wrong address.
-        if made.st_uid != os.getuid() or not stat.S_ISDIR(made.st_mode):
+        if made.st_uid != user_id() or not stat.S_ISDIR(made.st_mode):
             raise NodeError(f"{self.path} belongs to another user; give another directory")
 
     def _file(self, name: str) -> Path:
@@ -174,15 +178,16 @@ class Directory:
         draft = _temporary_path(file)
         lock = FileLock(draft)
         try:
-            locked = entry.pid == os.getpid() and _lock(lock)
-            draft.write_text(json.dumps(asdict(entry)) + (LOCKED if locked else ""))
+            text = json.dumps(asdict(entry))
+            draft.touch(0o600)
+            draft.write_text(text + LOCKED)  # first, because a lock may keep writers out
+            if entry.pid != os.getpid() or not _lock(lock):
+                draft.write_text(text)
             try:
-                os.link(draft, file)  # unlike a rename, it fails if the file exists by now
-            except OSError:  # raised also by a file system without links
+                rename_to_new(draft, file)
+            except OSError:
                 self._check_free(entry)
-                draft.replace(file)
-            else:
-                draft.unlink()
+                replace_file(draft, file)
         except BaseException:
             draft.unlink(missing_ok=True)
             lock.leave()
@@ -206,7 +211,7 @@ class Directory:
         with self._changing:
             held = self._read(self._file(entry.name))
             if held is not None and held.entry == entry:
-                held.file.unlink(missing_ok=True)
+                remove_file(held.file)
             lock = self._own.pop(entry, None)
             if lock is not None:
                 lock.leave()
@@ -279,19 +284,8 @@ def _clear(dead: _EntryFile) -> None:
         dead.file.replace(moved)
         if moved.read_text() != dead.text:
             with contextlib.suppress(FileExistsError):
-                os.link(moved, dead.file)
-        moved.unlink()
-
-
-def _is_there(pid: int) -> bool:
-    """Return whether an OS process with that pid exists."""
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    except PermissionError:
-        pass  # it exists and belongs to another user
-    return True
+                rename_to_new(moved, dead.file)
+        remove_file(moved)
 
 
 def directory_of(environment: Mapping[str, str]) -> Path | None:

@@ -9,6 +9,9 @@ import os
 import threading
 from pathlib import Path
 
+from otpy._system.forks import register_at_fork
+from otpy._system.locks import close_locked, open_locked
+
 
 class FileLock:
     """A lock on the file that is at ``path`` when the lock is taken. It stays after a rename."""
@@ -25,25 +28,19 @@ class FileLock:
         """
         with _CHANGING:
             if self._file is None:
-                self._file = _locked(self.path)
+                self._file = open_locked(self.path)
                 if self._file is not None:
                     _TAKEN.add(self)
         return self._file is not None
 
     def leave(self) -> None:
         """Unlock the file, if it is locked."""
-        import fcntl
-
         with _CHANGING:
             file, self._file = self._file, None
             if file is None:
                 return
             _TAKEN.remove(self)
-            try:
-                # Closing is not enough if a child was just forked and has not closed its copy yet.
-                fcntl.flock(file, fcntl.LOCK_UN)
-            finally:
-                os.close(file)
+            close_locked(file)
 
     def forget(self) -> None:
         """Close the copy in a forked child. The file stays locked by the parent."""
@@ -65,39 +62,6 @@ def _forked() -> None:
     _CHANGING.release()
 
 
-if hasattr(os, "register_at_fork"):  # missing on Windows, which has no fork
-    os.register_at_fork(
-        before=_CHANGING.acquire, after_in_parent=_CHANGING.release, after_in_child=_forked
-    )
-
-
-def _locked(path: Path) -> int | None:
-    """Open and lock a file; None if it is locked already. Closing the descriptor unlocks it."""
-    # Imported here, because Windows has no fcntl.
-    import fcntl
-
-    file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        # Not lockf, whose lock is released when this OS process closes any descriptor of the file.
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        os.close(file)
-        return None
-    except BaseException:
-        os.close(file)
-        raise
-    return file
-
-
-def is_locked(path: Path) -> bool:
-    """Return whether any process, including this one, has locked the file. Raises ``OSError``."""
-    import fcntl
-
-    file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)  # shared, so that concurrent checks work
-    except BlockingIOError:
-        return True
-    finally:
-        os.close(file)
-    return False
+register_at_fork(
+    before=_CHANGING.acquire, after_in_parent=_CHANGING.release, after_in_child=_forked
+)

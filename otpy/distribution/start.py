@@ -1,7 +1,6 @@
 """Starting the mesh of a node."""
 
 import ipaddress
-import os
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -166,11 +165,6 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
         host = announced  # a node in memory has a single address
         finding, transport = NetworkFinding(options.network), options.network.transport
     else:
-        if not hasattr(os, "getuid"):
-            raise NodeError(
-                "nodes connect to others on Linux and macOS only; on Windows use Node(), whose "
-                "processes have no other nodes"
-            )
         secret = stored_cookie() if options.cookie is None else options.cookie
         check_strength(secret, host)
         finding = DiscoveryThread(options.discovery or [], secret, node.clock)

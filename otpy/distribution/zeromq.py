@@ -34,8 +34,6 @@ import errno
 import heapq
 import ipaddress
 import os
-import select
-import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -52,6 +50,8 @@ import zmq
 import zmq.backend
 from zmq.utils import z85
 
+from otpy._system.polling import READABLE, Waker, new_poll
+from otpy._system.sockets import REFUSAL_TIME
 from otpy.distribution import libzmq
 from otpy.distribution._machines.dialing import tcp
 from otpy.distribution.fragments import PIECE_BYTES
@@ -67,7 +67,6 @@ from otpy.runtime.signal_handlers import MAIN_THREAD, finish_first
 from otpy.terms.errors import AddressInUse, NodeError
 
 LOG = logger("otpy.mesh")
-ONE = (1).to_bytes(8, sys.byteorder)  # the number that a write adds to an eventfd
 # Seconds until a full connection is tried again, in case its event was missed.
 RETRY_INTERVAL = 0.01
 HANDSHAKE_RETRY_INTERVAL = 0.25  # the same for a connection whose handshake is under way
@@ -84,7 +83,6 @@ EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
 RCVMORE, NOBLOCK = int(zmq.RCVMORE), int(zmq.NOBLOCK)
 NO_FILES = (errno.EMFILE, errno.ENFILE)
 ZAP, ACCEPT_MONITOR = "inproc://zeromq.zap.01", "inproc://otpy-accept-monitor"
-REFUSAL_TIME = 1.0  # seconds in which a host refuses a connection; later it was out of reach
 LOOKUP_TIMEOUT = 0.5  # seconds until a host name is tried with IPv6; no event reports a failure
 FREE_FILES = 24  # descriptors that must be free when a node starts: libzmq aborts without them
 WATCHED = (
@@ -104,45 +102,6 @@ SHUT_OUT = (
     "without a quorum"
 )
 BUSY = "no handshake within {:g} s: the node is busy or suspended, or something else listens there"
-
-
-class Waker:
-    """A file descriptor that becomes readable when ``wakeup`` is called.
-
-    It is an eventfd, or a pipe on systems without eventfd, such as macOS.
-    """
-
-    def __init__(self) -> None:
-        if hasattr(os, "eventfd"):
-            self.fd = self._write = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        else:
-            self.fd, self._write = os.pipe()
-            os.set_blocking(self.fd, False)
-            os.set_blocking(self._write, False)
-        # Prevents a write after the close, because the OS soon reuses the descriptor's number.
-        self._closing = threading.RLock()  # reentrant, because a signal handler may wake it, too
-
-    def wakeup(self) -> None:
-        """Make the descriptor readable, from any thread."""
-        with self._closing:
-            try:
-                os.write(self._write, ONE)
-            except OSError:
-                pass  # the waker is closed, or the pipe is full and so readable anyway
-
-    def quiet(self) -> None:
-        """Make the descriptor unreadable until the next wakeup."""
-        try:
-            os.read(self.fd, 4096)
-        except BlockingIOError:
-            pass  # an earlier call has read everything
-
-    def close(self) -> None:
-        """Close the descriptor. A second call does nothing."""
-        with self._closing:
-            ends, self.fd, self._write = {self.fd, self._write}, -1, -1
-            for end in ends - {-1}:
-                os.close(end)
 
 
 class DialSettings(msgspec.Struct):
@@ -445,8 +404,7 @@ class Wire:
         self.keys: list[Callable[[], bytes]] = [lambda: secret, *others]
         self.pairs: dict[int, tuple[bytes, bytes]] = {}
         self.public = self.pair(0)[1]
-        # Not an epoll: a forked child would share it, and could remove the sockets of its parent.
-        self.events = select.poll()
+        self.events = new_poll()
         self.workers: dict[int, Callable[[], Any]] = {}  # called on an event, by descriptor
         self.links: dict[ZeroLink, None] = {}
         self.unread: list[Callable[[], Any]] = []  # readers that go on in the next turn
@@ -498,7 +456,7 @@ class Wire:
 
     def _poll(self, fd: int, read: Callable[[], Any]) -> None:
         """Call ``read`` in the next turn, and whenever the file descriptor is readable."""
-        self.poll_for(fd, select.POLLIN, read)
+        self.poll_for(fd, READABLE, read)
         self.unread.append(read)
 
     def poll_for(self, fd: int, events: int, work: Callable[[], Any]) -> None:
@@ -556,13 +514,13 @@ class Wire:
             try:
                 self.port = self._bind(host, port)
             except zmq.ZMQError as error:
-                if error.errno == errno.EADDRINUSE or not _is_name(tcp(host, port)):
+                if error.errno == zmq.EADDRINUSE or not _is_name(tcp(host, port)):
                     raise
                 self.router.ipv6 = True  # the name may have only an IPv6 address
                 self.port = self._bind(host, port)
         except zmq.ZMQError as error:
             self.close_all()
-            kind = AddressInUse if error.errno == errno.EADDRINUSE else NodeError
+            kind = AddressInUse if error.errno == zmq.EADDRINUSE else NodeError
             raise kind(f"cannot listen on {host}, port {port}: {error}") from None
         return self.port
 
@@ -861,7 +819,7 @@ def _check_files() -> None:
     opened: list[int] = []
     try:
         for _ in range(FREE_FILES):
-            opened.append(os.open(os.devnull, os.O_RDONLY | os.O_CLOEXEC))
+            opened.append(os.open(os.devnull, os.O_RDONLY))
     except OSError as error:
         raise NodeError(
             f"a node needs {FREE_FILES} files that it may open, and there are {len(opened)}: "

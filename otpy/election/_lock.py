@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from otpy import process
+from otpy._system.sockets import set_tcp_option
 from otpy.election.store import Now, Watch
 from otpy.runtime._term import Term
 from otpy.runtime.logger import logger
@@ -237,5 +238,4 @@ def _outlast_cuts(guard: socket.socket) -> None:
     """Undo the settings with which this host would give the connection up before the server."""
     if guard.family in (socket.AF_INET, socket.AF_INET6):
         guard.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 0)
-        if (user_timeout := getattr(socket, "TCP_USER_TIMEOUT", None)) is not None:
-            guard.setsockopt(socket.IPPROTO_TCP, user_timeout, 0)
+        set_tcp_option(guard, "TCP_USER_TIMEOUT", 0)

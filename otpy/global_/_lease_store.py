@@ -13,11 +13,11 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
+from otpy._system.files import remove_file, replace_file, sync_file, sync_folder
 from otpy.distribution.codec import decode, encode_key, encode_released
 from otpy.distribution.codec.format import BIG
 from otpy.distribution.file_lock import FileLock
 from otpy.global_._machines.lease_granter import Record
-from otpy.runtime._files import sync_file, sync_folder
 from otpy.runtime.arguments import checked_path
 from otpy.terms.errors import NodeError
 from otpy.terms.texts import shown
@@ -113,12 +113,12 @@ class Directory:
             file.write(data)
             file.flush()
             sync_file(file.fileno())
-        draft.replace(path)
+        replace_file(draft, path)
         sync_folder(self.path)
 
     def remove(self, name: str) -> None:
         """Remove a file if it is there. Raises ``OSError``."""
-        (self.path / name).unlink(missing_ok=True)
+        remove_file(self.path / name)
 
 
 def _make(directory: Path) -> None:

@@ -2,12 +2,12 @@
 
 from typing import Any
 
+from otpy._system.clocks import clock_seconds
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.names import names
 from otpy.inspection.rows import in_parts, living
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
-from otpy.runtime.orphans import clock_seconds
 from otpy.runtime.reports import class_of
 from otpy.runtime.vitals import Record
 from otpy.terms.plain import class_name

@@ -12,7 +12,6 @@ observer was started again, with a new token.
 import getpass
 import hmac
 import ipaddress
-import os
 import secrets
 import socket
 import time
@@ -25,6 +24,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from otpy._system.users import user_id
 from otpy.observer.headers import SAFE
 
 VALID_TIME = 30 * 86400  # seconds for which a browser may come back
@@ -113,7 +113,7 @@ def owner() -> str:
     try:
         return getpass.getuser()
     except (OSError, KeyError):  # a container may have no name for its user
-        return f"user {os.getuid()}"
+        return f"user {user_id()}"
 
 
 def is_foreign(request: Request) -> bool:

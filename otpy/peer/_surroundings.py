@@ -9,11 +9,11 @@ from importlib import import_module
 from itertools import pairwise
 from typing import Any
 
+from otpy._system.kernel import granted_cpus, kernel_file
 from otpy.behaviours.isolation import pinned
 from otpy.peer._conversation import Conversation, Result
 from otpy.peer._system import LINUX, rights
 from otpy.peer._wire import Packed, pack
-from otpy.runtime._cpus import granted_cpus, kernel_file
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from otpy.runtime._cpus import kernel_file
+from otpy._system.kernel import kernel_file
 
 if sys.platform != "win32":
     import resource

@@ -10,11 +10,11 @@ A pool is the supervisor of its workers: ``supervisor.which_children`` lists the
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._system.kernel import granted_cpus
 from otpy.behaviours._callback_module import name_of
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.gen_server import GenServer
 from otpy.pool._server import GetStatus, Options, Pool
-from otpy.runtime._cpus import granted_cpus
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument

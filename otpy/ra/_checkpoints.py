@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from otpy._system.files import remove_file, replace_file
 from otpy.ra._machines.epochs import lineage
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack, read_membership
@@ -128,7 +129,7 @@ class CheckpointFiles(Checkpoints):
         path = self._path(cluster, "new")
         try:
             path.write_bytes(data)
-            path.replace(self._path(cluster, index))
+            replace_file(path, self._path(cluster, index))
         except OSError:
             path.unlink(missing_ok=True)  # a full disk leaves a partial file
             raise
@@ -137,7 +138,7 @@ class CheckpointFiles(Checkpoints):
         return self._path(cluster, index).read_bytes()
 
     def remove(self, cluster: str, index: int) -> None:
-        self._path(cluster, index).unlink(missing_ok=True)
+        remove_file(self._path(cluster, index))
 
     def forget(self, cluster: str, most: int | None = None) -> None:
         super().forget(cluster, most)

@@ -12,6 +12,7 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 
+from otpy._system.files import BINARY, write_at
 from otpy.ra._machines.state import Stored, Write
 
 HEADER = b"otpy raft progress 1\n"
@@ -70,7 +71,7 @@ class Progress:
         self._records, self._data = {}, bytearray(HEADER)
         for one in members:
             self.put(one)
-        self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
+        self._file = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | BINARY, 0o600)
         self._changed.append(0)
         self.flush()
 
@@ -98,7 +99,7 @@ class Progress:
         if changed and self._file is not None:
             first = min(changed)
             try:
-                os.pwrite(self._file, self._data[first : max(changed) + SIZE], first)
+                write_at(self._file, self._data[first : max(changed) + SIZE], first)
             except OSError:
                 pass  # a full disk: the older records are still true
 

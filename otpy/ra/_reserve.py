@@ -3,8 +3,9 @@
 A database needs space to delete anything: it first writes down what will change.
 """
 
-import os
 from pathlib import Path
+
+from otpy._system.files import allocate, remove_file
 
 
 class Reserve:
@@ -19,10 +20,7 @@ class Reserve:
             return True
         try:
             with self.path.open("wb") as file:
-                if hasattr(os, "posix_fallocate"):
-                    os.posix_fallocate(file.fileno(), 0, self.size)
-                else:  # macOS
-                    file.write(bytes(self.size))
+                allocate(file, self.size)
         except OSError:
             self.give_back()  # what is left belongs to those who need it now
             return False
@@ -30,4 +28,4 @@ class Reserve:
 
     def give_back(self) -> None:
         """Make room for others."""
-        self.path.unlink(missing_ok=True)
+        remove_file(self.path)

@@ -38,6 +38,7 @@ from pathlib import Path
 
 import msgspec
 
+from otpy._system.files import SQLITE_WITHOUT_LOCKS, sync_folder, write_new
 from otpy.distribution.file_lock import FileLock
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, LostWrites, RaftStoreError
@@ -48,7 +49,6 @@ from otpy.ra._progress import Progress, Reached
 from otpy.ra._reserve import Reserve
 from otpy.ra._store import TRIM_ENTRIES, Found, MemberConfig, Store
 from otpy.ra._wal import PAGE, read_wal
-from otpy.runtime._files import sync_folder, write_new
 from otpy.runtime.logger import logger
 from otpy.terms.texts import shown
 
@@ -208,7 +208,7 @@ class SqliteStore(Store):
         found: list[Found] = []
         if self.path.exists() and self.path.stat().st_size:
             # Without locks SQLite needs no shared memory. A log without frames it would delete.
-            how = "mode=ro&vfs=unix-none" if wal.frames else "immutable=1"
+            how = f"mode=ro&vfs={SQLITE_WITHOUT_LOCKS}" if wal.frames else "immutable=1"
             self._connect(f"{self.path.as_uri()}?{how}")
             found = self._read_all()
         elif wal.has_head:

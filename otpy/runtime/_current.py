@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
+from otpy._system.forks import register_at_fork
 from otpy.terms.awaitables import CO_ASYNC_GENERATOR, CO_COROUTINE
 from otpy.terms.errors import Interruption, NodeForked, NodeStopped, ProcessExit, WouldBlockLoop
 
@@ -93,8 +94,7 @@ def _forked() -> None:
     TASK_PROCESS.set(None)
 
 
-if hasattr(os, "register_at_fork"):  # Windows has neither that nor forks
-    os.register_at_fork(after_in_child=_forked)
+register_at_fork(after_in_child=_forked)
 
 
 class SyncCode(greenlet):

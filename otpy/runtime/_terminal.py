@@ -11,15 +11,17 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from otpy._system.signals import HANGUP
+
 
 def stop_on_hangup(stop: Callable[[], object]) -> bool:
     """Call ``stop`` at the first SIGHUP, if that signal would kill the program; return whether so.
 
     It would not under ``nohup``, or if the program has a handler of its own.
     """
-    if not hasattr(signal, "SIGHUP") or threading.current_thread() is not threading.main_thread():
+    if HANGUP is None or threading.current_thread() is not threading.main_thread():
         return False
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_DFL:
+    if signal.getsignal(HANGUP) is not signal.SIG_DFL:
         return False
     owner, is_first = os.getpid(), True
 
@@ -34,7 +36,7 @@ def stop_on_hangup(stop: Callable[[], object]) -> bool:
             stop()
 
     discard_failing_output(has_hung_up=False)  # a write may fail before the signal arrives
-    signal.signal(signal.SIGHUP, hung_up)
+    signal.signal(HANGUP, hung_up)
     return True
 
 

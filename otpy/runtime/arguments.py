@@ -25,7 +25,6 @@ from otpy.terms.values import (
 )
 
 F = TypeVar("F", bound=Callable[..., Any])
-LONGEST_WAIT = 1e8  # seconds, three years: the waits of Python's threads refuse ``float("inf")``
 
 # These functions convert a number to seconds, or raise ``BadArgument``.
 
@@ -46,20 +45,6 @@ def hours(n: float) -> float:
     """Return ``n`` hours in seconds."""
     check_number("hours", n)
     return 3600.0 * n
-
-
-# The default number of parallel workers: one for each CPU.
-
-
-def usable_cpus() -> int:
-    """Return the number of CPUs that this OS process may use, at least 1: ``schedulers_online``.
-
-    If the system has an affinity mask, which ``taskset`` and containers narrow, only its CPUs
-    count.
-    """
-    if hasattr(os, "sched_getaffinity"):
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
 
 
 # Functions that share their options.

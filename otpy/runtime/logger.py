@@ -8,12 +8,12 @@ context. That thread belongs to the program, as the handlers do, and to no node.
 
 import atexit
 import logging
-import os
 import sys
 import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from otpy._system.forks import register_at_fork
 from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.marks import uninterrupted
 from otpy.terms.pid import Pid, Ref
@@ -207,6 +207,5 @@ def _finish() -> None:
             handler.createLock()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=LOG_THREAD.reset)
+register_at_fork(after_in_child=LOG_THREAD.reset)
 atexit.register(_finish)

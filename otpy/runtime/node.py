@@ -8,13 +8,14 @@ from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from otpy._system.clocks import LONGEST_WAIT
 from otpy.runtime._current import THREAD, forked_from, running_loop
 from otpy.runtime._deadline import Deadline
 from otpy.runtime._deadlocks import Deadlocks
 from otpy.runtime._old_terms import OldTerms
 from otpy.runtime._patched import why_no_threads
 from otpy.runtime._stalls import Stalls
-from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
+from otpy.runtime.arguments import check_number, check_seconds
 from otpy.runtime.connections import Connections
 from otpy.runtime.counts import Counts
 from otpy.runtime.delivery import Delivery

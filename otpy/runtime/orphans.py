@@ -22,6 +22,7 @@ import time
 from math import inf
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.clocks import clock_seconds
 from otpy.runtime.interrupt import (
     INTERRUPT_INTERVAL,
     PendingExit,
@@ -295,13 +296,3 @@ def _forbids(proc: "ThreadProcess") -> bool:
 def cpu_seconds(proc: "ThreadProcess") -> float | None:
     """Return the thread's CPU time; None if it has ended or the system does not report it."""
     return clock_seconds(proc.cpu_clock)
-
-
-def clock_seconds(clock: int | None) -> float | None:
-    """Return the time of a thread's CPU clock; None if the thread has ended or has none."""
-    if clock is None:
-        return None
-    try:
-        return time.clock_gettime(clock)
-    except OSError:
-        return None

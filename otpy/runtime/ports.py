@@ -5,11 +5,11 @@ import time
 from collections.abc import Callable
 from typing import Any, Literal, Protocol
 
+from otpy._system import clocks
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import Signal
 
-_BOOTTIME: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 NodeType = Literal["visible", "hidden", "all"]  # how nodes are connected: OTP's ``node_type``
 # A busy peer, or a peer with a process whose large message is on its way there.
 Congested = str | tuple[str, Pid]
@@ -26,17 +26,12 @@ class Clock(Protocol):
     def boottime(self) -> float: ...
 
 
-def _boottime() -> float:
-    # Where CLOCK_BOOTTIME is missing (macOS, BSDs, Windows), this clock advances in a suspend, too.
-    return time.monotonic() if _BOOTTIME is None else time.clock_gettime(_BOOTTIME)
-
-
 class SystemClock:
     """The machine's clocks."""
 
     now = staticmethod(time.monotonic)
     wall = staticmethod(time.time)
-    boottime = staticmethod(_boottime)
+    boottime = staticmethod(clocks.boottime)
 
 
 class Entropy(Protocol):

@@ -10,7 +10,6 @@ rules:
 """
 
 import socket
-import struct
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import msgspec
 
+from otpy._system.sockets import lingers
 from otpy.runtime._current import TASK_PROCESS, THREAD, current, current_or_none, running_loop
 from otpy.runtime._patched import why_no_threads
 from otpy.runtime.arguments import check_function, checked_pid
@@ -67,7 +67,7 @@ class OwnedResource(msgspec.Struct, frozen=True, eq=False):
     @property
     def quick(self) -> bool:
         """True if closing it, after ``shut_down``, neither runs user code nor blocks."""
-        return self.plain and not _lingers(self.resource)
+        return self.plain and not lingers(self.resource)
 
     def shut_down(self) -> None:
         """Shut down a socket: threads blocked in it wake, and its port is free. Else do nothing."""
@@ -77,16 +77,6 @@ class OwnedResource(msgspec.Struct, frozen=True, eq=False):
                 socket.socket.shutdown(self.resource, socket.SHUT_RDWR)
             except OSError:
                 pass  # it is not connected, or closed already
-
-
-def _lingers(sock: socket.socket) -> bool:
-    """Return whether ``close`` blocks until the data that was sent has arrived."""
-    try:
-        option = sock.getsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.calcsize("ii"))
-    except OSError:
-        return False  # it is closed, or its family has no such option
-    on, seconds = struct.unpack("ii", option)
-    return bool(on and seconds)
 
 
 def close(proc: "Process", owned: OwnedResource) -> None:

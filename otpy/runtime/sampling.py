@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from otpy import process
+from otpy._system.clocks import clock_seconds
 from otpy.runtime.mailbox import queue_length
-from otpy.runtime.orphans import clock_seconds
 from otpy.runtime.process_state import Process
 from otpy.runtime.threads import PooledProcess, ThreadProcess
 from otpy.terms.pid import Pid

@@ -14,7 +14,6 @@ counts that also end a turn are for simulations, whose clock stands still while 
 
 import heapq
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -22,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Protocol, get_args
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
+from otpy._system.clocks import own_cpu_clock
 from otpy.runtime._current import THREAD
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import begins_process, runs_processes
@@ -51,12 +51,6 @@ _SIGNAL_TYPES = frozenset(get_args(Internal))
 
 
 # Starting a node's own threads.
-
-
-def own_cpu_clock() -> int | None:
-    """Return the id of the calling thread's CPU clock; None where there is none (macOS)."""
-    clock_of: Callable[[int], int] | None = getattr(time, "pthread_getcpuclockid", None)
-    return None if clock_of is None else clock_of(threading.get_ident())
 
 
 def start_thread(thread: threading.Thread) -> None:

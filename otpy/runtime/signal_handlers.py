@@ -10,24 +10,15 @@ import threading
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from otpy._system.signals import existing
+
 T = TypeVar("T")
 WITHOUT_WAITS = frozenset(
     ("asyncio", "gunicorn", "otpy", "pytest_timeout", "signal", "uvicorn")
 )  # packages
 MAIN_THREAD = threading.main_thread().ident
-_SIGNALS = tuple(
-    getattr(signal, name)
-    for name in (
-        "SIGINT",
-        "SIGTERM",
-        "SIGHUP",
-        "SIGUSR1",
-        "SIGUSR2",
-        "SIGALRM",
-        "SIGCHLD",
-        "SIGQUIT",
-    )
-    if hasattr(signal, name)
+_SIGNALS = existing(
+    "SIGINT", "SIGTERM", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGCHLD", "SIGQUIT", "SIGBREAK"
 )
 
 

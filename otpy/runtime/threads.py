@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 import pykka
 
+from otpy._system.clocks import own_cpu_clock
 from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
 from otpy.runtime._thread_states import own_thread_state
 from otpy.runtime.framework import JOINED, closing, on_thread
@@ -25,7 +26,7 @@ from otpy.runtime.process_state import (
     TracedCall,
 )
 from otpy.runtime.reports import outcome
-from otpy.runtime.scheduler import TIMED_OUT, own_cpu_clock
+from otpy.runtime.scheduler import TIMED_OUT
 from otpy.terms.signals import Signal
 from otpy.terms.values import type_of
 

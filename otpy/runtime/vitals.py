@@ -5,7 +5,6 @@ time, so that it holds up no scheduler. A long queue causes one warning, and the
 ``queue_long``.
 """
 
-import os
 import threading
 import time
 from collections import deque
@@ -13,6 +12,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from otpy._system.kernel import own_memory
 from otpy.runtime.limits import UNBOUNDED, described
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import commonest, queue_length
@@ -50,25 +50,6 @@ class Record(NamedTuple):
     crashes: int
     restarts: int
     call_timeouts: int
-
-
-def memory() -> int | None:
-    """Return the memory of the OS process in bytes; None if the system does not report it."""
-    try:
-        with open("/proc/self/statm", encoding="ascii") as file:
-            return int(file.read().split()[1]) * PAGE
-    except (OSError, ValueError, IndexError):
-        return None
-
-
-def _page() -> int:
-    try:
-        return os.sysconf("SC_PAGE_SIZE")
-    except (AttributeError, ValueError, OSError):
-        return 4096
-
-
-PAGE = _page()
 
 
 class Vitals:
@@ -194,7 +175,7 @@ class Vitals:
             longest_queue=self.longest,
             messages_per_second=(self.handled - handled) / max(now - since, 0.001),
             busy_ratio=(time.process_time() - cpu) / max(time.monotonic() - clock, 0.001),
-            memory_bytes=memory(),
+            memory_bytes=own_memory(),
             threads=threading.active_count(),
             peers=len(node.peers),
             crashes=counts.crashes,

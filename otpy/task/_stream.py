@@ -20,11 +20,11 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, Literal, TypedDict, TypeVar
 
 from otpy import gen_server, process
+from otpy._system.kernel import granted_cpus, usable_cpus
 from otpy.behaviours import isolation
 from otpy.behaviours._closing import ClosingIterator
 from otpy.behaviours.results import Done, Exited, NoReply, Ok, Stop
 from otpy.gen_server import GenServer
-from otpy.runtime._cpus import granted_cpus
 from otpy.runtime._current import (
     current,
     current_for_blocking,
@@ -32,7 +32,7 @@ from otpy.runtime._current import (
     may_wait,
     running_loop,
 )
-from otpy.runtime.arguments import check_flag, check_function, check_timeout, usable_cpus
+from otpy.runtime.arguments import check_flag, check_function, check_timeout
 from otpy.runtime.interrupt import is_own
 from otpy.runtime.process_state import Cast, From, Process
 from otpy.runtime.spawning import kind_of

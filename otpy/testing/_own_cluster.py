@@ -11,15 +11,17 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from otpy._system.users import session_folder, user_id
+
 VARIABLE = "OTPY_TEST_RUN"  # a suffix for the directories of nodes, and the places where it applies
 
 
 def keep_apart() -> Callable[[], None]:
     """Give this program its own directories of nodes; return the function that undoes that."""
-    if VARIABLE in os.environ or not hasattr(os, "getuid"):
+    if VARIABLE in os.environ:
         return lambda: None
     suffix = f"-test-{secrets.token_hex(4)}"
-    places = ["/tmp", f"/run/user/{os.getuid()}", os.environ.get("XDG_RUNTIME_DIR", "")]
+    places = ["/tmp", str(session_folder()), os.environ.get("XDG_RUNTIME_DIR", "")]
     with suppress(OSError):  # no directory is writable
         places.append(tempfile.gettempdir())
     places = [str(Path(place)) for place in places if place]
@@ -28,6 +30,6 @@ def keep_apart() -> Callable[[], None]:
     def undo() -> None:
         os.environ.pop(VARIABLE, None)
         for place in places:
-            shutil.rmtree(Path(place, f"otpy-nodes-{os.getuid()}{suffix}"), ignore_errors=True)
+            shutil.rmtree(Path(place, f"otpy-nodes-{user_id()}{suffix}"), ignore_errors=True)
 
     return undo

@@ -15,6 +15,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, TextIO
 
+from otpy._system.signals import KILL_COMMAND, OWN_GROUP, existing
+from otpy._system.terminal import takes_escapes
+
 HOST = "127.0.0.1"
 STEP_TIMEOUT = 20.0  # seconds to wait for any one step
 SIGNS = {"leader": "●", "standby": "○", "dead": "✕", "waiting": "·"}
@@ -116,7 +119,7 @@ class Demo:
             stdout=subprocess.PIPE,
             text=True,
             env={**os.environ, "OTPY_DEMO_COOKIE": self.cookie},
-            process_group=0,  # so that Ctrl-C reaches only the demo, which then ends its nodes
+            **OWN_GROUP,  # so that Ctrl-C reaches only the demo, which then ends its nodes
         )
         self.members[name] = Member(name, child)
         threading.Thread(target=self._read, args=(child,), daemon=True).start()
@@ -202,7 +205,7 @@ class Demo:
 
     def _kill(self, victim: str, survivors: list[str]) -> None:
         before = time.monotonic()
-        self.members[victim].child.send_signal(signal.SIGKILL)
+        self.members[victim].child.kill()
         self.timeline.show(self.members, f"kill -9 {victim}")
         old = self.leaders(survivors)
         done = self.until(
@@ -236,7 +239,7 @@ class Demo:
         """Leave the cluster running and show its changes until no node is left."""
         self.timeline.show(self.members, "the cluster stays up; Ctrl-C stops it")
         for name, member in self.members.items():
-            self.timeline.write(f"  kill -9 {member.child.pid} ends {name}")
+            self.timeline.write(f"  {KILL_COMMAND} {member.child.pid} ends {name}")
         self.timeline.write(
             f'  start_node("me@{HOST}", cookie="{self.cookie}", directory="{self.directory}") joins'
         )
@@ -278,7 +281,7 @@ def _ended_by_signals() -> Generator[None, None, None]:
     def end(number: int, _frame: object) -> None:
         raise Ended(number)
 
-    before = {number: signal.signal(number, end) for number in (signal.SIGTERM, signal.SIGHUP)}
+    before = {number: signal.signal(number, end) for number in existing("SIGTERM", "SIGHUP")}
     try:
         yield
     finally:
@@ -297,7 +300,7 @@ def run(*, keep: bool = False, plain: bool = False) -> int:
     if out is None:  # the process was started without a standard output
         sys.stderr.write("otpy demo: standard output is closed\n")
         return 1
-    timeline = Timeline(plain or not out.isatty(), out)
+    timeline = Timeline(plain or not takes_escapes(out), out)
     with (
         _ended_by_signals(),
         tempfile.TemporaryDirectory(prefix="otpy-demo-", ignore_cleanup_errors=True) as directory,

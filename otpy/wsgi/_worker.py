@@ -23,6 +23,7 @@ from importlib import import_module
 from types import FrameType
 from typing import Any
 
+from otpy._system.forks import register_at_fork
 from otpy.runtime._default import default_or_none, provide_default_node
 from otpy.runtime._patched import why_no_threads
 from otpy.runtime._terminal import stop_on_hangup
@@ -57,8 +58,8 @@ class Worker:
 
         Unless the application ``is_complete``, the tree may need the rest of its import.
         """
-        if self._loaded is None and hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self._forked)
+        if self._loaded is None:
+            register_at_fork(after_in_child=self._forked)
         self._loaded = plan
         if loading := _locals_of("gunicorn.workers.base", "load_wsgi"):
             self._add_hook(loading["self"].cfg)

@@ -21,8 +21,8 @@ class Cart(GenServer):
 @pytest.fixture
 def workers(tmp_path, monkeypatch):
     """Return two connected nodes, of which the second belongs to a younger worker."""
-    monkeypatch.setattr(_successors, "_siblings", lambda since: {2})
-    monkeypatch.setattr(_successors, "_runs", lambda pid: True)
+    monkeypatch.setattr(_successors, "siblings", lambda since: {2})
+    monkeypatch.setattr(_successors, "is_running", lambda pid: True)
 
     def start(pid):
         options = {"cookie": "c" * 32, "discovery": [LocalDirectory(tmp_path / "nodes")]}

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from otpy import GenServer, Node, Ok, Reply, gen_server, process, start_mesh, supervisor
+from otpy._system.clocks import own_cpu_clock
 from otpy.distribution.memory import Network
 from otpy.inspection.overview import overview
 from otpy.inspection.processes import processes
@@ -14,7 +15,6 @@ from otpy.inspection.statistics import history, totals
 from otpy.inspection.tree import tree
 from otpy.runtime import vitals
 from otpy.runtime.sampling import SAMPLING_TIME, Sampling
-from otpy.runtime.scheduler import own_cpu_clock
 from otpy.testing import eventually
 from tests.runtime.clocks import ClockAhead
 

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from otpy import pool
+from otpy._system.kernel import granted_cpus
 from otpy.peer._surroundings import BLAS
-from otpy.runtime._cpus import granted_cpus
 from tests.peer.servers import Server, ask
 
 CHANGES = """

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from otpy import gen_server, ra
+from otpy._system.files import write_new
 from otpy.ra._backup import HEADER, Backup
 from otpy.ra._sqlite import SqliteStore
-from otpy.runtime._files import write_new
 from otpy.testing import eventually
 from otpy.tools.cli import main
 from tests.ra.clusters import with_election_timeouts

@@ -4,6 +4,7 @@ import shutil
 import sys
 import time
 
+from otpy._system.terminal import takes_escapes
 from otpy.tools.look.text import cut, period, plural
 
 WIDTH = 24  # columns of the bar itself
@@ -34,6 +35,6 @@ class Progress:
         self._draw("")
 
     def _draw(self, text: str) -> None:
-        if sys.stderr.isatty():
+        if takes_escapes(sys.stderr):
             print(f"\r{text.ljust(self.columns)}\r", end="", file=sys.stderr, flush=True)
             self.columns = len(text)

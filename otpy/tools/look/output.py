@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
 
+from otpy._system.terminal import takes_escapes
 from otpy.tools.look.text import cut
 
 BOLD, RED, DIM = "1", "31", "2"
@@ -25,7 +26,7 @@ class Output:
     def __init__(self, stream: TextIO, environment: Mapping[str, str], as_json: bool) -> None:
         self.stream = stream
         self.json = as_json
-        self.terminal = stream.isatty() and not as_json
+        self.terminal = takes_escapes(stream) and not as_json
         dumb = environment.get("TERM") == "dumb"
         self.colour = self.terminal and not dumb and not environment.get("NO_COLOR")
         size = shutil.get_terminal_size()

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.terminal import HAS_FULL_SCREEN
 from otpy.inspection.merging import merged_processes
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Found, Short, the_node
@@ -52,7 +53,8 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     of = None if options.on is None else [the_node(cluster, options.on)]
     if output.json:
         return _stream(cluster, of, options, output)
-    if options.once or not (output.terminal and sys.stdin and sys.stdin.isatty()):
+    is_interactive = output.terminal and sys.stdin and sys.stdin.isatty()
+    if options.once or not (is_interactive and HAS_FULL_SCREEN):
         return _once(cluster, of, options.all, output)
     from otpy.tools.look.screen import Screen
 

@@ -26,6 +26,7 @@ from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 
 from msgspec.structs import fields
 
+from otpy._system.files import is_mounted_read_only
 from otpy.cluster.options import NodeOptions
 from otpy.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.distribution._machines.dialing import MAX_PORT
@@ -189,8 +190,7 @@ def folder_of(text: str) -> Path:
     if not above.is_dir():
         raise ValueError(f"expected a folder, but {above} is not one")
     if not os.access(above, os.W_OK | os.X_OK):
-        read_only = os.statvfs(above).f_flag & os.ST_RDONLY
-        why = "on a read-only file system" if read_only else "not writable"
+        why = "on a read-only file system" if is_mounted_read_only(above) else "not writable"
         raise ValueError(f"expected a folder to write to, but {above} is {why}")
     return path
 

@@ -1,0 +1,49 @@
+"""The signals of OS processes. Windows has only a few, and ``os.kill`` runs no handler there."""
+
+import os
+import signal
+import sys
+from typing import Any
+
+CAN_BLOCK = hasattr(signal, "pthread_sigmask")
+HANGUP: int | None = getattr(signal, "SIGHUP", None)
+QUIT: int | None = getattr(signal, "SIGQUIT", None)
+USER_1: int | None = getattr(signal, "SIGUSR1", None)
+KILL_COMMAND = "taskkill /F /PID" if sys.platform == "win32" else "kill -9"
+CREATE_NEW_PROCESS_GROUP = 0x200
+# The options of ``Popen`` for a child that Ctrl-C does not reach.
+OWN_GROUP: dict[str, Any] = (
+    {"creationflags": CREATE_NEW_PROCESS_GROUP} if sys.platform == "win32" else {"process_group": 0}
+)
+
+
+def existing(*names: str) -> tuple[int, ...]:
+    """Return the numbers of those signals that this system has."""
+    return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
+
+
+def send_to_self(number: int) -> None:
+    """Send a signal to this program, from any thread."""
+    if sys.platform == "win32":
+        signal.raise_signal(number)
+    else:
+        os.kill(os.getpid(), number)
+
+
+def process_exists(pid: int) -> bool:
+    """Return whether an OS process with that pid exists."""
+    try:
+        if sys.platform == "win32":  # where signal 0 is Ctrl-C
+            import _winapi
+
+            handle = _winapi.OpenProcess(_winapi.SYNCHRONIZE, False, pid)
+            try:
+                return _winapi.WaitForSingleObject(handle, 0) == _winapi.WAIT_TIMEOUT
+            finally:
+                _winapi.CloseHandle(handle)
+        os.kill(pid, 0)
+    except PermissionError:
+        pass  # it exists and belongs to another user
+    except OSError:
+        return False
+    return True

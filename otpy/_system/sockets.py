@@ -1,0 +1,42 @@
+"""The options, families and timing of sockets."""
+
+import errno
+import socket
+import struct
+import sys
+
+# Seconds in which a connection to a port without a listener fails. After a later failure the host
+# was out of reach. Windows repeats a refused attempt for two seconds.
+REFUSAL_TIME = 2.9 if sys.platform == "win32" else 1.0
+LINGER = struct.Struct("HH" if sys.platform == "win32" else "ii")
+
+
+def set_tcp_option(sock: socket.socket, name: str, value: int) -> None:
+    """Set an option such as "TCP_KEEPIDLE", if this system has it."""
+    if hasattr(socket, name):
+        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+def lingers(sock: socket.socket) -> bool:
+    """Return whether ``close`` blocks until the data that was sent has arrived."""
+    try:
+        option = sock.getsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER.size)
+    except OSError:
+        return False  # it is closed, or its family has no such option
+    on, seconds = LINGER.unpack(option)
+    return bool(on and seconds)
+
+
+def unix_socket() -> socket.socket:
+    """Return a socket that connects to a path. Raises ``OSError``."""
+    if sys.platform == "win32":
+        raise OSError(errno.EAFNOSUPPORT, "Windows has no Unix sockets; give a host and a port")
+    return socket.socket(socket.AF_UNIX)
+
+
+def bind_to_group(sock: socket.socket, address: str, port: int) -> None:
+    """Bind to a multicast or broadcast address, so that only datagrams for it arrive.
+
+    Windows binds only to its own addresses, so there all datagrams for the port arrive.
+    """
+    sock.bind(("" if sys.platform == "win32" else address, port))
