@@ -3,8 +3,10 @@
 import os
 import signal
 import sys
-from typing import Any
+from queue import Empty, Queue, SimpleQueue
+from typing import Any, TypeVar
 
+T = TypeVar("T")
 CAN_BLOCK = hasattr(signal, "pthread_sigmask")
 HANGUP: int | None = getattr(signal, "SIGHUP", None)
 QUIT: int | None = getattr(signal, "SIGQUIT", None)
@@ -20,6 +22,15 @@ OWN_GROUP: dict[str, Any] = (
 def existing(*names: str) -> tuple[int, ...]:
     """Return the numbers of those signals that this system has."""
     return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
+
+
+def interruptible_get(items: "Queue[T] | SimpleQueue[T]") -> T:
+    """Wait for the next item. On Windows, Ctrl-C takes effect only between two waits."""
+    while True:
+        try:
+            return items.get(timeout=0.25 if sys.platform == "win32" else None)
+        except Empty:
+            pass
 
 
 def send_to_self(number: int) -> None:

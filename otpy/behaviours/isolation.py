@@ -13,6 +13,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any, NamedTuple
 
+from otpy._system.forks import require_fork
 from otpy.runtime.arguments import check_flag, check_function
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
@@ -152,9 +153,11 @@ def _end_children() -> None:
 
 def servers() -> Any:
     """Return the module that runs isolated servers."""
+    require_fork("isolated=True", BadArgument)
     return import_module("otpy.peer._server")
 
 
 def functions() -> Any:
     """Return the module that runs isolated functions."""
+    require_fork("isolated=True", BadArgument)
     return import_module("otpy.peer._functions")

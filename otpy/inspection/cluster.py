@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy import erpc, process
+from otpy._system.signals import interruptible_get
 from otpy.discovery import Opens, Strategy
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
@@ -106,7 +107,7 @@ class Cluster:
         with self.node.attached():
             pid = process.spawn(receive_trace, node, text, options, items.put)
         try:
-            while "ended" not in (item := items.get()):
+            while "ended" not in (item := interruptible_get(items)):
                 yield item
             return item
         finally:

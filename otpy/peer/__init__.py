@@ -40,6 +40,7 @@ from types import ModuleType
 from typing import Any, TypeVar, overload
 
 from otpy import gen_server, process
+from otpy._system.forks import require_fork
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.isolation import check_max_memory
 from otpy.runtime._current import current, current_for_blocking
@@ -112,6 +113,7 @@ def _start_child(name: str | None, options: dict[str, Any]) -> Pid:
 
 
 def _controller_class() -> Any:
+    require_fork("a peer", BadArgument)
     from otpy.peer._controller import Controller  # the fork server needs only this package
 
     return Controller

@@ -153,8 +153,6 @@ class Program(Side):
         super().__init__()
         if owner.node.simulated:
             raise NotSimulated("a simulation has no OS processes")
-        if not hasattr(os, "fork"):
-            raise StartError(("system_limit", "isolated processes and peers need Linux or macOS"))
         if _loading.IMPORTING.active:
             raise _loading.Unguarded("an OS process is started")
         self.handlers |= {"module": _loading.locate, **_forwarding.HANDLERS}

@@ -144,7 +144,8 @@ def launch(
             start(proc)
     except RuntimeError as error:  # the system has no more threads
         _undo(me, proc, SYSTEM_LIMIT)
-        raise StartError(SYSTEM_LIMIT, f"the process did not start: {error}") from error
+        text = f"the process did not start: {error}; with green=True it would need no thread"
+        raise StartError(SYSTEM_LIMIT, text) from error
     except BaseException:  # such as KeyboardInterrupt: nobody would ever start the process
         if node.procs.get(pid) is proc:
             _undo(me, proc, KILL)

@@ -100,6 +100,11 @@ def is_shutdown_tuple(reason: object) -> TypeGuard[tuple[str, Any]]:
 
 def start_failure(reason: Any) -> str | None:
     """Return what the reason of a failed start means, if otpy gave the reason; else None."""
+    if is_word(reason, "system_limit"):
+        return (
+            "system_limit: the operating system allows no more threads; "
+            "a process with green=True needs none"
+        )
     if not is_tuple(reason) or not reason:
         return None
     word, rest = reason[0], reason[1:]

@@ -2,6 +2,7 @@
 
 import sys
 
+from otpy._system.forks import CAN_FORK
 from otpy.tools.look import LOOKS
 from otpy.tools.parser import BaseParser
 
@@ -14,14 +15,7 @@ def main(argv: list[str] | None = None) -> int:
     given = sys.argv[1:] if argv is None else argv
     words = [word.strip(LINE_MARKS) for word in given if word != "\r"]
     if words[:1] == ["run"]:
-        from otpy.tools.run.guardian import Guardian
-
-        line = Guardian().run()  # before the imports below, which take a moment
-        if isinstance(line, int):
-            return line
-        from otpy.tools.run.command import run_command
-
-        return run_command(given[1:], line)  # as they are: a folder may have such a name
+        return _run(given[1:])  # as they are: a folder may have such a name
     if words and words[0] in LOOKS:
         from otpy.tools.look.command import look
 
@@ -58,6 +52,22 @@ def main(argv: list[str] | None = None) -> int:
     from otpy.tools.demo import run
 
     return run(keep=options.keep, plain=options.plain)
+
+
+def _run(words: list[str]) -> int:
+    if CAN_FORK:
+        from otpy.tools.run.guardian import Guardian
+
+        pipe = Guardian().run()  # before the import below, which takes a moment
+    else:
+        from otpy.tools.run._unguarded import Unguarded
+
+        pipe = Unguarded()
+    if isinstance(pipe, int):
+        return pipe
+    from otpy.tools.run.command import run_command
+
+    return run_command(words, pipe)
 
 
 if __name__ == "__main__":

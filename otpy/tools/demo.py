@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, TextIO
 
-from otpy._system.signals import KILL_COMMAND, OWN_GROUP, existing
+from otpy._system.signals import KILL_COMMAND, OWN_GROUP, existing, interruptible_get
 from otpy._system.terminal import takes_escapes
 
 HOST = "127.0.0.1"
@@ -245,7 +245,7 @@ class Demo:
         )
         before = self._shown()
         while any(member.alive for member in self.members.values()):
-            self._take(self.events.get())
+            self._take(interruptible_get(self.events))
             now = self._shown()
             if now != before:
                 before = now

@@ -25,14 +25,17 @@ from typing import Any
 
 from otpy.runtime._terminal import discard_failing_output
 from otpy.tools.run.pipe import (
+    END_GRACE,
     ENDED,
     LATE,
     MISUSED,
     NOT_STARTED,
     ORPHANED,
+    ORPHANED_EXIT_TIME,
     STACKS,
     STOPS,
     Pipe,
+    StopRequests,
     ignore,
 )
 from otpy.tools.run.stacks import places
@@ -44,32 +47,12 @@ FORWARDED = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIG
 # A shell stops and continues all processes of a job by these. The first process of a container has
 # no shell.
 JOB_CONTROL = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT)
-ORPHANED_EXIT_TIME = 3.0  # seconds for the exit functions of a program that has an orphan
-END_GRACE = 1.0  # seconds after its time in which a program must end, or ask for more time
 STACKS_TIMEOUT = 3.0  # seconds in which a program on a busy machine begins to write its stacks
 QUIET_TIME = 0.25  # seconds without output after which the stacks of a program are complete
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
 MAX_RESTARTS = 3  # restarts of a node that does not recover
 MAX_REPORT_BYTES = 1 << 16  # bytes of one report
-REPEAT_TIME = 0.25  # seconds in which the same signal again is no second request to stop
-
-
-class StopRequests:
-    """The number of requests to stop that one process has received.
-
-    ``timeout`` sends its signal to the process and then to the group, which is one request.
-    """
-
-    def __init__(self) -> None:
-        self.count = 0
-        self._last, self._at = 0, 0.0
-
-    def add(self, number: int, now: float) -> None:
-        """Count a signal, unless it repeats the last one at once."""
-        if number != self._last or now - self._at >= REPEAT_TIME:
-            self.count += 1
-            self._last, self._at = number, now
 
 
 class Member:

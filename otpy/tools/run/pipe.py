@@ -1,31 +1,51 @@
 """The connection of a program to its guardian (``guardian.py``), from the program's side."""
 
-import ctypes
 import faulthandler
 import os
 import signal
 import socket
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
 from types import FrameType
 from typing import Any
 
+from otpy._system.kernel import prctl
+from otpy._system.signals import existing
 from otpy.tools.run.systemd import Notifier
 
 ENDED, MISUSED, NOT_STARTED, LATE, ORPHANED = 1, 2, 3, 4, 5  # exit codes; 0 is a graceful end
 STOPS = (signal.SIGTERM, signal.SIGINT)
-REPORTED = (*STOPS, signal.SIGQUIT, signal.SIGUSR1)  # signals that the program handles
+REPORTED = (*STOPS, *existing("SIGQUIT", "SIGUSR1"))  # signals that the program handles
 # On this signal the program writes the stacks of its threads to a pipe of the guardian. C code does
 # that, even while the interpreter is locked. macOS has no real-time signals.
-STACKS: int = getattr(signal, "SIGRTMAX", signal.SIGXCPU)
+STACKS = existing("SIGRTMAX", "SIGXCPU", "SIGABRT")[0]
 PR_SET_PDEATHSIG = 1
 # Recent Linux kernels keep the waiting threads of a process in a hash table with as few as 16
 # slots, which makes every lock slow beside thousands of threads. Older ones refuse the request.
 PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS = 78, 1, 4096
 # Seconds between checks for the guardian, where the kernel does not report its end.
 POLL_INTERVAL = 1.0
+ORPHANED_EXIT_TIME = 3.0  # seconds for the exit functions of a program that has an orphan
+END_GRACE = 1.0  # seconds after its time in which a program must end, or ask for more time
+REPEAT_TIME = 0.25  # seconds in which the same signal again is no second request to stop
+
+
+class StopRequests:
+    """The number of requests to stop that one process has received.
+
+    ``timeout`` sends its signal to the process and then to the group, which is one request.
+    """
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._last, self._at = 0, 0.0
+
+    def add(self, number: int, now: float) -> None:
+        """Count a signal, unless it repeats the last one at once."""
+        if number != self._last or now - self._at >= REPEAT_TIME:
+            self.count += 1
+            self._last, self._at = number, now
 
 
 class Pipe:
@@ -56,8 +76,7 @@ class Pipe:
         faulthandler.register(STACKS, file=stacks, all_threads=True)
         _fork_with_usual_handlers()
         _end_with(guardian)
-        if sys.platform == "linux":
-            ctypes.CDLL(None).prctl(PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS, 0, 0)
+        prctl(PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS)
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:
         """Call ``handler`` on each signal for the program. The guardian receives them first."""
@@ -107,9 +126,7 @@ def _fork_with_usual_handlers() -> None:
 
 def _end_with(guardian: int) -> None:
     """End this process when its guardian is killed."""
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    else:
+    if not prctl(PR_SET_PDEATHSIG, signal.SIGKILL):
         threading.Thread(target=_watch, args=(guardian,), daemon=True).start()
     if os.getppid() != guardian:
         os._exit(128 + signal.SIGKILL)

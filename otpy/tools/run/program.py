@@ -15,6 +15,8 @@ import time
 from typing import Any
 
 from otpy import application, process, supervisor
+from otpy._system.forks import require_fork
+from otpy._system.signals import QUIT, USER_1
 from otpy.behaviours._stop_limits import awaited, shown_process
 from otpy.behaviours._withdrawal import withdraw
 from otpy.cluster.options import NodeOptions
@@ -101,6 +103,8 @@ class Program:
         for warning in (*misspelt(os.environ), *unusual_paths(options)):
             LOG.warning(warning)
         try:
+            if options.nodes > 1:
+                require_fork("--nodes", BadArgument)
             target = find(options.target)
             beam = None if options.beam is None else find_beam(options.beam)
             name, node_options = node_arguments(options, beam)
@@ -165,10 +169,11 @@ class Program:
 
     def _listen(self) -> None:
         self.pipe.listen(self._signalled)
-        signal.signal(signal.SIGUSR1, self._dump)
+        if USER_1 is not None:
+            signal.signal(USER_1, self._dump)
 
     def _signalled(self, number: int, _frame: Any) -> None:
-        if self.stopping or number == signal.SIGQUIT:
+        if self.stopping or number == QUIT:
             return
         self.stopping = True
         if self.loading:
