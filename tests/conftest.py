@@ -13,6 +13,7 @@ from hypothesis import settings
 from otpy.distribution import cookie
 from otpy.runtime.switch_interval import Lateness
 from tests import seeds
+from tests.platforms import portable
 from tests.tiers import Tier
 
 YOUNG_OBJECTS = 20_000  # between two garbage collections; Python's default costs a tenth of a run
@@ -40,6 +41,8 @@ def pytest_configure(config):
         config.option.randomly_seed = seeds.USUAL
     if tier := config.getoption("tier", None):
         config.pluginmanager.register(Tier(tier))
+    if sys.platform == "win32":
+        config.pluginmanager.register(portable)
     gc.set_threshold(YOUNG_OBJECTS)
     handle_ignored_signals()
 

@@ -52,6 +52,7 @@ class Connection:
         self.timings = mesh.timings
         self.name = name
         self.address = address
+        self.link_address = address  # the address of the latest attempt
         self.link: Link | None = None  # opened by this node
         self.in_id: bytes | None = None  # the id of the link that the other node opened
         self.in_creation: Creation | None = None  # the incarnation of the other node that opened it
@@ -107,6 +108,7 @@ class Connection:
         if entry is not None:
             self.address = entry.address  # the node may have restarted on another port
         self.link = link = self.wire.connect(self.address, self.mesh.routing.lock)
+        self.link_address = self.address
         self.session = Session(link.rid)
         if self.in_id is not None and self.in_creation is not None:
             self.session.hello(self.in_id, self.in_creation, self.clock.now())
@@ -258,6 +260,8 @@ class Connection:
             self._forget_in()
             if self.session is not None and self.session.in_id is not None:
                 self.end("restarted")
+        if self.in_id is None and self._dials_old_port():
+            self.end("restarted")
         self.in_id, self.in_creation = rid, hello.creation
         self.hidden = self.mesh.hidden or hello.hidden
         self.understood = hello.understood
@@ -271,6 +275,15 @@ class Connection:
             self.wire.later(PAUSES.first * self.node.entropy.random(), self._retry)
         else:
             self.open()
+
+    def _dials_old_port(self) -> bool:
+        """Return whether an attempt waits at a port that the node has left.
+
+        It may take seconds to fail, while the new node gives up and starts its children alone.
+        """
+        if self.link is None or self.link.accepted:
+            return False
+        return self.link_address.rpartition(":")[2] != self.address.rpartition(":")[2]
 
     def on_reply(self, data: bytes) -> None:
         """Handle an answer on this node's link."""

@@ -15,7 +15,9 @@ from otpy import process
 from otpy.horde._storage import archive
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.table import MAX_STATE, Table
+from otpy.runtime._deadline import RECORDING
 from otpy.runtime.process_state import Process
+from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
@@ -33,6 +35,7 @@ BATCHES: dict[Kind, int] = {
     "archive": 16,
     "query": 1,
 }
+CLOSE_TIME = 2.0  # seconds for the workers to end; one that waits for SQLite's lock takes longer
 FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
 
 
@@ -76,9 +79,15 @@ class TableQueue:
                 self.waiting[kind].pop(job, None)
 
     def close(self) -> None:
-        """End the workers, which closes their connections."""
-        for pid in list(self.workers):
-            process.exit(pid, KILL)
+        """End the workers, and wait until they have closed their connections."""
+        node = self.node
+        workers = [proc for pid in list(self.workers) if (proc := node.procs.get(pid)) is not None]
+        for worker in workers:
+            process.exit(worker.pid, KILL)
+        until = min(node.clock.now() + CLOSE_TIME, node.deadline.end_of(RECORDING, self.server))
+        for worker in workers:
+            if isinstance(worker, ThreadProcess):  # it is none in a simulation
+                worker.join_body(max(0.0, until - node.clock.now()))
 
     def _employ(self) -> None:
         """Wake an idle worker, or start another one if the limit allows that."""

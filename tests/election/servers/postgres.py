@@ -22,7 +22,8 @@ INITDB = shutil.which("initdb", path=os.pathsep.join([*map(str, PROGRAMS), os.en
 PGBOUNCER = shutil.which("pgbouncer", path=os.environ["PATH"] + os.pathsep + "/usr/sbin")
 MISSING = None if INITDB else "there is no PostgreSQL server (Debian: apt-get install postgresql)"
 NO_POOLER = None if PGBOUNCER else "there is no PgBouncer (Debian: apt-get install pgbouncer)"
-USER = {"user": "postgres", "group": "postgres"} if os.geteuid() == 0 else {}  # it refuses root
+IS_ROOT = os.name == "posix" and os.geteuid() == 0
+USER = {"user": "postgres", "group": "postgres"} if IS_ROOT else {}  # it refuses root
 SETTINGS = {
     "fsync": "off",
     "listen_addresses": "127.0.0.1",

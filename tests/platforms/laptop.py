@@ -1,0 +1,113 @@
+"""A user's folder and terminals, with the Python of ``OTPY_PYTHON``, or else with this one."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+PYTHON = os.environ.get("OTPY_PYTHON", sys.executable)
+IS_WINDOWS = "OTPY_PYTHON" in os.environ or sys.platform == "win32"
+TIMEOUT = 120  # seconds
+
+
+class Terminal:
+    """A running command."""
+
+    def __init__(self, words, folder, env):
+        self.process = subprocess.Popen(
+            [PYTHON, "-u", *words],
+            cwd=folder,
+            env=env,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            errors="replace",
+        )
+        self.text = ""
+        self._has_ended = False
+        self._changed = threading.Condition()
+        threading.Thread(target=self._read, daemon=True).start()
+
+    def _read(self):
+        with self.process.stdout as lines:
+            for line in lines:
+                with self._changed:
+                    self.text += line
+                    self._changed.notify_all()
+        with self._changed:
+            self._has_ended = True
+            self._changed.notify_all()
+
+    def prints(self, text):
+        with self._changed:
+            self._changed.wait_for(lambda: text in self.text or self._has_ended, TIMEOUT)
+        assert text in self.text, self.text
+        return self
+
+    def ends(self, code=0):
+        """Wait for this exit code; return the output."""
+        with self._changed:
+            assert self._changed.wait_for(lambda: self._has_ended, TIMEOUT), self.text
+        assert self.process.wait(TIMEOUT) == code, self.text
+        return self.text
+
+    def ctrl_c(self):
+        """Press Ctrl-C, into which Wine turns SIGINT."""
+        if sys.platform == "win32":
+            pytest.skip("Windows cannot send Ctrl-C to only one program of a console")
+        self.process.send_signal(signal.SIGINT)
+        return self
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+        self.process.stdin.close()
+
+
+class Laptop:
+    """The folder, and the commands that were started in it."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.env = os.environ | dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
+        self.env.pop("PYTHONUTF8", None)
+        self._terminals = []
+
+    def write(self, name, text):
+        (self.folder / name).write_text(text, "utf-8")
+
+    def save(self, page):
+        """Save the named files of a page; return its other programs."""
+        programs = []
+        text = (ROOT / page).read_text("utf-8")
+        for kind, block in re.findall(r"(?s)```python ?(\w*)\n(.*?)```", text):
+            if named := re.match(r"# (\w+\.py)\n", block):
+                self.write(named[1], block)
+            elif kind == "run":
+                programs.append(block)
+        return programs
+
+    def python(self, *words):
+        self._terminals.append(Terminal(words, self.folder, self.env))
+        return self._terminals[-1]
+
+    def otpy(self, command):
+        return self.python("-m", "otpy", *command.split())
+
+    def close(self):
+        for terminal in self._terminals:
+            terminal.kill()
+
+
+def fetch(url):
+    """Return a page, as a browser gets it."""
+    handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor()
+    with urllib.request.build_opener(*handlers).open(url, timeout=TIMEOUT) as answer:
+        return answer.read().decode()
