@@ -167,7 +167,7 @@ class SqliteStore(Store):
 
     def _take(self) -> None:
         if not self._lock.take():
-            holder = self._holder.read_text() if self._holder.exists() else ""
+            holder = self._holder.read_text("utf-8", "replace") if self._holder.exists() else ""
             who = holder if holder.startswith("the OS process") else "another program"
             raise RaftStoreError(f"{self.folder} is in use by {who}")
 
@@ -310,7 +310,7 @@ class SqliteStore(Store):
             elif self._is_in_use():
                 db.execute("DELETE FROM in_use")  # the log is about to be empty for a moment
             db.execute("PRAGMA wal_checkpoint(TRUNCATE)")
-            self._holder.write_text(f"the OS process {os.getpid()} ({self._node})")
+            self._holder.write_text(f"the OS process {os.getpid()} ({self._node})", "utf-8")
             self._fill()
             with self._transaction():
                 for table in LATER_TABLES:

@@ -343,5 +343,5 @@ def _write(search: _Search, seed: int, text: str) -> Path:
     directory.mkdir(parents=True, exist_ok=True)
     name = re.sub(r"\W+", "-", _name(search.test)).strip("-")
     file = directory / f"otpy-{name}-{seed}.md"
-    file.write_text(text)
+    file.write_text(text, "utf-8")
     return file
