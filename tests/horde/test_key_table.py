@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from functools import cache, partial
+from importlib import import_module
 from pathlib import Path
 from uuid import UUID
 
@@ -22,6 +23,7 @@ from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import MySQL, Postgres
+from otpy.horde._storage.sqlite import Sqlite
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
@@ -268,6 +270,73 @@ def test_a_write_changes_only_a_row_with_the_expected_tag(table):
     assert table.load([of(key) for key in "abcdefghi"]) == rows
     table.remove(of("a"))
     assert table.load([of("a"), of("c"), of("c")]) == [None, rows[2], rows[2]]
+
+
+def test_a_single_write_follows_the_same_rules(table):
+    for write, is_done in [
+        (put("a", "1", "2"), False),
+        (put("a", alarm=5.0), True),
+        (put("a", None, "2"), False),
+        (put("a", "0", "2"), False),
+        (put("a", "0", None), False),
+        (put("a", "1", "2", bytes(range(256)), 6.5), True),
+        (put("a", "2", None), True),
+    ]:
+        before = table.load([of("a")])
+        assert table.write([write]) == [is_done]
+        assert table.load([of("a")]) == ([write.row] if is_done else before)
+
+
+@only("postgres", "mariadb", "mysql")
+def test_a_single_write_is_one_statement_in_one_message(db, table, monkeypatch):
+    table.write([put("a")])
+    driver = import_module(f"otpy._stores.{db.kind.replace('mariadb', 'mysql')}_connection")
+    ask = driver.Connection.ask
+    messages = []
+
+    def noting(connection, message, *rest):
+        messages.append([one.split()[0] for one in message.split(";")])
+        return ask(connection, message, *rest)
+
+    with table._request() as sql:
+        monkeypatch.setattr(driver.Connection, "ask", noting)
+        for write in (put("a", "1", "2"), put("a", "2", None)):
+            assert sql.write([table._change(write, sql)])
+    assert [[x for x in one if x != "SET"] for one in messages] == [["UPDATE"], ["DELETE"]]
+
+
+@only("postgres", "mariadb", "mysql")
+def test_a_single_write_skips_a_locked_row(db, table):
+    table.write([put("a"), put("b")])
+    db.hold("UPDATE otpy_keys SET failures = 1 WHERE key_text = 'a'")
+    for tag in ("2", None):
+        with table._request() as sql:  # a wait would end with ``Contended``
+            assert sql.write([table._change(put("a", "1", tag), sql)]) == []
+        assert kinds(table.write([put("a", "1", tag)])) == [StoreError]
+    assert table.write([put("b", "1", "2")]) == [True]
+
+
+@only("mariadb", "mysql")
+def test_a_single_write_does_not_go_to_a_former_primary(db, table):
+    table.write([put("a")])
+    db.sql("SET GLOBAL read_only = 1")
+    try:
+        with pytest.raises(StoreError, match="read-only"):
+            table.write([put("a", "1", "2")])
+    finally:
+        db.sql("SET GLOBAL read_only = 0")
+    assert table.load([of("a")]) == [put("a").row]
+
+
+@only("sqlite")
+def test_sqlite_checks_a_row_without_reading_its_state(db, table):
+    db.sql(*Sqlite.schema.split(";"))  # as otpy 0.4 has made it
+    table.write([put("a")])
+    statements = []
+    table._dialect._connection.set_trace_callback(statements.append)
+    assert table.tags([[table._id(of("a"))]]) == [["1"]]
+    (query,) = [one for one in statements if "FROM otpy_keys" in one]
+    assert "COVERING INDEX" in str(db.sql(f"EXPLAIN QUERY PLAN {query}"))
 
 
 def test_keys_classes_and_hordes_are_compared_exactly(db, table):

@@ -4,7 +4,8 @@ import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -12,6 +13,9 @@ from otpy._stores import mysql, postgres
 from otpy._stores.dialer import has_ended
 from otpy._stores.tables import report_vanished
 from otpy.terms.errors import StoreError, StoreRefused
+
+if TYPE_CHECKING:
+    from otpy._stores.mysql_connection import Connection
 
 FORMAT = 1  # the format of each row; the default of that column is the format of the table
 TIMEOUT = 5.0  # seconds for a request; a server gives up a second earlier
@@ -27,8 +31,9 @@ CREATE INDEX otpy_keys_alarm ON otpy_keys (horde_id, alarm, id) WHERE alarm IS N
 INSERT = """INSERT INTO otpy_keys (horde, class_name, key_text, state, tag, saved_at, alarm,
 failures, format, identity, horde_id, id) SELECT :horde, :class_name, :key_text, :state, :tag,
 CURRENT_TIMESTAMP, :alarm, :failures, 1, :identity, :horde_id, :id"""
-UPDATE = """UPDATE otpy_keys SET class_name = :class_name, state = :state, tag = :tag,
+SET = """SET class_name = :class_name, state = :state, tag = :tag,
 saved_at = CURRENT_TIMESTAMP, alarm = :alarm, failures = :failures, horde_id = :horde_id"""
+UPDATE = f"UPDATE otpy_keys {SET}"
 MATCHES = f"WHERE otpy_keys.id = :id AND otpy_keys.tag = :expected AND format = {FORMAT}"
 Rows = list[tuple[Any, ...]]
 
@@ -71,6 +76,7 @@ class Dialect(ABC):
     saved_at = "saved_at"  # the same for the time of the last save
     after_cursor = "(alarm, id) > (:alarm, :id)"
     by_alarm = ""  # the hint to read a range of the index of alarms
+    by_tag = ""  # the hint to read the tag of a row without its state
     zone = ""  # the suffix of a time in UTC
     path = ""  # the path of SQLite's file
     has_unicode = True
@@ -123,7 +129,7 @@ def listed(ids: Iterable[str]) -> str:
 
 
 def _for_driver(sql: str) -> Any:
-    return re.sub(r":(\w+)", r"%(\1)s", sql)
+    return re.sub(r":([a-z_]\w*)", r"%(\1)s", sql)
 
 
 class Postgres(Dialect):
@@ -139,7 +145,7 @@ class Postgres(Dialect):
     zone = "+00"
     # With outdated statistics, the planner would read the whole table for each batch.
     BEGIN = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL timezone = 'UTC';
-    SELECT set_config('statement_timeout', '4s', true), set_config('enable_seqscan', '0', true);"""
+    SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
     # The short timeout begins after the wait for the table, so it concerns only single rows.
     WRITE = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
     WITH given ({", ".join(Change._fields)}) AS (
@@ -154,6 +160,11 @@ class Postgres(Dialect):
         WHERE :expected IS NULL AND (SELECT 1 FROM otpy_keys WHERE id = :id) IS NULL
         ON CONFLICT (id) DO NOTHING RETURNING id)
     TABLE updated UNION ALL TABLE deleted UNION ALL TABLE inserted""".replace(":", "c.")
+    # Planning that statement takes longer than the whole of a plain one. A plain one cannot skip a
+    # locked row, so it soon gives up, and leaves the change to that statement.
+    BEGIN_ONE = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '5ms';
+    SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
+    IF_NEW = "WHERE NOT EXISTS (SELECT FROM otpy_keys WHERE id = :id) ON CONFLICT (id) DO NOTHING"
     CONTENDED = ("55P03", "40P01")  # the SQLSTATEs of a lock's timeout and of a deadlock
     # The classes of SQLSTATE that no single row causes. A trigger may raise any other.
     GENERAL = ("08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX")
@@ -181,14 +192,28 @@ class Postgres(Dialect):
         return risks
 
     def ask(self, sql: str, **values: Any) -> Rows:
+        return self._ask(self.BEGIN + sql, values)
+
+    def _ask(self, sql: str, values: dict[str, Any]) -> Rows:
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
             self.close()
         # A write that was repeated after its commit would seem to have lost against another one.
-        return self._database.ask(_for_driver(self.BEGIN + sql), values, TIMEOUT, once=True)[-1]
+        results = self._database.ask(_for_driver(sql), values, TIMEOUT, once=True)
+        return results[-1] if results else []
 
     def write(self, changes: list[Change]) -> list[str]:
+        if len(changes) == 1:
+            (one,) = changes
+            if_new = self.IF_NEW if one.expected is None else ""
+            sql = f"{self.BEGIN_ONE} {one.statement()} {if_new} RETURNING id"
+            with suppress(Contended):
+                return self._write(sql, one._asdict())
+        values = {"changes": msgspec.json.encode(changes).decode()}
+        return self._write(self.BEGIN + self.WRITE, values)
+
+    def _write(self, sql: str, values: dict[str, Any]) -> list[str]:
         try:
-            rows = self.ask(self.WRITE, changes=msgspec.json.encode(changes).decode())
+            rows = self._ask(sql, values)
         except StoreError as error:
             code = getattr(error.__cause__, "sqlstate", None)
             if code in self.CONTENDED:
@@ -203,7 +228,10 @@ class Postgres(Dialect):
 
 
 class MySQL(Dialect):
-    """A write takes two round trips: one locks the rows, and one changes them and commits."""
+    """A batch takes two round trips: one locks the rows, and one changes them and commits.
+
+    So does a new row, because no single statement can skip a row that another one is inserting.
+    """
 
     END = ",\n    INDEX otpy_keys_alarm (horde_id, alarm, id)) ENGINE InnoDB COLLATE utf8mb4_bin"
     HEX = "VARCHAR(72) COLLATE ascii_bin"
@@ -222,6 +250,13 @@ class MySQL(Dialect):
     LOCK = """SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; {0};
     SET wait_timeout = 5, innodb_lock_wait_timeout = 1, time_zone = '+0:00';
     START TRANSACTION; {0}; {0} FOR UPDATE SKIP LOCKED"""
+    BEGIN_ONE = f"{BEGIN} SET innodb_lock_wait_timeout = 1, time_zone = '+0:00';"
+    # One row, unless it is locked. An administrator could write even to a former primary.
+    FREE_ROW = """(SELECT id AS free_id FROM otpy_keys WHERE id = :id LIMIT 1
+    FOR UPDATE SKIP LOCKED) AS free STRAIGHT_JOIN otpy_keys FORCE INDEX (PRIMARY) ON id = free_id"""
+    IS_EXPECTED = f"tag = :expected AND format = {FORMAT} AND CONCAT(@@read_only) IN ('0', 'OFF')"
+    UPDATE_ONE = f"{BEGIN_ONE} UPDATE {FREE_ROW} {SET} WHERE {IS_EXPECTED}"
+    DELETE_ONE = f"{BEGIN_ONE} DELETE otpy_keys FROM {FREE_ROW} WHERE {IS_EXPECTED}"
     GENERAL = ("08", "25", "42", "70", "HY")  # the classes of SQLSTATE that no single row causes
     # The numbers of errors.
     DUPLICATE = 1062
@@ -269,9 +304,9 @@ class MySQL(Dialect):
         return self._primary.ask(_for_driver(self.BEGIN + sql), values, until)[-1].rows
 
     def write(self, changes: list[Change]) -> list[str]:
-        from pymysql import Error
-
         until = time.monotonic() + TIMEOUT
+        if len(changes) == 1 and changes[0].expected is not None:
+            return self._write_one(changes[0], until)
         ids = listed(one.id for one in changes)
         lock = self.LOCK.format(f"SELECT id FROM otpy_keys FORCE INDEX (PRIMARY) WHERE {ids}")
         results = self._primary.ask(self.BEGIN + lock, {}, until)
@@ -286,9 +321,22 @@ class MySQL(Dialect):
         assert connection is not None
         statements = [connection.bound(_for_driver(one.statement()), one._asdict()) for one in free]
         message = ";".join([*statements, "COMMIT; SET wait_timeout = DEFAULT"])
+        counts = self._commit(connection, message, until)
+        return [one.id for one, count in zip(free, counts, strict=False) if count]
+
+    def _write_one(self, change: Change, until: float) -> list[str]:
+        connection = self._primary.dialer.connected(until)
+        sql = self.DELETE_ONE if change.tag is None else self.UPDATE_ONE
+        message = connection.bound(_for_driver(sql), change._asdict())
+        return [change.id] if self._commit(connection, message, until)[-1] else []
+
+    def _commit(self, connection: "Connection", message: str, until: float) -> list[int]:
+        """Send the statements that change rows; return how many each one has matched."""
+        from pymysql import Error
+
         self._check_size(message)
         try:
-            results = connection.ask(message, until)
+            return [result.count for result in connection.ask(message, until)]
         except Error as error:
             code = error.args[0]
             failure = self._primary.error(error)
@@ -298,7 +346,6 @@ class MySQL(Dialect):
             self.ask("ROLLBACK; SET wait_timeout = DEFAULT")
             is_race = code in self.CONTENDED or (code == self.DUPLICATE and "PRIMARY" in str(error))
             raise (Contended if is_race else RowRefused)(str(failure)) from None
-        return [one.id for one, result in zip(free, results, strict=False) if result.count]
 
     def close(self) -> None:
         self._primary.dialer.close()

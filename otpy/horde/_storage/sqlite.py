@@ -3,12 +3,13 @@
 import sqlite3
 import weakref
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
 from otpy.horde._storage.sql import INDEX, TABLE, TIMEOUT, Change, Dialect, RowRefused, Rows
+from otpy.terms.errors import StoreRefused
 
 
 class Sqlite(SqliteFile, Dialect):
@@ -16,6 +17,15 @@ class Sqlite(SqliteFile, Dialect):
     columns = "SELECT name, dflt_value FROM pragma_table_info('otpy_keys')"
     comment = "SELECT sql FROM sqlite_master WHERE name = 'otpy_keys'"
     request_timeout = TIMEOUT
+    # In a row the tag stands behind the state, so SQLite would read all pages of that to reach it.
+    TAG_INDEX = "otpy_keys_tag"
+
+    def check(self, may_create: bool) -> None:
+        super().check(may_create)
+        with suppress(StoreRefused):  # a file that cannot be written is read without the index
+            if not self.ask(f"SELECT 1 FROM sqlite_master WHERE name = '{self.TAG_INDEX}'"):
+                self.ask(f"CREATE INDEX IF NOT EXISTS {self.TAG_INDEX} ON otpy_keys (id, tag)")
+            self.by_tag = f"INDEXED BY {self.TAG_INDEX}"
 
     def commented(self, comment: str) -> str:
         return self.schema.replace("(", f"( /* {comment} */", 1)

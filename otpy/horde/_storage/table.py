@@ -148,7 +148,7 @@ class Table:
         ids = [one for group in groups for one in group]
         with self._request() as sql:
             found: dict[str, str] = dict(
-                sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(ids)}")
+                sql.ask(f"SELECT id, tag FROM otpy_keys {sql.by_tag} WHERE {listed(ids)}")
             )
         return [[*map(found.get, group)] for group in groups]
 
