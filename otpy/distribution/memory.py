@@ -299,6 +299,10 @@ class MemoryLink:
         """Send nothing, because simulated time passes only where a test wants it to."""
         return False
 
+    def send_after_turn(self, loop: Any) -> None:
+        """Send the queue on the network's thread, as always."""
+        self.transport.push(self)
+
     def back(self, data: bytes) -> None:
         """Deliver an answer of the other node."""
         way = (self.far_name, self.transport.name)

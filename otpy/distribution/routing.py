@@ -21,6 +21,7 @@ from otpy.distribution.frames import Stream, encode_run, encode_signal_apart, ru
 from otpy.distribution.lending import Loan, lent
 from otpy.distribution.outbox import MESSAGE_OVERHEAD, Pressure, closed_run
 from otpy.distribution.transport import Link
+from otpy.runtime import _current
 from otpy.runtime._current import THREAD, current_or_none
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Congested
@@ -32,6 +33,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.signals import CallSignal, CastSignal, Message, ReplySignal, Signal, dead_in
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from otpy.distribution.mesh import Mesh
 
 LOG = logger("otpy.mesh")
@@ -87,7 +90,9 @@ class Routing:
         buffers = self._in_both_forms(signal) if form is None else self.encode(signal, form)
         if len(buffers) > 1 or len(buffers[0]) > PIECE_BYTES:
             buffers = lent(checked(buffers))
-        elif type(signal) in URGENT and form and self._sent_first(node, buffers[0], session):
+        elif (
+            type(signal) in URGENT and form and self._sent_first(node, signal, buffers[0], session)
+        ):
             return
         if self.interruptible() and not self.closed:  # a stopped mesh has no I/O thread
             self.wire.soon(partial(self._route, node, signal, session, buffers))
@@ -107,7 +112,7 @@ class Routing:
             both.released = str(error) if death is None else self.encode(death, Form.RELEASED)
         return both
 
-    def _sent_first(self, node: str, data: Any, session: int | None) -> bool:
+    def _sent_first(self, node: str, signal: Signal, data: Any, session: int | None) -> bool:
         """Send a small signal at once if nothing is queued; return whether it was sent.
 
         This does the same as ``_route``, in a third of the time.
@@ -116,7 +121,13 @@ class Routing:
         if THREAD.deferred_sends is not None or (sched is not None and sched.ready):
             return False
         link = self.up.get(node)
-        if link is None or self.node.simulated or get_ident() == MAIN_THREAD:
+        if (
+            link is None
+            or self.node.simulated
+            or (get_ident() == MAIN_THREAD and self.interruptible())
+        ):
+            return False
+        if THREAD.waits is not None and _loop_with_callers(signal) is not None:
             return False
         # A link has one session. If that is not over here, the link is not that of a later one.
         return (session is None or not self._is_over(node, session)) and link.send_first(data)
@@ -192,7 +203,10 @@ class Routing:
             and THREAD.deferred_sends is None
             and ((sched := THREAD.sched) is None or not sched.ready)
         ):
-            self.wire.send(link)
+            if (loop := _loop_with_callers(signal)) is None:
+                self.wire.send(link)
+            else:
+                link.send_after_turn(loop)
         else:
             self._push(link)
 
@@ -413,6 +427,14 @@ class Routing:
             callbacks = self.waiters.pop(who, [])
         for callback in callbacks:
             callback()
+
+
+def _loop_with_callers(signal: Signal) -> "AbstractEventLoop | None":
+    """Return the event loop of a call if other tasks of it wait, so that more calls are likely."""
+    waits = THREAD.waits
+    if waits is None or not waits.waiting or type(signal) is not CallSignal:
+        return None
+    return _current.running_loop()
 
 
 def _message(sender: Pid, dest: Pid | At, cast: bool, body: Any) -> Signal:

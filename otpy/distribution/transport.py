@@ -55,6 +55,9 @@ class Link(Protocol):
         """
         ...
 
+    def send_after_turn(self, loop: Any) -> None:
+        """Send the queue when the tasks that are ready on this thread's event loop have run."""
+
     def release(self) -> None:
         """Allow the outbox to be sent, because the session is up."""
 

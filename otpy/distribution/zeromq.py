@@ -207,6 +207,7 @@ class ZeroLink:
         self.controls: deque[bytes] = deque()  # control frames that the socket has not taken yet
         self.controls_due = self.accepted = False
         self.open = True
+        self.sending_loop: object = None  # the event loop that is about to send the queue
         self.lock: Any = threading.RLock()  # held while the socket is used
         self.way = wire.ways.setdefault(address, DialSettings())
         self.named = _is_name(address)
@@ -331,24 +332,49 @@ class ZeroLink:
     def send_first(self, data: bytes) -> bool:
         """Send a signal now if nothing is queued; return whether it was sent."""
         items = self.outbox.items
-        if not self.lock.acquire(blocking=False):
+        if self.lock._is_owned():  # a destructor has interrupted this thread while it was sending
             return False
         try:
-            # ``stuck`` is also the frame of a send that a destructor has interrupted.
+            if not self.lock.acquire(blocking=False):
+                return False
             if items.queue or items.lanes or self.stuck or not self.ready or not self.open:
+                self.lock.release()
                 return False
             self.send(b"D\x91" + data)  # a frame with an array of one signal
             self.outbox.traffic.sent += len(data) + 2
-        except zmq.Again:
-            return False
-        finally:
             self.lock.release()
+            self.used = True
+            if not self.wire.poll_planned:
+                self.wire.poll_later()
+            if items.queue or items.lanes:  # another thread queued them, and found the lock taken
+                self.push()
+        except BaseException as error:  # Ctrl-C may come at any line; a frame is never sent in part
+            try:
+                self.lock.release()
+            except RuntimeError:
+                pass  # this thread did not hold it
+            if isinstance(error, zmq.Again):
+                return False
+            self.wire.push(self)
+            raise
+        return True
+
+    def send_after_turn(self, loop: Any) -> None:
+        """Send the queue when the tasks that are ready on this thread's event loop have run.
+
+        Their calls then share a frame. If the loop stops or a task blocks it, the next poll sends.
+        """
+        if self.sending_loop is not loop:
+            self.sending_loop = loop
+            loop.call_soon(self.send_for_loop)
         self.used = True
         if not self.wire.poll_planned:
             self.wire.poll_later()
-        if items.queue or items.lanes:  # another thread queued them, and found the lock taken
-            self.push()
-        return True
+
+    def send_for_loop(self) -> None:
+        """Send what waits for the end of an event loop's turn."""
+        self.sending_loop = None
+        self.push()
 
     def _turn(self) -> Literal["none", "more", "full"]:
         """Send some frames, unless the link is closed. The lock is held."""
@@ -654,14 +680,20 @@ class Wire:
     def poll_later(self) -> None:
         """Poll the links that are in use soon; called by any thread that sends."""
         if not self.poll_planned:
-            self.poll_planned = True
-            self.soon(lambda: self.later(POLL_INTERVAL, self._poll_links))
+            plan = partial(self.later, POLL_INTERVAL, self._poll_links)
+            try:
+                self.poll_planned = True
+                self.soon(plan)
+            except BaseException:  # Ctrl-C, maybe before the job was queued
+                self.soon(plan)
+                raise
 
     def _poll_links(self) -> None:
         self.poll_planned = False
         for link in list(self.links):
             if link.used:
                 link.used = False
+                link.send_for_loop()
                 self.read_link(link)
 
     def answer(self, rid: bytes, data: bytes) -> None:

@@ -5,12 +5,19 @@ meanwhile. All locks that are held on a user's thread are reentrant. Where anoth
 a lock before an answer can come, the main thread must not take it at all.
 """
 
+import _signal  # type: ignore[import-not-found]
 import signal
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
+from otpy.terms.values import type_of
+
 T = TypeVar("T")
+# The functions of ``signal`` try to turn each handler into an enum, which takes ten times as long.
+_get_handler: Callable[[int], Any] = vars(_signal)["getsignal"]
+_set_handler: Callable[[int, Any], Any] = vars(_signal)["signal"]
 WITHOUT_WAITS = frozenset(
     ("asyncio", "gunicorn", "otpy", "pytest_timeout", "signal", "uvicorn")
 )  # packages
@@ -33,32 +40,40 @@ _SIGNALS = tuple(
 
 def may_interrupt() -> bool:
     """Return whether a signal handler of the user may run on the main thread."""
-    return any(_of_user(number, signal.getsignal(number)) for number in _SIGNALS)
+    return any(_of_user(number, _get_handler(number)) for number in _SIGNALS)
 
 
 def finish_first(fn: Callable[[], T]) -> T:
     """Call ``fn`` on the main thread. Ctrl-C raises only when it has returned."""
-    if signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
+    handler = _get_handler(signal.SIGINT)
+    if not _is_usual_for_ctrl_c(handler):
         return fn()
     came: list[int] = []
 
     def later(number: int, _: object) -> None:
         came.append(number)
 
-    signal.signal(signal.SIGINT, later)
+    _set_handler(signal.SIGINT, later)
     try:
         result = fn()
     finally:
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-    if came:
-        raise KeyboardInterrupt
+        _set_handler(signal.SIGINT, handler)
+    for number in came:
+        handler(number, None)
     return result
+
+
+def _is_usual_for_ctrl_c(handler: Any) -> bool:
+    """Return whether this is Python's handler, or that of ``asyncio.run``. Both may raise."""
+    if type_of(handler) is partial:
+        return getattr(handler.func, "__module__", None) == "asyncio.runners"
+    return handler is signal.default_int_handler
 
 
 def _of_user(number: int, handler: Any) -> bool:
     if handler is None or isinstance(handler, int):
         return False
-    if number == signal.SIGINT and handler is signal.default_int_handler:
+    if number == signal.SIGINT and _is_usual_for_ctrl_c(handler):
         return False  # see ``finish_first``
     module = getattr(handler, "__module__", None)
     return not (isinstance(module, str) and module.partition(".")[0] in WITHOUT_WAITS)
