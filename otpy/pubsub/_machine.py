@@ -8,6 +8,8 @@ from typing import Any
 from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
 from otpy.terms.pid import Pid
 
+TAG = "pubsub"  # the first part of each message between servers
+
 
 class Broadcast(NodeMessage, frozen=True, tag="broadcast"):
     """Send a message to the subscribers of a topic on the receiving node, except ``skipped``."""

@@ -2,7 +2,8 @@
 
 Processes of the node change the subscriptions themselves, under a lock, and read them without one.
 The server passes on what other nodes broadcast. So a broadcast crosses the network once for each
-node, and each subscriber gets the messages of one sender in order.
+node, and each subscriber gets the messages of one sender in order. ``_shortcut.py`` spares an idle
+server the broadcasts to a few subscribers.
 
 The subscriptions belong to the node, not to the server, so they survive a crash of the server.
 
@@ -25,7 +26,8 @@ from otpy.behaviours.results import Ok
 from otpy.distribution.codec import encode
 from otpy.inspection.names import item
 from otpy.pg._server import Scopes
-from otpy.pubsub._machine import Broadcast, Subscriptions, read
+from otpy.pubsub._machine import TAG, Broadcast, Subscriptions, read
+from otpy.pubsub._shortcut import delivered
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
@@ -40,7 +42,6 @@ from otpy.terms.texts import shown
 
 LOG = logger("otpy.pubsub")
 Name = str | type
-TAG = "pubsub"  # the first part of each message between servers
 GROUP = "servers"  # the group of ``pg`` that the servers join, in a scope of their pubsub
 SUBSCRIBERS_AT_ONCE = 1000  # subscribers that are served or removed before other processes run
 MAX_BACKLOG = 64 * 1024 * 1024  # bytes of messages that may wait for one node
@@ -86,6 +87,10 @@ class PubSubTable:
 
     def serve(self, me: Process) -> None:
         """Let a new server take over."""
+        shortcuts = me.node.delivery.shortcuts
+        shortcuts.pop(self.server, None)
+        if not me.node.simulated:
+            shortcuts[me.pid] = partial(delivered, me, self.subscriptions)
         with self.lock:
             self.server = me.pid
             self.ended = Ended(me.pid, ENDED)  # who ends from now on is noted

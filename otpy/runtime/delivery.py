@@ -105,6 +105,8 @@ class Delivery:
     def __init__(self, node: "Node") -> None:
         self.node = node
         self.death_listeners: dict[str, Callable[[Pid], None]] = {}
+        # These get the messages of other nodes before a process does, and return True to take them.
+        self.shortcuts: dict[Pid, Callable[[list[Any]], bool]] = {}
         self.remote_limits = RemoteLimits(node)
         self.limiting = self.remote_limits.peers  # the peers that have mailboxes with a limit
         self.limited = False  # True once the node knows of a mailbox with a limit
@@ -411,6 +413,8 @@ class Delivery:
         pid = node.names.table.get(dest.name) if type(dest) is At else dest
         proc = node.procs.get(pid) if pid is not None else None  # type: ignore[arg-type]
         if proc is None:
+            return
+        if (shortcut := self.shortcuts.get(proc.pid)) is not None and shortcut(items):
             return
         if proc.limit is None:
             proc.put_many(items)
