@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar,
 
 import msgspec
 
+from otpy.behaviours._read_only import ReadOnlyCheck
 from otpy.behaviours._requests import Request
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply, Stop
 from otpy.runtime._mistakes import warn_once
+from otpy.runtime.arguments import check_flag
 from otpy.runtime.logger import logger
 from otpy.terms.errors import BadArgument
 from otpy.terms.handover import Failure, Unhandled
@@ -84,7 +86,7 @@ if TYPE_CHECKING:
 class RequestMethod(Generic[S, P, T_co]):
     """A decorated method. On its class it builds the request; on ``self`` it is a plain method."""
 
-    def __init__(self, function: Any, raises: Expected) -> None:
+    def __init__(self, function: Any, raises: Expected, is_read_only: bool = False) -> None:
         from otpy.runtime.signatures import signature  # ``inspect`` is slow to import
 
         if not isinstance(function, FunctionType):
@@ -93,6 +95,7 @@ class RequestMethod(Generic[S, P, T_co]):
                 "def or async def; name expected exceptions with raises="
             )
         self.function, self.raises = function, raises
+        self.is_read_only = is_read_only
         self.__doc__, self.__code__ = function.__doc__, function.__code__  # for help and stacks
         whole = signature(function)
         parameters = [*whole.parameters.values()]
@@ -172,8 +175,10 @@ Method = Callable[Concatenate[Any, S, P], T]
 @overload
 def request(method: Method[S, P, T], /) -> RequestMethod[S, P, T]: ...
 @overload
-def request(*, raises: Expected = ()) -> Callable[[Method[S, P, T]], RequestMethod[S, P, T]]: ...
-def request(method: Any = None, /, *, raises: Any = ()) -> Any:
+def request(
+    *, raises: Expected = (), read_only: bool = False
+) -> Callable[[Method[S, P, T]], RequestMethod[S, P, T]]: ...
+def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False) -> Any:
     """Make a method of a ``GenServer`` a request: ``def bid(self, state, price) -> bool``.
 
     ``Auction.bid(5)`` then builds a ``Request[bool]`` for any function that calls or casts. The
@@ -189,6 +194,19 @@ def request(method: Any = None, /, *, raises: Any = ()) -> Any:
     exception crashes it. ``receive_response`` returns an expected exception as the reason of an
     "error", and ``multi_call`` lists its node among those without a reply.
 
+    ``read_only=True`` declares that the method does not change the state. A saved key of a horde
+    then does not encode its state, so the request costs the same at any size. The reply still waits
+    until the changes of earlier messages are saved. The declaration of the server's class counts,
+    so a method that overrides this one must repeat it.
+
+    - Under pytest and in a simulation, any server crashes with an ``AssertionError`` if its state
+      changes while such a method runs. The check does not look into the objects of libraries, such
+      as connections. Keep a cache in an attribute of ``self``, or in a ``cached_property``.
+    - Elsewhere a change in place is not noticed. It is saved only after the next other message, or
+      when the key stops. The same holds for what an asyncio task changes between two messages.
+    - A returned new state, an alarm, a saved task and a deletion are saved as usual. So is the id
+      of a request with ``request_id=`` or from ``horde.tell``, which makes that request a write.
+
     A server that lacks the method, or whose required parameters differ, fails the call with
     ``NotHandled(("unknown_request", why))``. Raises ``BadArgument``.
     """
@@ -197,9 +215,10 @@ def request(method: Any = None, /, *, raises: Any = ()) -> Any:
         raise BadArgument(
             f"raises={shown(raises)}; expected a subclass of Exception, or a tuple of them"
         )
+    check_flag("read_only", read_only)
     if method is None:
-        return partial(request, raises=raises)
-    return RequestMethod[Any, ..., Any](method, kinds)
+        return partial(request, raises=raises, read_only=read_only)
+    return RequestMethod[Any, ..., Any](method, kinds, read_only)
 
 
 def methods_of(cls: type) -> Methods:
@@ -232,7 +251,8 @@ def refusal(why: str) -> Reply[Any]:
     return Reply(Failure(Unhandled(("unknown_request", why), final=True)))
 
 
-# ``host`` has the server's object as its ``module``. It is a loop, or a child's ``Callbacks``.
+# ``host`` has the server's object as its ``module``, and the flag ``checks_read_only``. It is a
+# loop, or a child's ``Callbacks``.
 
 
 def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> Any:
@@ -246,16 +266,22 @@ def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> An
         arguments = method.fitted(request)
         if isinstance(arguments, str):
             return refusal(arguments)
+    check = None
+    if method.is_read_only and host.checks_read_only:
+        check = ReadOnlyCheck(server, method.name, state)
     try:
         result = method.function(server, state, **arguments)
     except method.raises as error:
-        return Reply(Failure(error))
+        result = Failure(error)
     kind = type_of(result)
     if kind is CoroutineType:
-        return _awaited(host, method, result)
+        result = _awaited(host, method, result)
+        return result if check is None else check.awaited(result)
     if kind is Ok or kind is GeneratorType or kind is AsyncGeneratorType:
         _warn_of_reply(host, method, result)
-    return result if kind in server._otpy_results else Reply(result)
+    if kind not in server._otpy_results:
+        result = Reply(result)
+    return result if check is None else check.passed(result)
 
 
 async def _awaited(host: Any, method: RequestMethod[Any, ..., Any], result: Any) -> Any:

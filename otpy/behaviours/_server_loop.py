@@ -90,6 +90,11 @@ class Loop(BehaviourLoop):
         for adapt in ADAPTERS:
             adapt(self, own)
 
+    @property
+    def checks_read_only(self) -> bool:
+        """True if a method with ``read_only=True`` fails when it changes the state."""
+        return self.proc.node.checks_read_only
+
     def get_state(self) -> Any:
         return self.state
 

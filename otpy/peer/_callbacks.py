@@ -37,6 +37,7 @@ class Callbacks:
         self.continue_: Any = UNSET
         self.then = NOTHING
         self.is_async = False
+        self.checks_read_only = False
         served: list[Handler] = [self.init, self.call, self.message, self.tick, self.go_on]
         served += [self.terminate, self.get_state, self.set_state]
         served += [self.format_status, self.change_code, self.hand_off, self.get_then]
@@ -50,9 +51,17 @@ class Callbacks:
         finally:
             _output.flush()
 
-    def init(self, talk: Conversation, value: Packed, pid: list[Any], is_async: bool) -> Result:
+    def init(
+        self,
+        talk: Conversation,
+        value: Packed,
+        pid: list[Any],
+        is_async: bool,
+        checks_read_only: bool,
+    ) -> Result:
         """Make the object and call its ``init``."""
         talk.pid, self.is_async = Pid(*pid[1:]), is_async
+        self.checks_read_only = checks_read_only
         try:
             kind, arg = self.child.open(talk, value)
         except DecodeError as error:

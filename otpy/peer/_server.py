@@ -144,7 +144,8 @@ class IsolatedLoop(ForwardingLoop):
             raise ProcessExit(error.reason) from None
         self.program, program.shutdown = program, shutdown_of(kind) or program.shutdown
         program.doing, program.take_back = self._doing, self._take_back
-        result = self._result("init", (proc.pid, kind._otpy_is_async), packed)
+        settings = proc.pid, kind._otpy_is_async, self.checks_read_only
+        result = self._result("init", settings, packed)
         program.started()
         return result
 

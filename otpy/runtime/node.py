@@ -14,6 +14,7 @@ from otpy.runtime._deadlocks import Deadlocks
 from otpy.runtime._old_terms import OldTerms
 from otpy.runtime._patched import why_no_threads
 from otpy.runtime._stalls import Stalls
+from otpy.runtime._test_program import is_test_program
 from otpy.runtime.arguments import LONGEST_WAIT, check_number, check_seconds
 from otpy.runtime.connections import Connections
 from otpy.runtime.counts import Counts
@@ -169,6 +170,7 @@ class Node:
         self.old_terms = OldTerms(self)
         self.pool: Jobs = Pool(f"otpy-blocking-{name}")
         self.simulated = scheduler is not None
+        self.checks_read_only = self.simulated or is_test_program()
         self.kernel = scheduler or Scheduler(f"otpy-kernel-{name}", self.clock)
         self.user = scheduler or Scheduler(f"otpy-user-{name}", self.clock)
         # The cluster's own servers run on the thread that serves the sockets of the mesh.

@@ -24,6 +24,7 @@ from otpy.global_._server import SERVER
 from otpy.peer._loading import load
 from otpy.runtime._current import current
 from otpy.runtime._default import offer_default_node
+from otpy.runtime._test_program import mark_test_program
 from otpy.runtime.node import Node
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.defaults import SWITCH_INTERVAL
@@ -81,6 +82,7 @@ def _settle(plan: dict[str, Any]) -> None:
     os.chdir(plan["folder"])
     os.environb.clear()
     os.environb.update(plan["environment"])
+    mark_test_program()
     sys.path[:] = plan["path"]
     sys.argv[:] = [plan["name"]]
     sys.setswitchinterval(SWITCH_INTERVAL)

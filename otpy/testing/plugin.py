@@ -25,6 +25,9 @@ The nodes of a test run, and of the programs that it starts, find each other but
 you run beside it. A test still reaches those if it connects to one by name, or names a directory or
 another discovery. To turn this off, set the variable ``OTPY_TEST_RUN`` to an empty text.
 
+A request method with ``read_only=True`` crashes its server if it changes the state, also on the
+nodes of ``cluster`` and ``drill``.
+
 Threads and processes that are left running fail the test; ``@pytest.mark.otpy_leaves_processes``,
 or the ini option of that name, allows processes.
 """
@@ -38,6 +41,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
+from otpy.runtime._test_program import mark_test_program
 from otpy.testing._own_cluster import keep_apart
 from otpy.testing.logs import Reports as Reports
 from otpy.testing.logs import listening
@@ -83,11 +87,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Keep the run out of the user's cluster, before a ``conftest.py`` can start a node."""
     early_config.add_cleanup(keep_apart())
+    mark_test_program()
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the markers, and set the time for which assertions wait."""
     config.add_cleanup(keep_apart())  # if only a ``conftest.py`` loads this plugin
+    mark_test_program()
     text = f"{MARKER}: processes that the test leaves running on its node are no failure"
     config.addinivalue_line("markers", text)
     text = f"{NODE_MARKER}(**options): start the test's node with these options of start_node"

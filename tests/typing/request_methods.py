@@ -61,6 +61,14 @@ class Auction(GenServer[Lot]):
     async def watch(self, lot: Lot) -> int | NoReply[Lot] | None:
         return NoReply()
 
+    @gen_server.request(read_only=True)
+    def price(self, lot: Lot) -> int:
+        return lot.price
+
+    @gen_server.request(read_only=True, raises=OSError)
+    async def price_in(self, lot: Lot, currency: str) -> float:
+        return lot.price
+
     @gen_server.request
     def wrong_reply(self, lot: Lot) -> Reply[Lot, int]:
         return Reply("five", lot)  # wrong
@@ -90,6 +98,8 @@ async def replies(pid: Pid) -> None:
     assert_type(await aio.call(pid, Auction.sell()), float)
     assert_type(await aio.horde.call("lots", (Auction, 1), Auction.watch()), int | None)
     assert_type(await Auction().prices(Lot(), 2), list[int])
+    assert_type(call(pid, Auction.price()), int)
+    assert_type(call(pid, Auction.price_in("EUR")), float)
     gen_server.cast(pid, Auction.forget())
 
 
@@ -100,4 +110,5 @@ def mistakes(pid: Pid) -> str:
     Auction.bid(5, buyer="ann")  # wrong
     Auction.prices(Lot(), 2)  # wrong
     gen_server.request(raises="KeyError")  # wrong
+    gen_server.request(read_only="yes")  # wrong
     return call(pid, Auction.bid(5))  # wrong

@@ -7,7 +7,7 @@ from otpy.horde._hosting.overload import Overload
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._key_values import Displaced, Posted
 from otpy.horde._storage.callback_store import CallbackStore
-from otpy.horde._storage.store import Refused, Superseded
+from otpy.horde._storage.store import Maybe, Refused, Superseded
 from otpy.runtime.marks import handles_message
 from otpy.runtime.process_state import Call, Process
 from otpy.terms.errors import StoreError
@@ -39,8 +39,8 @@ class CallbackKeyLoop(SavedKeyLoop):
                 return None
         return SavedKeyLoop.handle(self, item)
 
-    def _commit(self, at_once: bool) -> None:
-        SavedKeyLoop._commit(self, at_once)
+    def _save_recorded(self, live: Maybe, at_once: bool) -> None:
+        SavedKeyLoop._save_recorded(self, live, at_once)
         if self.overload is not None and not self.life.gate.unsaved:
             self.overload.forget_if_idle()
 

@@ -3,6 +3,8 @@
 It carries out the rules of ``_machines/life.py``: it loads the state, takes a snapshot after each
 callback, saves, and sends the replies that have passed the gate. ``table_loop.py`` and
 ``callback_loop.py`` have the subclass for each kind of store.
+
+A request method with ``read_only=True`` needs no snapshot of its own.
 """
 
 import logging
@@ -13,7 +15,7 @@ from typing import Any
 from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._later_replies import answer_later
-from otpy.behaviours._methods import MethodCall, call_method
+from otpy.behaviours._methods import MethodCall, call_method, cast_method
 from otpy.behaviours.results import UNSET, NoReply, Reply
 from otpy.distribution.codec import decode_exact
 from otpy.horde._hosting import state_warnings
@@ -48,7 +50,7 @@ REFUSAL_HINT = "If this state can never be saved, raise otpy.StoreRefused"
 class SavedKeyLoop(KeyLoop):
     """The loop of one key with a saved state."""
 
-    __slots__ = ("loaded", "save_timer", "saving", "store")
+    __slots__ = ("is_reading", "loaded", "recorded_state", "save_timer", "saving", "store")
     life: SavedLife
 
     def __init__(
@@ -63,6 +65,8 @@ class SavedKeyLoop(KeyLoop):
         self.store = saving.store
         self.loaded: Loaded | None = None  # during ``init``, if it begins with the row's state
         self.save_timer: Ref | None = None
+        self.is_reading = False  # True if the only callback of this message is a read-only method
+        self.recorded_state: Any = UNSET  # the state, while a snapshot or the row has all of it
         KeyLoop.__init__(self, horde, local, saving.life, inherited, *arguments)
 
     @property
@@ -146,12 +150,15 @@ class SavedKeyLoop(KeyLoop):
         """Return the digest of the state that needs no saving, given the one after ``init``.
 
         A row may have other bytes for the same state, as after a new field with a default. So a
-        second copy of it shows what ``init`` or a ``default_factory`` has changed.
+        second copy of it shows what ``init`` or a ``default_factory`` has changed. Such a state
+        does not count as recorded.
         """
         data = self.store.encoded(kept)
         is_comparable = self.init_reads_state or not self.has_hand_off
         if loaded is None or loaded.data is None or loaded.data == data or not is_comparable:
+            self.recorded_state = self.state
             return digest_of(data)
+        self.recorded_state = UNSET
         return self.saving.digest(decode_exact(loaded.data))
 
     def _has_row(self) -> bool:
@@ -169,9 +176,29 @@ class SavedKeyLoop(KeyLoop):
         life = self.life
         kind = type_of(item)
         life.begin_message(unread(self.proc), self.now())
+        self.is_reading = False
         outcome = KeyLoop.handle(self, item)
         is_own = kind is Step or kind is Displaced or (kind is Posted and item.body is None)
-        return outcome if is_own and not life.gate.unsaved else self._then(outcome, self._changed)
+        return outcome if is_own and not life.gate.unsaved else self._then(outcome, self._handled)
+
+    def _handled(self) -> Any:
+        life = self.life
+        if not self.is_reading or self.state is not self.recorded_state or life.needs_snapshot:
+            return self._changed()
+        self._release(life.record_read())
+        if life.saves == "interval":
+            return None
+        if life.gate.unsaved:  # the read may be the last message of a batch
+            return self._or_stop(self._save_recorded, (), False)
+        return self._save_recorded((), False)
+
+    def _note_method(self, request: MethodCall) -> None:
+        method = self.module._otpy_methods.get(request.name)
+        self.is_reading = method is not None and method.is_read_only
+
+    def cast_method(self, request: MethodCall, state: Any, /) -> Any:
+        self._note_method(request)
+        return cast_method(self, request, state)
 
     def _resume_requests(self) -> None:
         is_holding = self.suspended or self.lost_lease is not None
@@ -179,6 +206,7 @@ class SavedKeyLoop(KeyLoop):
             put_back(self.proc)
 
     def go_on(self, arg: Any) -> Any:
+        self.is_reading = False
         if not self.answers_are_held:
             return KeyLoop.go_on(self, arg)
         self.life.end_batch()  # a reply does not wait for ``handle_continue``
@@ -196,6 +224,7 @@ class SavedKeyLoop(KeyLoop):
         return self.answers_are_held or super().answers_by_itself
 
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
+        self._note_method(request)
         if self.saving.records_each_message:
             return self._holding_reply(partial(call_method, self), request, from_, state)
         return call_method(self, request, from_, state)
@@ -234,6 +263,7 @@ class SavedKeyLoop(KeyLoop):
 
     def _changed(self) -> Any:
         """Save the state, now or later, because a callback may have changed it."""
+        self.recorded_state = UNSET
         interval = self.horde.key_options.save_interval
         if interval is None or self.life.deletes_itself:
             return self._save(at_once=False)
@@ -265,12 +295,15 @@ class SavedKeyLoop(KeyLoop):
     def _record(self) -> Maybe:
         kept = self.kept_state()
         self._release(self.saving.record(kept))
+        self.recorded_state = self.state
         return (kept,)
 
     def _commit(self, at_once: bool) -> None:
-        live = self._record()
+        self._save_recorded(self._record(), at_once)
+
+    def _save_recorded(self, live: Maybe, at_once: bool) -> None:
         if self.life.gate.unsaved and (at_once or not self._may_save_later()):
-            self._flush(live)
+            self._flush(live or (self.kept_state(),))
         if self.proc.held:
             self._resume_requests()
 

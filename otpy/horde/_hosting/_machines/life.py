@@ -293,6 +293,20 @@ class SavedLife(Life):
         gate.add(Snapshot(data, digest, self.alarm, bool(replies), self.books), self._room(data))
         return gate.enter(effects + replies)
 
+    @property
+    def needs_snapshot(self) -> bool:
+        """True if anything besides the state has changed since the latest snapshot."""
+        gate = self.gate
+        alarm = gate.unsaved[-1].alarm if gate.unsaved else gate.saved_alarm
+        books = gate.unsaved[-1].books if gate.unsaved else gate.saved_books
+        is_same = self.alarm == alarm and self.books is books
+        return not is_same or self.deletes_itself or bool(self.effects)
+
+    def record_read(self) -> Waiters:
+        """Do as ``record`` after a callback that has changed nothing."""
+        replies, self.replies = self.replies, []
+        return replies if self.saves == "interval" else self.gate.enter(replies)
+
     def _room_for(self, data: bytes | None) -> int:
         """Return how many snapshots of this size are kept."""
         return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))

@@ -1,0 +1,125 @@
+"""The check, in tests and simulations, that a request with ``read_only=True`` changes nothing.
+
+The state of any server is checked, so it need not be sendable. The check looks into containers,
+arrays, data classes and instances of the program's own classes. Any other object, such as a
+connection or a lock, changes when it is used, so it only has to stay in its place.
+"""
+
+import sys
+from collections import UserDict, UserList, deque
+from contextlib import suppress
+from types import MemberDescriptorType, SimpleNamespace
+from typing import Any
+
+from otpy.behaviours.results import UNSET
+from otpy.terms.values import is_hashable, type_of
+
+SCALARS = frozenset((type(None), bool, int, float, str, bytes))
+COLLECTIONS = (list, tuple, set, frozenset, deque)
+WRAPPERS = (SimpleNamespace, UserDict, UserList)
+DATA_CLASS_MARKS = (
+    "__dataclass_fields__",
+    "__attrs_attrs__",
+    "__struct_fields__",
+    "__pydantic_fields_set__",
+)
+
+
+class ReadOnlyCheck:
+    """The contents of a state before a method of ``server`` runs."""
+
+    def __init__(self, server: object, method: str, state: Any) -> None:
+        self.name = f"{type(server).__qualname__}.{method}"
+        self.package = type(server).__module__.partition(".")[0]
+        self.members: dict[type, dict[str, Any] | None] = {}
+        self.state = state
+        self.before = self._contents(state)
+
+    def passed(self, result: Any) -> Any:
+        """Return the method's ``Reply``, ``NoReply`` or ``Stop``. Raises ``AssertionError``."""
+        after = self._contents(self.state if result.state is UNSET else result.state)
+        if len(after) != len(self.before) or not all(map(_is_same, self.before, after)):
+            raise AssertionError(
+                f"{self.name} has read_only=True, but the state has changed while it ran. Remove "
+                "read_only=True, or make the change in another request"
+            )
+        return result
+
+    async def awaited(self, result: Any) -> Any:
+        """Do as ``passed`` when an async method has returned."""
+        return self.passed(await result)
+
+    def _contents(self, state: Any) -> list[Any]:
+        """Return all that a state consists of, as a flat list."""
+        found: list[Any] = []
+        places: dict[int, int] = {}  # where each object is in ``found``, by its id
+        pending = [state]
+        while pending:
+            value = pending.pop()
+            if type_of(value) in SCALARS:
+                found.append(value)
+            elif id(value) in places:
+                found.append(("again", places[id(value)]))
+            elif (parts := self._parts(value)) is None:
+                found.append(value)
+            else:
+                places[id(value)] = len(found)
+                found.append((type_of(value), len(parts)))
+                pending += parts
+        return found
+
+    def _parts(self, value: Any) -> list[Any] | None:
+        """Return the items and the attributes of a value, or None if it is not examined."""
+        kind = type_of(value)
+        if kind not in self.members:
+            self.members[kind] = _members(kind) if self._holds_data(kind) else None
+        members = self.members[kind]
+        items = _items(value)
+        return items if members is None else [*(items or ()), *_attributes(value, members)]
+
+    def _holds_data(self, kind: type) -> bool:
+        package = kind.__module__.partition(".")[0]
+        if package == "otpy":
+            return False
+        if issubclass(kind, WRAPPERS) or any(hasattr(kind, one) for one in DATA_CLASS_MARKS):
+            return True
+        file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
+        is_installed = "site-packages" in file or "dist-packages" in file
+        return package == self.package or not (is_installed or package in sys.stdlib_module_names)
+
+
+def _items(value: Any) -> list[Any] | None:
+    if issubclass(type_of(value), dict):
+        return [*value, *value.values()]
+    if issubclass(type_of(value), COLLECTIONS):
+        return [*value]
+    with suppress(TypeError, ValueError, BufferError), memoryview(value) as view:
+        return [view.tobytes()]
+    return None
+
+
+def _members(kind: type) -> dict[str, Any]:
+    """Return the slots and the cached properties of a class."""
+    return {
+        name: member
+        for base in reversed(kind.__mro__)
+        for name, member in vars(base).items()
+        if type(member) is MemberDescriptorType or type_of(member).__name__ == "cached_property"
+    }
+
+
+def _attributes(value: Any, members: dict[str, Any]) -> list[Any]:
+    """Return names and values. A ``cached_property`` is left out, as it is when a key is saved."""
+    own: dict[str, Any] = getattr(value, "__dict__", {})
+    found = {name: own[name] for name in [*own] if name not in members}
+    for name, member in members.items():
+        if type(member) is MemberDescriptorType:
+            with suppress(AttributeError):
+                found[name] = member.__get__(value)
+    return [*found, *found.values()]
+
+
+def _is_same(before: Any, after: Any) -> bool:
+    if before is after:
+        return True
+    return type_of(before) is type_of(after) and is_hashable(before) and (before == after) is True

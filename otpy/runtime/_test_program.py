@@ -1,0 +1,18 @@
+"""The mark of an OS process that runs tests, whose nodes make checks too slow for production.
+
+The mark has the id of its OS process, so a program that a test starts runs as in production.
+"""
+
+import os
+
+VARIABLE = "OTPY_TEST_PID"
+
+
+def mark_test_program() -> None:
+    """Mark this OS process, for the nodes that it starts from now on."""
+    os.environ[VARIABLE] = str(os.getpid())
+
+
+def is_test_program() -> bool:
+    """Return whether this OS process has the mark."""
+    return os.environ.get(VARIABLE) == str(os.getpid())
