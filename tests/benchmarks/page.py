@@ -48,6 +48,12 @@ class Run:
         ratios = [self.cpu_ratio(f"FastAPI, {callers}", handler, "Redis") for callers in (1, 32)]
         return [*ratios, *self.rates("FastAPI, 32", handler)]
 
+    def durable(self, request):
+        row = f"durable {request}"
+        ours = "otpy", "otpy, check_rows=False"
+        ratios = [self.cpu_ratio(row, one, "plain SQL") for one in ours]
+        return [*self.numbers("ms", f"{row}, CPU", ours[0], "plain SQL"), *ratios]
+
     def isolated(self, measure):
         return self.numbers("ms", f"isolated_{measure}", "otpy isolated", EXECUTOR)
 
@@ -95,6 +101,12 @@ def lines(run: Run) -> dict[str, list[str]]:
         "the slowest call during that stop": run.amounts("s", "stop with keys", "slowest call"),
         "one key": run.rates("store, one key", *KINDS, SQL),
         "1,000 keys": run.rates("store, 1,000 keys", *KINDS, SQL),
+        "read, 100 B": run.durable("read, 100 B"),
+        "read, 10 kB": run.durable("read, 10 kB"),
+        "read, 1 MB": run.durable("read, 1 MB"),
+        "write, 100 B": run.durable("write, 100 B"),
+        "write, 10 kB": run.durable("write, 10 kB"),
+        "write, 1 MB": run.durable("write, 1 MB"),
         "hand-over": run.each("hand_over_{}", *ledgers, "etcd", "consul", "kubernetes"),
         "from `cron.run_now` to the job's start": run.each("ledger {}, run", *ledgers),
         "first request of a program without `Cron`": run.each("ledger {}, first request", *ledgers),

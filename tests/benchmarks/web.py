@@ -55,7 +55,7 @@ def request(plan: Plan) -> list[Figure]:
                 ways = {name: (pids, partial(post, port, paths[name], callers)) for name in paths}
                 used, elapsed = costs(f"FastAPI, {callers}", ways, plan.count(count), plan.rounds)
                 if callers > 1:
-                    judge(used, KNOWN, Reach("<= 1.5 x Redis", 1.5, REDIS))
+                    judge(used, KNOWN, Reach("<= 1.2 x Redis", 1.2, REDIS))
                     judge(used, NEW, Reach("<= 2.2 x Redis", 2.2, REDIS))
                 made += used + elapsed
     return made

@@ -4,7 +4,6 @@ import asyncio
 import itertools
 import json
 import os
-import threading
 from contextlib import suppress
 from functools import partial
 
@@ -71,7 +70,9 @@ class Web:
             return await handlers[handler](key)
 
         self.server = uvicorn.Server(uvicorn.Config(app, "127.0.0.1", 0, log_level="error"))
-        threading.Thread(target=self.server.run, daemon=True).start()
+
+    def run_on_main_thread(self):
+        self.server.run()
 
     def port(self):
         eventually(lambda: self.server.started, PATIENT)

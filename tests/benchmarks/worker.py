@@ -101,6 +101,14 @@ def serve(what: str, args: list[Any], lines: TextIO) -> None:
     """Make the object and answer until stdin ends."""
     module, _, name = what.partition(":")
     made = getattr(import_module(f"tests.benchmarks.{module}"), name)(*args)
+    if hasattr(made, "run_on_main_thread"):
+        threading.Thread(target=_answer, args=(made, lines), daemon=True).start()
+        made.run_on_main_thread()
+    else:
+        _answer(made, lines)
+
+
+def _answer(made: object, lines: TextIO) -> None:
     for line in lines:
         method, *given = json.loads(line)
         sys.stdout.write(json.dumps(getattr(made, method)(*given)) + "\n")
