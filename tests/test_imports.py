@@ -61,6 +61,7 @@ def test_only_these_modules_read_the_path_of_a_file():
     """None of them tells one of otpy's files from another, so otpy's files can move."""
     found = {name for name, text in sources("otpy") if re.search(r"\b__file__\b", text)}
     assert found == {
+        "otpy.behaviours._read_only",  # only in tests
         # The folder of the package, to tell otpy's frames from the user's.
         "otpy.runtime.source_lines",
         "otpy.simulation.search",

@@ -16,7 +16,7 @@ from otpy.terms.values import is_hashable, type_of
 
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 COLLECTIONS = (list, tuple, set, frozenset, deque)
-WRAPPERS = (SimpleNamespace, UserDict, UserList)
+WRAPPERS = frozenset[type]((SimpleNamespace, UserDict, UserList))
 DATA_CLASS_MARKS = (
     "__dataclass_fields__",
     "__attrs_attrs__",
@@ -81,7 +81,7 @@ class ReadOnlyCheck:
         package = kind.__module__.partition(".")[0]
         if package == "otpy":
             return False
-        if issubclass(kind, WRAPPERS) or any(hasattr(kind, one) for one in DATA_CLASS_MARKS):
+        if any(hasattr(kind, one) for one in DATA_CLASS_MARKS) or WRAPPERS & {*kind.__mro__}:
             return True
         file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
         is_installed = "site-packages" in file or "dist-packages" in file

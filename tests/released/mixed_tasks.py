@@ -8,6 +8,7 @@ from otpy import GenServer, Ok, OtpyError, gen_server, horde, process, self_pid
 
 PROVIDER_IS_UP = threading.Event()
 HANDLED = threading.Event()
+READ_ONLY = {"read_only": True} if hasattr(horde, "tell") else {}  # otpy 0.4 has neither
 
 
 def charge():
@@ -34,7 +35,7 @@ class Order(GenServer, green=True):
     def note(self, log, word):
         log.append(word)
 
-    @gen_server.request
+    @gen_server.request(**READ_ONLY)
     def log(self, log):
         return log
 

@@ -47,6 +47,7 @@ def test_04_refuses_a_row_with_a_task_and_reads_it_when_the_task_is_done(both):
     old, new = both
     open_horde(new)
     assert ask(old, "place") is None
+    assert ask(old, "log") == ["placed"]  # only the server knows that this is a read
     open_horde(old)
     ask_all(both, "mixed_keys:has_members", 2)
     new.ask("mixed_keys:close_horde")
