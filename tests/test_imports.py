@@ -61,7 +61,6 @@ def test_only_these_modules_read_the_path_of_a_file():
     """None of them tells one of otpy's files from another, so otpy's files can move."""
     found = {name for name, text in sources("otpy") if re.search(r"\b__file__\b", text)}
     assert found == {
-        "otpy.behaviours._read_only",  # only in tests
         # The folder of the package, to tell otpy's frames from the user's.
         "otpy.runtime.source_lines",
         "otpy.simulation.search",
@@ -72,6 +71,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         # The origin of a log record.
         "otpy.tools.run.program",
         # The files of the user's code and of libraries.
+        "otpy.behaviours._read_only",
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
         "otpy.distribution.zeromq",

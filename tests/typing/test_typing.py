@@ -18,7 +18,7 @@ FILES = {
     "must_not_check.py": 59,
     "options_that_check.py": 0,
     "options_that_do_not.py": 36,
-    "request_methods.py": 9,
+    "request_methods.py": 10,
     "saved_tasks.py": 10,
 }
 Lines = dict[str, set[int]]
