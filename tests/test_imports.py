@@ -71,6 +71,7 @@ def test_only_these_modules_read_the_path_of_a_file():
         # The origin of a log record.
         "otpy.tools.run.program",
         # The files of the user's code and of libraries.
+        "otpy.behaviours._read_only",
         "otpy.cron.default_ledger",
         "otpy.cron.entry",
         "otpy.distribution.zeromq",
