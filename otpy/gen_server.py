@@ -415,15 +415,18 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
     tag = next(node.numbers)
     if wait:
         tag = me.tag_for(pid, wait) if target is None else tag_with(tag, wait)
+    sent = request
+    if target is not None and target.limit is not None:
+        is_direct = sched is None and target.limit.only_seals
+        sent = target.limit.sealed(me, request) if is_direct else request
+        target = target if is_direct else None
     me.reply = NO_REPLY
     me.call_tag = tag
     deadline = None
-    if target is not None and target.limit is not None:
-        target = None
     if sched is not None and target is not None and target.sched is sched:
         target.append(Call(From(me.pid, tag, target.pid), request))
     elif isinstance(target, LockedProcess) and isinstance(me, LockedProcess):
-        if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
+        if not put_from(me, target, Call(From(me.pid, tag, target.pid), sent)):
             me.call_tag = 0
             raise unsent(NOPROC, server, request, timeout, wait)
     else:

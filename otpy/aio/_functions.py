@@ -31,11 +31,11 @@ from otpy.runtime.arguments import (
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
 from otpy.runtime.tasks import TaskProcess, await_step, run_sync
-from otpy.runtime.threads import LockedProcess, put_from
+from otpy.runtime.threads import NOTHING, LockedProcess, put_from
 from otpy.runtime.traces import TRACING
 from otpy.runtime.waiting import no_message, scan
 from otpy.task import Task
-from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop, with_request
+from otpy.terms.errors import BadArgument, CallExit, NotSendable, WouldBlockLoop, with_request
 from otpy.terms.handover import Failure, Proof
 from otpy.terms.pid import Pid
 from otpy.terms.values import Seconds, in_seconds, type_of
@@ -93,12 +93,20 @@ async def call(
     target = here.procs.get(dest)  # type: ignore[arg-type]  # an At is simply not found
     if target is me:
         raise _calls.unsent("calling_self", server, request, timeout, wait)
-    if here.delivery.is_limited(dest) or (target is None and here.connections.busy):
+    sent = request
+    if target is not None and target.limit is not None and target.limit.only_seals:
+        try:
+            sent = target.limit.sealed(me, request)
+        except (NotSendable, WouldBlockLoop):  # the request's ``__getstate__`` may need to wait
+            sent = NOTHING
+        if sent is NOTHING:
+            return await run_sync(gen_server.call, server, request, timeout, wait)
+    elif here.delivery.is_limited(dest) or (target is None and here.connections.busy):
         return await run_sync(gen_server.call, server, request, timeout, wait)  # the send may wait
     if isinstance(target, LockedProcess):  # as ``ask``, in less time
         tag = me.call_tag = me.tag_for(dest, wait) if wait else next(here.numbers)
         me.reply, me.call_to = NO_REPLY, (tag, dest)
-        if not put_from(me, target, Call(From(me.pid, tag, target.pid), request)):
+        if not put_from(me, target, Call(From(me.pid, tag, target.pid), sent)):
             me.call_tag = 0
             raise _calls.unsent("noproc", server, request, timeout, wait)
     else:

@@ -2,6 +2,11 @@
 
 It never waits for a worker, not even for its start. Answers and the results of starts arrive as
 ``Response`` messages.
+
+Callers do not reach a worker directly, although that would save two changes of threads. A request
+must wait in this mailbox while the pool starts, stands by or is suspended, and must not overtake
+one that waits there. And only the reply shows that a worker is free again: after ``NoReply`` any
+process of any node may send it, so it has to be addressed to the pool.
 """
 
 from collections.abc import Iterable
@@ -30,10 +35,10 @@ from otpy.runtime.interrupt import shown_stack
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed, queue_length
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import CallRequest, Cast, From
+from otpy.runtime.process_state import CallRequest, From
 from otpy.runtime.reports import called, reason_of
 from otpy.runtime.source_lines import OTPY
-from otpy.runtime.threads import ThreadProcess
+from otpy.runtime.threads import LockedProcess, ThreadProcess, put_from
 from otpy.runtime.traces import TRACING
 from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import NotSendable, ReceiveTimeout, StartError
@@ -201,8 +206,8 @@ class Pool(InternalServer[Dispatcher], green=False):
     def _submit(self, request: Any, from_: From | None) -> None:
         limit = self.me.limit
         try:
-            if limit is not None and limit.seal is not None:  # not every sender has packed it
-                request = limit.seal(Cast(request)).request
+            if limit is not None and type_of(request) is not Sealed:  # not every sender packs it
+                request = limit.sealed(self.me, request)
         except NotSendable as error:
             if from_ is None:
                 LOG.error("The pool %s has dropped a cast: %s", called(self.me), error)
@@ -214,8 +219,8 @@ class Pool(InternalServer[Dispatcher], green=False):
     def _was_given_up(self, from_: From) -> bool:
         """Return whether a caller gave up while its call was in the mailbox, as during ``init``."""
         with self.me.owned:
-            cancelled = from_.ref in self.cancelled
-            if not queue_length(self.me):
+            cancelled = bool(self.cancelled) and from_.ref in self.cancelled
+            if self.cancelled and not queue_length(self.me):
                 self.cancelled.clear()  # a call arrives before its cancellation
         return cancelled or not may_await(self.me.node, from_)
 
@@ -256,8 +261,19 @@ class Pool(InternalServer[Dispatcher], green=False):
         self._expect(worker, pid, ref)
         sending = None if TRACING.tracer is None else TRACING.tracer.sending(me)
         trace = None if sending is None or kind != "call" else sending.to(pid)
-        me.node.delivery.send_signal(me, CallSignal(me.pid, pid, ref, kind, request, trace))
+        signal = CallSignal(me.pid, pid, ref, kind, request, trace)
+        if kind != "call" or not self._put(pid, signal):
+            me.node.delivery.send_signal(me, signal)
         return ref
+
+    def _put(self, pid: Pid, signal: CallSignal) -> bool:
+        """Put a call straight into a worker's mailbox; return False if it must be sent."""
+        me = self.me
+        proc = me.node.procs.get(pid)
+        if not (isinstance(me, LockedProcess) and isinstance(proc, LockedProcess)):
+            return False
+        needs_place = proc.limit is not None and not proc.limit.only_seals
+        return not needs_place and put_from(me, proc, proc.item_of(signal))
 
     def _expect(self, worker: Worker, pid: Pid, ref: Ref) -> None:
         me = self.me

@@ -23,7 +23,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import commonest
 from otpy.runtime.offload import wait_until
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import Call, Overflowed, Process, System, failed_call
+from otpy.runtime.process_state import Call, Cast, Overflowed, Process, System, failed_call
 from otpy.runtime.reports import called, class_of, initial_call, name_of, note_crash
 from otpy.runtime.threads import NOTHING, LockedProcess
 from otpy.terms._overflow import admission
@@ -143,7 +143,18 @@ class Limit:
         """True if a message would have to wait now, or be refused."""
         return self.overflow in ("wait", "refuse") and self.used >= self.size
 
+    @property
+    def only_seals(self) -> bool:
+        """True if a call needs no place, so that it may bypass ``send`` once it is ``sealed``."""
+        return self.seal is not None and self.size == UNBOUNDED and self.on_arrival is None
+
     # The sender's side.
+
+    def sealed(self, me: Process, request: Any) -> Any:
+        """Return a request in the form in which it enters the mailbox. Raises ``NotSendable``."""
+        if self.seal is None or not must_wait(me):  # otpy's own servers get no error
+            return request
+        return self.seal(Cast(request)).request
 
     def send(self, me: Process, item: Any, deadline: float | None = None) -> None:
         """Deliver an item of the current process; drop it if ``deadline`` passes in the wait."""

@@ -1,5 +1,6 @@
 """A pool of servers under one name."""
 
+import asyncio
 import os
 import threading
 
@@ -14,6 +15,7 @@ from otpy import (
     NotSendable,
     RemoteError,
     StartError,
+    aio,
     erpc,
     gen_server,
     pool,
@@ -252,6 +254,33 @@ def test_a_request_that_no_sender_has_checked_and_that_cannot_be_sent_harms_nobo
     supervisor.start_link([ChildSpec("child", (start_child, ()))], strategy="one_for_one")
     assert process.receive(tuple, timeout=60)[1][0][0] == "not_sendable"
     assert ask(pid, os_pid) == child
+
+
+def test_the_request_of_a_coroutine_is_copied_when_it_is_sent_and_keeps_its_order(forks):
+    pid = pool.start_link(Server, size=1)
+    first, worker = occupy(pid)
+
+    async def main(test):
+        with pytest.raises(NotSendable):
+            await aio.call(pid, threading.Lock())
+        items = ["call"]
+        asyncio.get_running_loop().call_soon(items.clear)
+        asyncio.get_running_loop().call_soon(process.send, worker, "go")
+        gen_server.cast(pid, (process.send, test, ["cast"]))
+        await aio.call(pid, (process.send, test, items), 60)
+
+    task.await_many([task.async_(main, self_pid()), first], 60)
+    assert [process.receive(list, timeout=60) for _ in range(2)] == [["cast"], ["call"]]
+
+
+def test_the_request_of_a_coroutine_may_call_a_server_while_it_is_pickled(forks):
+    source = gen_server.start_link(Plain, None)
+
+    class Lazy:
+        def __reduce__(self):
+            return str, (gen_server.call(source, "loaded", 60),)
+
+    assert asyncio.run(aio.call(pool.start_link(Server, size=1), Lazy(), 60)) == "loaded"
 
 
 def test_a_worker_that_cannot_restart_is_a_problem_until_it_can(node, tmp_path):
