@@ -5,7 +5,7 @@ tables. So the tables of format 1 never change, and further ones come from ``_mi
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from datetime import UTC, datetime, timedelta
 from itertools import chain
@@ -197,9 +197,9 @@ def stored_format(made: Transaction) -> int:
 # Statements about many rows. Each has ``{}`` in the place of a list.
 
 
-def chunks(items: Sequence[T], size: int = MAX_VALUES) -> Iterator[Sequence[T]]:
-    """Yield the items in parts of at most ``size``."""
-    return (items[at : at + size] for at in range(0, len(items), size))
+def chunks(items: Sequence[T], size: int = MAX_VALUES) -> list[Sequence[T]]:
+    """Return the items in parts of at most ``size``."""
+    return [items[at : at + size] for at in range(0, len(items), size)]
 
 
 def _places(count: int) -> str:
@@ -230,6 +230,8 @@ def update_all(made: Transaction, sql: str, rows: Iterable[Row]) -> None:
 
 def select_each(made: Transaction, sql: str, rows: Sequence[Row]) -> list[Row]:
     """Return the rows of a query for each row of values, in few round trips."""
+    if not rows:
+        return []
     one = f"SELECT * FROM ({sql}) AS part"
     return [
         row

@@ -1,9 +1,9 @@
 """The hook around a plain job in a Django program that does not have otpy's app installed."""
 
+import sys
 from collections.abc import Generator
 from contextlib import contextmanager
 from importlib import import_module
-from importlib.util import find_spec
 
 from otpy.runtime._current import current
 from otpy.runtime.framework import JOINED
@@ -21,7 +21,4 @@ def closing_connections() -> Generator[None, None, None]:
 
 
 def _is_django_configured() -> bool:
-    found = find_spec("django")
-    if found is None or found.origin is None:  # a folder of that name is not Django
-        return False
-    return bool(import_module("django.conf").settings.configured)
+    return "django.db" in sys.modules and bool(import_module("django.conf").settings.configured)

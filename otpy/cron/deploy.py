@@ -160,7 +160,8 @@ class Deployment:
         elif renews or not self.has_booted or turn.number("nodes") != self.roster.version:
             self.has_joined = self.roster.live(turn)
         if self.has_joined:
-            self._take(turn.entries(self.seen), instant(turn.now))
+            if changed := turn.entries(self.seen):
+                self._take(changed, instant(turn.now))
             self.seen, self._seen_stored = turn.number("change"), turn.number(COUNTER)
             if self.roster.overrides is not self._overrides:
                 self._find_pending()

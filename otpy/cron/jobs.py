@@ -8,7 +8,6 @@ The ledger cannot know all such code: a claim may have been lost, or belong to a
 process. So a slot that this node claims is also *held* while code of its entry runs here.
 """
 
-from collections import Counter
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -145,8 +144,11 @@ class Jobs:
 
     def room(self) -> dict[str, int]:
         """Return how many more jobs of each queue may run on this node."""
-        taken = Counter(job.planned.entry.queue for job in self.running.values())
-        return {queue: limit - taken[queue] for queue, limit in self.queues.items()}
+        room = dict(self.queues)
+        for job in self.running.values():
+            if (queue := job.planned.entry.queue) in room:
+                room[queue] -= 1
+        return room
 
     @staticmethod
     def concerns(message: object) -> bool:

@@ -56,6 +56,9 @@ LEAST_GAP = 0.5  # seconds by which a transaction must be overdue to count as a 
 MAX_STEP = 900  # entries or slots that one transaction deals with
 LATEST_FIRST = "COALESCE(started, finished, at, 0) DESC, COALESCE(at, 0) DESC, slot DESC"
 COUNTERS = ("change", "format", "id", "nodes", "start", "stored")  # rows of ``otpy_cron_number``
+READ_COUNTERS = (
+    f"SELECT name, value FROM otpy_cron_number WHERE name IN ({', '.join('?' * len(COUNTERS))})"
+)
 STORED = "@stored "  # the text before the name of a stored entry, in ``otpy_cron_entry``
 ENTRIES = "SELECT name, schedule, last, paused, given FROM otpy_cron_entry"
 SLOTS = (
@@ -146,14 +149,14 @@ class Ledger:
         """Begin a transaction."""
         turn = None
         try:
-            with self._noting_failure(), ExitStack() as held, self.database.turn() as made:
-                turn = Turn(self, made, held)
-                turn.begin()
+            with ExitStack() as held, self.database.turn() as made:
+                turn = Turn(self, made, held, _read_counters(made))
                 self._note_contact(turn.now)
-                recovered = self._recover(turn)
+                recovered = self._recover(turn) if self.must_recover else []
                 yield turn
                 turn.is_complete = True
-        except BaseException:
+        except BaseException as error:
+            self._has_failed |= isinstance(error, StoreError)
             self.backlog = None
             if turn is not None and turn.is_complete:
                 self._unsure_claims.update(turn.claimed)
@@ -172,8 +175,7 @@ class Ledger:
         Other nodes may commit between two of its queries.
         """
         with self._noting_failure(), self.database.reading() as made, suppress(NeedsLock):
-            turn = Turn(self, ReadOnly(made))
-            turn.begin()
+            turn = Turn(self, ReadOnly(made), counters=_read_counters(made))
             yield turn
             turn.is_complete = True
 
@@ -243,8 +245,10 @@ class Ledger:
         That happens if the host freezes during the commit. Other nodes may have the slots by now.
         The next transaction puts back those that they have not taken.
         """
+        if not turn.claimed:
+            return False
         age = micros(self.database.now()) - turn.now
-        if not turn.claimed or age < span(max(self.claim_time, self.database.request_timeout)):
+        if age < span(max(self.claim_time, self.database.request_timeout)):
             return False
         self._unsure_claims.update(turn.claimed)
         self.backlog = None
@@ -271,10 +275,23 @@ class Ledger:
             return Turn(self, made).slots(name, most)
 
 
+def _read_counters(made: Transaction) -> dict[str, int]:
+    """Wait for the other transactions, and read the counters. Raises ``StoreRefused``."""
+    counters: dict[str, int] = dict(made.rows(READ_COUNTERS, *COUNTERS))
+    check_format(counters.get("format", 0))
+    return counters
+
+
 class Turn:
     """The statements of one transaction. What enters ``held`` lasts until after the commit."""
 
-    def __init__(self, ledger: Ledger, made: Transaction, held: ExitStack | None = None) -> None:
+    def __init__(
+        self,
+        ledger: Ledger,
+        made: Transaction,
+        held: ExitStack | None = None,
+        counters: dict[str, int] | None = None,
+    ) -> None:
         self.ledger = ledger
         self.made = made
         self.may_write = not isinstance(made, ReadOnly)
@@ -285,14 +302,7 @@ class Turn:
         self.closed: list[Closed] = []
         self.is_complete = False  # whether only the commit is missing
         self._ended: list[End] = []
-        self._numbers: dict[str, int] = {}
-
-    def begin(self) -> None:
-        """Wait for the other transactions, and read the counters. Raises ``StoreRefused``."""
-        sql = "SELECT name, value FROM otpy_cron_number WHERE name IN ({})"
-        self._numbers = dict(select_all(self.made, sql, COUNTERS))
-        check_format(self.number("format"))
-        self.now = micros(self.ledger.database.now())
+        self._numbers = counters or {}
 
     @property
     def until(self) -> int:
@@ -466,6 +476,8 @@ class Turn:
 
     def finish_all(self, ends: Sequence[End]) -> None:
         """Record the ends of attempts. They replace the verdict that this node has died."""
+        if not ends:
+            return
         self.need(lambda past: past.slots((end.claim.name, end.claim.slot) for end in ends))
         update_all(
             self.made,

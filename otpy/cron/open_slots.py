@@ -182,6 +182,8 @@ class Settlement:
                 missing.append(claim)
             elif row.reason is not None:
                 self.verdicts.lost.append((claim, row.reason))
+        if not missing:
+            return rows
         self.turn.need(lambda past: past.slots((claim.name, claim.slot) for claim in missing))
         for part in chunks(missing, MAX_PARTS):
             which = " OR ".join(["(name = ? AND slot = ?)"] * len(part))
@@ -317,11 +319,12 @@ class Settlement:
             row.state, row.until = state, None
             if state == "claimed":
                 row.attempt, row.holder = row.attempt + 1, self.holder
+                claim = row.claim
                 self.room[self.terms[row.key].queue] -= 1
-                self.verdicts.run.append(row.claim)
-                self.verdicts.keys[row.claim] = row.key
+                self.verdicts.run.append(claim)
+                self.verdicts.keys[claim] = row.key
                 if dead is not None:
-                    self.verdicts.taken_over[row.claim] = dead
+                    self.verdicts.taken_over[claim] = dead
             elif reason is not None:
                 id_ = full_id(row.name, row.slot, row.at is not None)
                 self.turn.closed.append(Closed(id_, row.name, state, reason))

@@ -103,6 +103,8 @@ class Roster:
 
     def goes_first(self, occasion: int) -> bool:
         """Return whether this node is among the few of its crontab that act on an occasion."""
+        if len(self.links) <= FIRST_NODES:
+            return True
         alike = sorted(holder for holder, id_ in self.links.items() if id_ == self.id)
         if len(alike) <= FIRST_NODES or self.holder not in alike:
             return True

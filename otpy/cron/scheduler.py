@@ -242,7 +242,8 @@ class Scheduler:
     def tick(self) -> None:
         """Do what is due, and come back when something is."""
         self.woken = True  # this tick records the ends that it gathers
-        self.gather_ends(self.gathering_time)
+        if self.gathering_time:
+            self.gather_ends(self.gathering_time)
         self.woken, self.gathering_time = False, 0.0
         began = self.node.clock.now()
         try:
@@ -261,7 +262,7 @@ class Scheduler:
             left = self.seconds_until_due()
         if self.timer is not None:
             process.cancel_timer(self.timer)
-        self.timer = process.send_after(process.self_pid(), TICK, max(0.0, left))
+        self.timer = process.send_after(self.pid, TICK, max(0.0, left))
 
     def gather_ends(self, seconds: float) -> None:
         """Wait a moment for more jobs to end, so that one transaction records them all."""
@@ -303,7 +304,7 @@ class Scheduler:
         """Have a tick after the messages that have arrived already."""
         if not self.woken:
             self.woken = True
-            process.send(process.self_pid(), TICK)
+            process.send(self.pid, TICK)
 
     def poll_now(self) -> None:
         """Have a tick that reads everything."""
@@ -335,7 +336,7 @@ class Scheduler:
         if self.roster.outdated:
             return None
         times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
-        return min((at for at in times if at is not None), default=None)
+        return min(filter(None, times), default=None)
 
     def delay_at(self, due: datetime) -> timedelta:
         """Return how long this node leaves a slot to others, so that not all queue for the lock."""

@@ -69,6 +69,8 @@ class StoredEntries:
 
     def next_due(self) -> datetime | None:
         """Return when the next entry is due, or one was."""
+        if not self.first_due:
+            return None
         return min((at for job, at in self.first_due.items() if self._has_room(job)), default=None)
 
     def _has_room(self, job: str) -> bool:

@@ -79,3 +79,22 @@ def test_jobs_of_each_kind_share_a_pool_of_one_connection(postgres):
 def test_plain_jobs_need_no_hook(postgres):
     hook = "from django.db import connections\nClosingConnections = None"
     assert outcomes(hook, postgres) == ["done", "failed"] * 2
+
+
+WITHOUT_DJANGO = """
+import sys
+
+from otpy import cron, supervisor
+from otpy.testing import eventually
+
+crontab = [("0 0 29 2 *", lambda: None, {"name": "job"})]
+supervisor.start_link([(cron.Cron, {"crontab": crontab, "ledger": cron.MemoryLedger()})])
+cron.run_now("job")
+eventually(lambda: cron.last_run("job").state == "done", 60.0)
+assert "django" not in sys.modules
+"""
+
+
+@pytest.mark.second_tier
+def test_a_job_does_not_import_django():
+    subprocess.run([sys.executable, "-c", WITHOUT_DJANGO], check=True)
