@@ -1,0 +1,61 @@
+"""Count the calls of otpy's functions on all threads. Times would vary with the load."""
+
+import sys
+import threading
+from collections import Counter
+from pathlib import Path
+
+from otpy.runtime.source_lines import OTPY
+
+ROUNDS = 5
+STEPS = 20  # operations of a round
+# Python 3.11 calls a comprehension, and later versions do not.
+COMPREHENSIONS = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>", "<genexpr>"))
+
+
+class Calls:
+    """Watches this thread, and those that start inside its block.
+
+    A coroutine or a generator counts again whenever it resumes.
+    """
+
+    def __init__(self):
+        self._seen = None  # a list while a round runs
+        self._rounds = []
+        self._is_over = False
+
+    def __enter__(self):
+        threading.setprofile(self._note)
+        sys.setprofile(self._note)
+        return self
+
+    def __exit__(self, *error):
+        threading.setprofile(None)
+        self._is_over = True
+
+    def _note(self, frame, event, arg):
+        if self._is_over:
+            sys.setprofile(None)
+        elif event == "call" and (seen := self._seen) is not None:
+            code = frame.f_code
+            if code.co_filename.startswith(OTPY) and code.co_name not in COMPREHENSIONS:
+                seen.append(code)
+
+    def steps(self):
+        """Yield once for each operation."""
+        for _ in range(ROUNDS):
+            self._seen = []
+            yield from range(STEPS)
+            self._rounds.append(self._seen)
+        self._seen = None
+
+    def check(self, budget):
+        """Judge the cheapest round, which leaves out first uses and the node's periodic work."""
+        seen = min(self._rounds, key=len)
+        each = len(seen) / STEPS
+        details = "\n".join(
+            f"{count / STEPS:5.1f} {Path(code.co_filename).name} {code.co_qualname}"
+            for code, count in Counter(seen).most_common()
+        )
+        assert each <= budget, f"{each} calls, but the budget is {budget}:\n{details}"
+        assert each > budget / 2, f"only {each} calls; lower the budget of {budget}"
