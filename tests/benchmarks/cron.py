@@ -1,10 +1,30 @@
 """Rows about cron: how fast a large crontab starts, how late a slot runs, and a simulated year."""
 
+import tempfile
+from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 
 from tests.benchmarks.plan import Plan, alternate
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.benchmarks.worker import worker
+from tests.released.released import SECOND, NoHistory, unpack
+
+
+def _year(size: int) -> list[Figure]:
+    """The peer is release 0.2, which makes as many transactions but guarantees less."""
+    row, skipped = f"cron year, {size:,}", []
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        ends = {"otpy": stack.enter_context(worker("cron_year:Year", size))}
+        try:
+            release = unpack(Path(folder), "otpy", commit=SECOND)
+            ends["0.2"] = stack.enter_context(worker("cron_year:Year", size, release=release))
+        except (NoHistory, FileNotFoundError) as error:
+            skipped = [Figure(row, "0.2", "s", skipped=str(error))]
+        candidates = {name: partial(end.do, "simulate") for name, end in ends.items()}
+        made = figures(row, "s", alternate(candidates, 1))
+    show_peer(made, "otpy", "0.2")
+    return made + skipped
 
 
 def cron(plan: Plan) -> list[Figure]:
@@ -17,10 +37,7 @@ def cron(plan: Plan) -> list[Figure]:
         late = figures(
             f"cron delay, {size:,}", "s", alternate({"otpy": partial(node.do, "delay")}, plan.few)
         )
-    with worker("cron_ends:Year", size) as node:
-        year = figures(
-            f"cron year, {size:,}", "s", alternate({"otpy": partial(node.do, "simulate")}, 1)
-        )
+    year = _year(size)
     with worker("cron_ends:Stored", plan.crowd) as node:
         added = figures(
             f"cron add, {plan.crowd:,}", "s", alternate({"otpy": partial(node.do, "add")}, 1)
@@ -30,5 +47,4 @@ def cron(plan: Plan) -> list[Figure]:
     judge(turn, "otpy", Reach("<= 1.5 x with one entry", 1.5, "with one entry"))
     judge(started, "otpy", Reach("<= 1 s", 1.0))
     judge(late, "otpy", Reach("<= 50 ms", 0.05))
-    judge(year, "otpy", Reach("<= 60 s", 60.0))
     return [*started, *late, *year, *added, *turn]

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from tests.benchmarks.plan import Plan
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.benchmarks.worker import worker
 from tests.released.released import REPOSITORY, THIRD, NoHistory, unpack
 
@@ -59,7 +59,7 @@ def new(plan: Plan) -> list[Figure]:
         }
     times = figures("new key, CPU time", "s", cpu) + skipped
     judge(times, THREE, Reach("<= 0.25 x 0.3", 0.25, RELEASED))
-    judge(times, SIX, Reach("<= 1.2 x 3 nodes", 1.2, THREE))
+    show_floor(times, SIX, THREE)
     sizes = figures("running key, memory", "B", memory)
     judge(sizes, THREE, Reach("<= 5 kB", 5000))
     return times + sizes

@@ -29,8 +29,7 @@ class Run:
         self.values = {(one["row"], one["candidate"]): one["value"] for one in measured}
 
     def numbers(self, unit, row, *candidates):
-        """``None`` in place of a candidate gives an empty cell."""
-        return [rounded(self.values[row, one] * FACTORS[unit]) if one else "" for one in candidates]
+        return [rounded(self.values[row, one] * FACTORS[unit]) for one in candidates]
 
     def amounts(self, unit, row, *candidates):
         return [f"{number} {unit}" for number in self.numbers(unit, row, *candidates)]
@@ -52,7 +51,7 @@ class Run:
         return self.numbers("ms", f"isolated_{measure}", "otpy isolated", EXECUTOR)
 
     def remote(self, row):
-        return self.numbers("µs", row, *KINDS[:2], None, None, "asyncio streams", "BEAM")
+        return self.numbers("µs", row, *KINDS, "asyncio streams, TLS", "asyncio streams", "BEAM")
 
     def each(self, row, *stores):
         return [self.numbers("ms", row.format(store), "otpy")[0] for store in stores]
@@ -69,6 +68,7 @@ def lines(run: Run) -> dict[str, list[str]]:
         "calls a key on this node, saved in Redis": run.web("otpy, saved local key"),
         "calls a key on another node": run.web("otpy, known remote key"),
         "starts a key on another node": run.web("otpy, new remote key"),
+        "a tuple, from a thread": run.beside("pool, thread x a tuple", "otpy pool", EXECUTOR),
         "a tuple, one caller": run.beside("pool, 1 x a tuple", "otpy pool", EXECUTOR),
         "a tuple, 32 callers": run.beside("pool, 32 x a tuple", "otpy pool", EXECUTOR),
         "1,000 dicts, four callers": run.beside("pool, 4 x 1,000 dicts", "otpy pool", EXECUTOR),
@@ -95,6 +95,8 @@ def lines(run: Run) -> dict[str, list[str]]:
         "the slowest call during that stop": run.amounts("s", "stop with keys", "slowest call"),
         "one key": run.rates("store, one key", *KINDS, SQL),
         "1,000 keys": run.rates("store, 1,000 keys", *KINDS, SQL),
+        "increments with a `request_id`": run.rates("increments with ids", "otpy", "DBOS"),
+        "transfers with `horde.tell`": run.rates("transfers", "otpy", "DBOS"),
         "hand-over": run.each("hand_over_{}", *ledgers, "etcd", "consul", "kubernetes"),
         "from `cron.run_now` to the job's start": run.each("ledger {}, run", *ledgers),
         "first request of a program without `Cron`": run.each("ledger {}, first request", *ledgers),

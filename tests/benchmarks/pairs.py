@@ -36,11 +36,12 @@ def measured(
     ends: tuple[str, str],
     *reaches: Reach,
     others: Others = nobody,
+    coroutine: bool = False,
 ) -> list[Figure]:
     """One row; ``ends`` are the classes of who serves and who asks, on otpy.
 
     Who asks has a method of the row's name, without what stands before its first ``_``; the BEAM
-    knows the row by its whole name.
+    knows the row by its whole name. With ``coroutine`` it has a second method, for asyncio.
     """
     what, count = row.partition("_")[2], plan.count(count)
     absent = beam.absent(plan)
@@ -50,6 +51,8 @@ def measured(
             "otpy green": partial(otpy.do, what, True, count),
             "otpy thread": partial(otpy.do, what, False, count),
         }
+        if coroutine:
+            candidates["otpy async"] = partial(otpy.do, f"{what}_from_coroutine", count)
         for name, other in others(stack).items():
             candidates[name] = partial(other.do, what, count)
         if not absent:
@@ -58,5 +61,6 @@ def measured(
         made = figures(row, "op", alternate(candidates, plan.rounds))
     if absent:
         made.append(Figure(row, "BEAM", "op", skipped=absent))
-    judge(made, "otpy green", *reaches)
+    if reaches:
+        judge(made, "otpy green", *reaches)
     return made

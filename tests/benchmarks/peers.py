@@ -4,10 +4,12 @@ import asyncio
 import queue as queues
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
 from typing import Any
 
+import greenlet
 import pykka
 
 from otpy import GenServer, Node, NoReply, Ok, Pid, Reply, aio, gen_server, process, self_pid
@@ -223,6 +225,36 @@ def bare_threads_call(count: int) -> float:
             answered.acquire()
 
     threading.Thread(target=serve, daemon=True).start()
+    return timed(count, work)
+
+
+def bare_greenlets_call(count: int) -> float:
+    """Two greenlets that switch to each other; one of them runs the server's callback."""
+    server, caller = Green(), greenlet.getcurrent()
+
+    def serve(request: str) -> None:
+        while True:
+            request = caller.switch(server.handle_call(request, None, 0).reply)
+
+    def work() -> None:
+        serving = greenlet.greenlet(serve)
+        for _ in range(count):
+            serving.switch("get")
+
+    return timed(count, work)
+
+
+def bare_queue_cast(count: int) -> float:
+    """A queue that is filled, and then emptied into the server's callback."""
+    server, queue = Green(), deque[str]()
+
+    def work() -> None:
+        for _ in range(count):
+            queue.append("add")
+        state = 0
+        while queue:
+            state = server.handle_cast(queue.popleft(), state).state
+
     return timed(count, work)
 
 

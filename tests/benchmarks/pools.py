@@ -1,13 +1,14 @@
-"""A pool of two isolated servers beside ``ProcessPoolExecutor``. Coroutines are the callers."""
+"""A pool of two isolated servers beside ``ProcessPoolExecutor``."""
 
 from functools import partial
 
 from tests.benchmarks.load import costs, family
 from tests.benchmarks.plan import Plan
-from tests.benchmarks.table import Figure
+from tests.benchmarks.table import Figure, show_peer
 from tests.benchmarks.worker import worker
 
-LOADS = [  # the value, the callers, and the requests of a round
+LOADS = [  # the value, a thread or so many coroutines, and the requests of a round
+    ("a tuple", "thread", 2000),
     ("a tuple", 1, 2000),
     ("a tuple", 32, 4000),
     ("1,000 dicts", 4, 400),
@@ -30,5 +31,6 @@ def echo(plan: Plan) -> list[Figure]:
             used, elapsed = costs(
                 f"pool, {callers} x {value}", ways, plan.count(count), plan.rounds
             )
+            show_peer(used, *programs)
             made += used + elapsed
     return made

@@ -4,7 +4,7 @@ import asyncio
 import multiprocessing
 from concurrent.futures import ProcessPoolExecutor
 
-from otpy import aio, pool, process, supervisor
+from otpy import aio, gen_server, pool, process, supervisor
 from tests.benchmarks.isolated_ends import same
 from tests.benchmarks.isolated_server import Worker
 from tests.benchmarks.load import repeat
@@ -24,7 +24,11 @@ class Pool:
         def request():
             return aio.call("workers", ("same", VALUES[value]), 120)
 
-        process.await_coroutine(repeat(request, callers, count))
+        if callers == "thread":
+            for _ in range(count):
+                gen_server.call("workers", ("same", VALUES[value]), 120)
+        else:
+            process.await_coroutine(repeat(request, callers, count))
 
     def close(self):
         supervisor.stop(self.tree)
@@ -38,7 +42,11 @@ class Executor:
         def request():
             return asyncio.wrap_future(self.executor.submit(same, VALUES[value]))
 
-        asyncio.run(repeat(request, callers, count))
+        if callers == "thread":
+            for _ in range(count):
+                self.executor.submit(same, VALUES[value]).result()
+        else:
+            asyncio.run(repeat(request, callers, count))
 
     def close(self):
         self.executor.shutdown()

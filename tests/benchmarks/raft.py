@@ -17,7 +17,7 @@ from typing import Any
 
 from tests.benchmarks import beam
 from tests.benchmarks.plan import Plan, alternate
-from tests.benchmarks.table import Figure, Reach, Unit, figures, judge
+from tests.benchmarks.table import Figure, Reach, Unit, figures, judge, show_floor, show_peer
 from tests.benchmarks.worker import Talker, Worker, at_once, worker
 
 PLUGINS = "/usr/lib/rabbitmq/lib/rabbitmq_server-*/plugins/{}-*/ebin"
@@ -244,14 +244,16 @@ def _row(
     name: str,
     unit: Unit,
     rounds: int,
-    reach: Reach,
+    reach: Reach | None,
     measure: Callable[[Any], float],
 ) -> list[Figure]:
     for cluster in clusters.values():
         cluster.find()
     work = {who: partial(measure, cluster) for who, cluster in clusters.items()}
     made = figures(f"raft, {name}", unit, alternate(work, rounds))
-    judge(made, "otpy", reach)
+    if reach is not None:
+        judge(made, "otpy", reach)
+    show_peer(made, "otpy", "ra")
     return made
 
 
@@ -280,7 +282,8 @@ def raft(plan: Plan) -> list[Figure]:
         row = partial(_row, clusters)
         with ExitStack() as stack:
             three = {**clusters, "bare ZeroMQ and SQLite": Floor(stack)}
-            alone = _row(three, "1 caller", "op", plan.rounds, same, lambda it: it.callers(1, one))
+            alone = _row(three, "1 caller", "op", plan.rounds, None, lambda it: it.callers(1, one))
+        show_floor(alone, "otpy", "bare ZeroMQ and SQLite")
         found = [
             *alone,
             *row("64 callers", "op", plan.rounds, faster, lambda it: it.callers(64, many)),

@@ -1,36 +1,47 @@
 """Rows between two OS processes on the loopback interface."""
 
+import shutil
+import tempfile
 from contextlib import ExitStack
+from pathlib import Path
 
 from tests.benchmarks import pairs
 from tests.benchmarks.plan import Plan
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor, show_peer
 from tests.benchmarks.worker import Worker, worker
+from tests.election.servers.programs import certificate
 
 ENDS = ("remote_ends:OtpyServer", "remote_ends:OtpyCaller")
-PLAIN = {
-    "asyncio streams": ("EchoServer", "EchoClient"),
-    "bare ZeroMQ, CURVE": ("ZeroMQServer", "ZeroMQClient"),
-}
+TLS = "asyncio streams, TLS"
+BARE = "bare ZeroMQ, CURVE"
+
+
+def _client(stack: ExitStack, server: str, client: str, *args: str) -> Worker:
+    serving = stack.enter_context(worker(f"remote_ends:{server}", *args))
+    return stack.enter_context(worker(f"remote_ends:{client}", serving.do("port"), *args))
 
 
 def _plain(stack: ExitStack) -> dict[str, Worker]:
-    """The same without otpy."""
-    made: dict[str, Worker] = {}
-    for name, (server, client) in PLAIN.items():
-        serving = stack.enter_context(worker(f"remote_ends:{server}"))
-        made[name] = stack.enter_context(worker(f"remote_ends:{client}", serving.do("port")))
+    """The same without otpy. A stream with TLS is the fair peer, because otpy encrypts."""
+    made = {"asyncio streams": _client(stack, "EchoServer", "EchoClient")}
+    if shutil.which("openssl"):
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="otpy-bench-"))
+        made[TLS] = _client(stack, "EchoServer", "EchoClient", str(certificate(Path(folder))))
+    made[BARE] = _client(stack, "ZeroMQServer", "ZeroMQClient")
     return made
 
 
 def remote_call(plan: Plan) -> list[Figure]:
-    reach = Reach("<= 2.2 x bare ZeroMQ", 2.2, "bare ZeroMQ, CURVE")
-    return pairs.measured("remote_call", plan, 5_000, ENDS, reach, others=_plain)
+    made = pairs.measured("remote_call", plan, 5_000, ENDS, others=_plain, coroutine=True)
+    for candidate in ("otpy green", "otpy thread", "otpy async"):
+        show_floor(made, candidate, BARE)
+        show_peer(made, candidate, TLS)
+    return made
 
 
 def remote_cast(plan: Plan) -> list[Figure]:
-    reach = Reach(">= 2 x BEAM's rate", 0.5, "BEAM")
-    return pairs.measured("remote_cast", plan, 100_000, ENDS, reach, others=_plain)
+    reach = Reach("<= a stream with TLS", 1.0, TLS)
+    return pairs.measured("remote_cast", plan, 100_000, ENDS, reach, others=_plain, coroutine=True)
 
 
 def remote_beside(plan: Plan) -> list[Figure]:

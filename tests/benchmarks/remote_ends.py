@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import ssl
 import threading
 import time
 from collections.abc import Callable
@@ -12,7 +13,20 @@ import msgspec
 import zmq
 from zmq.utils import z85
 
-from otpy import At, GenServer, Node, NoReply, Ok, Pid, Reply, gen_server, process, self_pid
+from otpy import (
+    At,
+    Busy,
+    GenServer,
+    Node,
+    NoReply,
+    Ok,
+    Pid,
+    Reply,
+    aio,
+    gen_server,
+    process,
+    self_pid,
+)
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
 
@@ -60,7 +74,7 @@ class OtpyServer(OtpyEnd):
 
 
 class OtpyCaller(OtpyEnd):
-    """Calls and casts, from a green process or from a thread."""
+    """Calls and casts, from a green process, a thread or a coroutine."""
 
     def __init__(self, folder: str) -> None:
         super().__init__("here@127.0.0.1", folder)
@@ -88,6 +102,12 @@ class OtpyCaller(OtpyEnd):
 
     def cast(self, green: bool, count: int) -> float:
         return self._run(green, _casts, count)
+
+    def call_from_coroutine(self, count: int) -> float:
+        return self._run(False, lambda *load: asyncio.run(_awaited_calls(*load)), count)
+
+    def cast_from_coroutine(self, count: int) -> float:
+        return self._run(False, lambda *load: asyncio.run(_awaited_casts(*load)), count)
 
     def beside(self, size: int, rows: bool = False) -> float:
         """The longest of the calls made while one large message travels, in seconds.
@@ -128,6 +148,28 @@ def _casts(server: Pid, count: int) -> float:
     return (time.perf_counter() - start) / count
 
 
+async def _awaited_calls(server: Pid, count: int) -> float:
+    """The task is not a process, as in a web handler."""
+    start = time.perf_counter()
+    for _ in range(count):
+        await aio.call(server, GET, timeout=60)
+    return (time.perf_counter() - start) / count
+
+
+async def _awaited_casts(server: Pid, count: int) -> float:
+    async with aio.attached():  # so that the last call follows the casts
+        base = await aio.call(server, "get")
+        start = time.perf_counter()
+        for _ in range(count):
+            try:
+                gen_server.cast(server, ADD)
+            except Busy:
+                await aio.sending(gen_server.cast, server, ADD)
+        arrived = await aio.call(server, "get", timeout=120) - base
+    assert arrived == count, f"{count} casts sent, {arrived} arrived"
+    return (time.perf_counter() - start) / count
+
+
 # The same with nothing but asyncio: four bytes of length, then msgpack.
 
 
@@ -149,9 +191,15 @@ def _no_delay(writer: asyncio.StreamWriter) -> None:
 class EchoServer:
     """Counts what is cast in a connection and answers calls with the count."""
 
-    def __init__(self) -> None:
+    def __init__(self, certificate: str | None = None) -> None:
+        tls = None
+        if certificate:
+            tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+            tls.load_cert_chain(certificate)
         self.loop = asyncio.new_event_loop()
-        self.server = self.loop.run_until_complete(asyncio.start_server(self._serve, HOST, 0))
+        self.server = self.loop.run_until_complete(
+            asyncio.start_server(self._serve, HOST, 0, ssl=tls)
+        )
         threading.Thread(target=self.loop.run_forever, daemon=True).start()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -176,8 +224,9 @@ class EchoServer:
 class EchoClient:
     """Asks an ``EchoServer``."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, certificate: str | None = None) -> None:
         self.port = port
+        self.tls = ssl.create_default_context(cafile=certificate) if certificate else None
 
     def call(self, count: int) -> float:
         return asyncio.run(self._measure(self._calls, count))
@@ -186,7 +235,7 @@ class EchoClient:
         return asyncio.run(self._measure(self._casts, count))
 
     async def _measure(self, work: Any, count: int) -> float:
-        reader, writer = await asyncio.open_connection(HOST, self.port)
+        reader, writer = await asyncio.open_connection(HOST, self.port, ssl=self.tls)
         _no_delay(writer)
         start = time.perf_counter()
         await work(reader, writer, count)

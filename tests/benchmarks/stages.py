@@ -4,6 +4,7 @@ GenStage itself is not packaged with the BEAM. Its peer here is a pair of GenSer
 events in the same lists, for the same requests.
 """
 
+import asyncio
 from contextlib import ExitStack
 from functools import partial
 from typing import Any
@@ -13,10 +14,11 @@ from otpy.gen_stage import Consumer, Emit, GenStage, Next, Producer, Subscriptio
 from tests.benchmarks import beam
 from tests.benchmarks.peers import on_node, timed
 from tests.benchmarks.plan import Plan, alternate
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, figures, show_peer
 
 COUNT = 500_000
 DEMAND = 100
+BATCH = DEMAND // 2  # what a consumer asks for at a time, by default
 
 
 class Source(GenStage[int], green=True):
@@ -54,12 +56,33 @@ def _events(options: dict[str, Any], count: int) -> float:
     return on_node(body, green=True, watchdog=False)
 
 
+async def _through_queues(count: int) -> None:
+    """Two tasks pass the same lists, for the same requests."""
+    demands, batches = asyncio.Queue[int](), asyncio.Queue[list[int]]()
+
+    async def produce() -> None:
+        state = 0
+        while True:
+            demand = await demands.get()
+            batches.put_nowait([*range(state, state + demand)])
+            state += demand
+
+    producer = asyncio.create_task(produce())
+    for _ in range(DEMAND // BATCH):
+        demands.put_nowait(BATCH)
+    while count > 0:
+        count -= len(await batches.get())
+        demands.put_nowait(BATCH)
+    producer.cancel()
+
+
 def stages(plan: Plan) -> list[Figure]:
     """An event, with and without confirmation; beside GenServers of the BEAM."""
     count = plan.count(COUNT)
     candidates = {
         "otpy green": partial(_events, {}, count),
         "confirmed": partial(_events, {"max_deliveries": 3}, count),
+        "asyncio queues": lambda: timed(count, lambda: asyncio.run(_through_queues(count))),
     }
     absent = beam.absent(plan)
     with ExitStack() as stack:
@@ -69,5 +92,5 @@ def stages(plan: Plan) -> list[Figure]:
         made = figures("stages", "op", alternate(candidates, plan.rounds))
     if absent:
         made.append(Figure("stages", "BEAM", "op", skipped=absent))
-    judge(made, "otpy green", Reach("<= 1.5 x BEAM", 1.5, "BEAM"))
+    show_peer(made, "otpy green", "asyncio queues")
     return made

@@ -29,6 +29,7 @@ class Figure:
     reach: str = ""
     met: bool | None = None
     floor: str = ""
+    peer: str = ""
 
 
 @dataclass(frozen=True)
@@ -69,6 +70,14 @@ def show_floor(made: list[Figure], candidate: str, *parts: str) -> None:
         figure.floor = f"{figure.value / floor:.2f} x the floor ({named})"
 
 
+def show_peer(made: list[Figure], candidate: str, peer: str) -> None:
+    """Put a candidate's multiple of a peer beside its figure, if both were measured."""
+    theirs = next((figure.value for figure in made if figure.candidate == peer), None)
+    for figure in made:
+        if figure.candidate == candidate and figure.value and theirs:
+            figure.peer = f"{figure.value / theirs:.2f} x {peer}"
+
+
 def _judged(value: float | None, reach: Reach, values: Mapping[str, float | None]) -> bool | None:
     base = values.get(reach.peer) if reach.peer else 1.0
     return None if value is None or base is None else value <= reach.limit * base
@@ -100,10 +109,9 @@ def head() -> str:
 
 
 def _verdict(figure: Figure) -> str:
-    if not figure.reach:
-        return figure.floor
     word = {True: "met", False: "MISSED", None: "not judged"}[figure.met]
-    return f"{figure.reach}: {word}; {figure.floor}".removesuffix("; ")
+    reach = f"{figure.reach}: {word}" if figure.reach else ""
+    return "; ".join(filter(None, (reach, figure.floor, figure.peer)))
 
 
 def line(figure: Figure, made: list[Figure]) -> str:

@@ -13,7 +13,16 @@ import pytest
 from tests.benchmarks import beam, border, cluster, page, tasks, versions
 from tests.benchmarks.__main__ import ROWS, run
 from tests.benchmarks.plan import TINY
-from tests.benchmarks.table import Reach, document, figures, head, judge, line, show_floor
+from tests.benchmarks.table import (
+    Reach,
+    document,
+    figures,
+    head,
+    judge,
+    line,
+    show_floor,
+    show_peer,
+)
 from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
 
 SHORT = (
@@ -91,6 +100,14 @@ def test_the_table_shows_a_floor_without_a_verdict() -> None:
     show_floor(made, "otpy", "imports", "key")
     assert line(made[0], made).endswith("1.50 x the floor (200.00 ms: imports + key)")
     assert made[0].met is None
+
+
+def test_the_table_shows_a_peer_only_if_it_was_measured() -> None:
+    made = figures("start", "s", {"otpy": [0.3], "ra": [0.2]})
+    show_peer(made, "otpy", "etcd")
+    assert line(made[0], made).endswith("300.00 ms")
+    show_peer(made, "otpy", "ra")
+    assert line(made[0], made).endswith("1.50 x ra")
 
 
 @pytest.mark.parametrize(

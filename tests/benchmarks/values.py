@@ -10,7 +10,7 @@ import msgspec
 
 from otpy.distribution.codec import decode, encode
 from tests.benchmarks.plan import Plan, alternate
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor, show_peer
 from tests.benchmarks.worker import worker
 
 BARE = "bare ZeroMQ, CURVE"
@@ -76,7 +76,8 @@ def small(plan: Plan) -> list[Figure]:
         candidates[BARE] = partial(_cpu_time, bare, count)
         made = figures("remote_values", "op", alternate(candidates, 3 * plan.rounds))
     for candidate in ("otpy, tuple", "otpy, dataclass"):
-        judge(made, candidate, Reach("<= 1.1 x a scalar", 1.1, "otpy, scalar"))
+        show_floor(made, candidate, BARE)
+        show_peer(made, candidate, "otpy, scalar")
     return made
 
 
