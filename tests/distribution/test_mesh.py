@@ -308,9 +308,9 @@ def test_a_killed_process_is_seen_through_its_closed_connection(join: Join, tmp_
     ) as child:
         eventually(lambda: a.router.nodes() == [B])
         child.send_signal(signal.SIGKILL)
-        began = time.monotonic()
-        eventually(lambda: a.got("down"))
-        assert time.monotonic() - began < 5.0  # ticks would take ten
+        child.wait()
+        with within(1.0):  # ticks would take ten
+            eventually(lambda: a.got("down"))
 
 
 NEWER = """

@@ -18,7 +18,9 @@ from tests.drills.census import census, growing
 # Replicas forget a node in several steps, and each waits ten minutes for nodes killed meanwhile.
 WARM_UP = 2700.0  # seconds
 # They forget nodes in bursts, so a count may rise for minutes and then fall. A leak must therefore
-# also exceed its peak in this last part of the warm-up.
+# also exceed its peak in this last part of the warm-up. Without that, a vector that falls from 216
+# to 192 items and rises to 212 again fails the test. A steady leak still exceeds every peak, unless
+# it is smaller than such a swing; a longer ``OTPY_SOAK_MINUTES`` finds that one.
 PEAK_TIME = 1200.0  # seconds
 PAUSE = 4.0  # seconds between two replacements
 # Deleted entries are kept for a time, so their number would rise if the rounds became faster.

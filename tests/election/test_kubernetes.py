@@ -385,18 +385,20 @@ def pair(request, tmp_path):
         server.close()
 
 
-def test_elec_14_another_api_server_renews(pair, name):
+def test_elec_14_another_api_server_renews(pair, name, request):
     options, end_the_first = pair
     election = KubernetesLease(name, **{**options, "server": ",".join(options["server"])})
     one, two = (election.store(candidate, now) for candidate in ("one", "two"))
     held = one.acquire(None, 5.0)
     assert isinstance(two.acquire(None, 5.0), Taken)
     end_the_first()
-    with suppress(StoreError):  # a server that is ending may still take the connection
+    # The fake takes the connection and hangs up, so the request must fail. A real server mostly
+    # refuses it by now, and then the same request goes to the other one.
+    is_fake = request.node.callspec.params["pair"] == "fake"
+    with pytest.raises(StoreError, match=options["server"][0]) if is_fake else suppress(StoreError):
         one.renew(held.session, 5.0)
     assert isinstance(one.renew(held.session, 5.0), float)
-    with suppress(StoreError):
-        two.holder(5.0)
+    # The stores of a node share what they learn about servers, so this one must not fail even once.
     assert two.holder(5.0).token == held.token
 
 

@@ -73,7 +73,9 @@ class Player:
                     self.begun += 1
                     self.term = term
                     tokens = self.world.tokens
-                    # If the key is deleted while the answer travels, a successor may hear first.
+                    # Tokens cannot always rise here. If an operator deletes the key while the
+                    # answer travels, a successor may hear first, and no candidate can know that.
+                    # Only that token may be late, and no token may repeat.
                     may_be_late = term.token in self.world.deleted and term.token not in tokens
                     assert may_be_late or term.token > max(tokens, default=0), (
                         f"token {term.token} after {tokens}"
