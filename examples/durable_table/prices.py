@@ -7,7 +7,7 @@ table. So the table never shows a price that a crash could take back.
 import sqlite3
 from typing import Any
 
-from otpy import GenServer, InitResult, Ok, Pid, Reply, ets, gen_server
+from otpy import GenServer, InitResult, Ok, Pid, ets, gen_server
 from otpy.ets import Table
 
 
@@ -26,15 +26,11 @@ class Prices(GenServer[sqlite3.Connection]):
         ets.insert("prices", rows)
         return Ok(file)
 
-    def handle_call(self, request: Any, from_: Any, file: sqlite3.Connection) -> Reply[Any]:
-        match request:
-            case ("put", item, cents):
-                with file:  # commits
-                    file.execute("REPLACE INTO prices VALUES (?, ?)", (item, cents))
-                ets.insert("prices", (item, cents))
-                return Reply(None)
-            case _:
-                raise ValueError(f"unknown request {request!r}")
+    @gen_server.request
+    def put(self, file: sqlite3.Connection, item: str, cents: int) -> None:
+        with file:  # commits
+            file.execute("REPLACE INTO prices VALUES (?, ?)", (item, cents))
+        ets.insert("prices", (item, cents))
 
 
 def children(path: str) -> list[Any]:
@@ -44,7 +40,7 @@ def children(path: str) -> list[Any]:
 
 def put(item: str, cents: int) -> None:
     """Set a price; when this returns, it is on the disk."""
-    gen_server.call(Prices, ("put", item, cents))
+    gen_server.call(Prices, Prices.put(item, cents))
 
 
 def get(item: str) -> int | None:

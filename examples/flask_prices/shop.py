@@ -12,7 +12,7 @@ from typing import Any
 
 from flask import Flask
 
-from otpy import CallExit, From, GenServer, Global, NoReply, Ok, Reply, election, gen_server, wsgi
+from otpy import CallExit, GenServer, Global, NoReply, Ok, election, gen_server, wsgi
 
 Cents = dict[str, int]
 
@@ -41,8 +41,9 @@ class Prices(GenServer[Cents], name="prices", every=30, backoff=True):
     def handle_tick(self, cents: Cents) -> NoReply[Cents]:
         return NoReply(self.read())
 
-    def handle_call(self, product: str, from_: From, cents: Cents) -> Reply[Cents]:
-        return Reply(cents.get(product))
+    @gen_server.request
+    def price(self, cents: Cents, product: str) -> int | None:
+        return cents.get(product)
 
 
 def children(file: str) -> list[Any]:
@@ -52,7 +53,7 @@ def children(file: str) -> list[Any]:
 
 def price(product: str) -> tuple[str, int]:
     try:
-        cents = gen_server.call("prices", product)
+        cents = gen_server.call("prices", Prices.price(product))
     except CallExit:
         return "try again later", 503
     return ("no such product", 404) if cents is None else (str(cents), 200)

@@ -4,34 +4,40 @@ Each node runs ``children``. A cart starts at its first request. When its node s
 to another node with its contents, and requests wait for it.
 """
 
-from typing import Any
+from dataclasses import dataclass
 
-from otpy import GenServer, Ok, Reply, horde
+from otpy import GenServer, Ok, gen_server, horde
 
 children = [horde.child_spec(name="carts")]
 
 
-class Cart(GenServer[list[str]], green=True):
+@dataclass
+class Contents:
+    items: list[str]
+
+
+class Cart(GenServer[Contents], green=True):
     """The cart of one user."""
 
-    def init(self, user: str) -> Ok[list[str]]:
+    def init(self, user: str) -> Ok[Contents]:
         """Begin empty. A cart that has moved continues with its contents instead."""
-        return Ok([])
+        return Ok(Contents([]))
 
-    def handle_call(self, request: Any, from_: Any, items: list[str]) -> Reply[list[str]]:
-        """Add an item if the request has one, and return the contents."""
-        if request is not None:
-            items = [*items, request]
-        return Reply(items, items)
+    @gen_server.request
+    def add(self, cart: Contents, item: str) -> list[str]:
+        cart.items.append(item)
+        return list(cart.items)
+
+    @gen_server.request
+    def contents(self, cart: Contents) -> list[str]:
+        return list(cart.items)
 
 
 def add(user: str, item: str) -> list[str]:
     """Add an item to a user's cart; return its contents."""
-    items: list[str] = horde.call("carts", (Cart, user), item)
-    return items
+    return horde.call("carts", (Cart, user), Cart.add(item))
 
 
 def contents(user: str) -> list[str]:
     """Return the contents of a user's cart."""
-    items: list[str] = horde.call("carts", (Cart, user), None)
-    return items
+    return horde.call("carts", (Cart, user), Cart.contents())

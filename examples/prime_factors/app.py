@@ -19,8 +19,7 @@ app = FastAPI(lifespan=asgi.lifespan([workers]))
 
 @app.get("/factors/{number}")
 async def factors(number: int) -> list[int]:
-    found: list[int] = await aio.call("factors", number, WAIT)
-    return found
+    return await aio.call("factors", Factors.find(number), WAIT)
 
 
 @app.exception_handler(CallExit)

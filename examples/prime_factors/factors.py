@@ -1,6 +1,6 @@
 """The worker. Each OS process imports this module, so it is kept apart from FastAPI."""
 
-from otpy import GenServer, Reply
+from otpy import GenServer, gen_server
 
 
 def prime_factors(number: int) -> list[int]:
@@ -17,5 +17,6 @@ def prime_factors(number: int) -> list[int]:
 
 
 class Factors(GenServer[None], isolated=True, max_memory=500 * 2**20):
-    def handle_call(self, number: int, from_: object, state: None, /) -> Reply[None]:
-        return Reply(prime_factors(number))
+    @gen_server.request
+    def find(self, state: None, number: int) -> list[int]:
+        return prime_factors(number)

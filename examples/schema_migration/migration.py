@@ -14,14 +14,11 @@ from typing import Any
 
 from otpy import (
     ClusterReady,
-    From,
     GenServer,
     Global,
     InitResult,
     Ok,
     Pid,
-    Reply,
-    Request,
     election,
     gen_server,
     process,
@@ -58,10 +55,6 @@ def migrate(file: str, steps: tuple[str, ...] = STEPS) -> None:
             database.execute("commit")
 
 
-class Turnover(Request[int]):
-    """A request for the value of all sales, in cents."""
-
-
 class Orders(GenServer[sqlite3.Connection]):
     """``(Orders, file)`` needs the new schema."""
 
@@ -72,11 +65,11 @@ class Orders(GenServer[sqlite3.Connection]):
     def init(self, file: str) -> InitResult[sqlite3.Connection]:
         return Ok(process.own(connect(file)))
 
-    def handle_call(
-        self, request: Turnover, from_: From, database: sqlite3.Connection
-    ) -> Reply[sqlite3.Connection]:
+    @gen_server.request
+    def turnover(self, database: sqlite3.Connection) -> int:
+        """Return the value of all sales, in cents."""
         (cents,) = database.execute("select total(cents * amount) from orders").fetchone()
-        return Reply(int(cents))
+        return int(cents)
 
 
 def children(file: str, min_nodes: int = 2) -> list[Any]:

@@ -11,7 +11,6 @@ from examples.schema_migration.migration import (
     ELECTION,
     STEPS,
     Orders,
-    Turnover,
     connect,
     migrate,
     start_link,
@@ -42,7 +41,7 @@ def file(tmp_path: Path) -> str:
 
 
 def turnover() -> int:
-    return gen_server.call(Orders, Turnover())
+    return gen_server.call(Orders, Orders.turnover())
 
 
 def test_each_step_is_made_once_however_often_one_migrates(node: Node, file: str) -> None:

@@ -17,24 +17,10 @@ from typing import Any
 
 from fastapi import FastAPI, WebSocket, WebSocketDisconnect
 
-from otpy import GenServer, Ok, PubSub, ReceiveTimeout, Reply, aio, asgi, horde, pubsub
-from otpy.gen_server import Request
+from otpy import GenServer, Ok, PubSub, ReceiveTimeout, aio, asgi, gen_server, horde, pubsub
 
 CHECK_INTERVAL = 10.0  # seconds; a connection asks this often, in case it has missed a broadcast
 Line = dict[str, Any]
-
-
-@dataclass(frozen=True)
-class Say(Request[None]):
-    name: str
-    text: str
-
-
-@dataclass(frozen=True)
-class After(Request[list[Line]]):
-    """Ask for the lines after the one with this number."""
-
-    number: int
 
 
 @dataclass
@@ -49,13 +35,15 @@ class Room(GenServer[Chat], green=True):
     def init(self, room: str) -> Ok[Chat]:
         return Ok(Chat(room, []))
 
-    def handle_call(self, request: Say | After, from_: Any, chat: Chat) -> Reply[Chat]:
-        if isinstance(request, After):
-            return Reply(chat.lines[request.number :])
-        line = {"number": len(chat.lines) + 1, "from": request.name, "text": request.text}
+    @gen_server.request
+    def say(self, chat: Chat, name: str, text: str) -> None:
+        line = {"number": len(chat.lines) + 1, "from": name, "text": text}
         chat.lines.append(line)
         pubsub.broadcast("news", chat.room, line["number"])
-        return Reply(None)
+
+    @gen_server.request
+    def lines_after(self, chat: Chat, number: int) -> list[Line]:
+        return chat.lines[number:]
 
 
 children = [
@@ -71,7 +59,7 @@ async def forward(socket: WebSocket, room: str) -> None:
         pubsub.subscribe("news", room)
         latest = 0
         while True:
-            for line in await aio.horde.call("rooms", (Room, room), After(latest)):
+            for line in await aio.horde.call("rooms", (Room, room), Room.lines_after(latest)):
                 await socket.send_json(line)
                 latest = line["number"]
             with suppress(ReceiveTimeout):
@@ -86,6 +74,7 @@ async def visit(socket: WebSocket, room: str, name: str) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(forward(socket, room))
             while True:
-                await aio.horde.call("rooms", (Room, room), Say(name, await socket.receive_text()))
+                text = await socket.receive_text()
+                await aio.horde.call("rooms", (Room, room), Room.say(name, text))
     except* WebSocketDisconnect:
         pass

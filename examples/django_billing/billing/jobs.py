@@ -14,7 +14,7 @@ from django.conf import settings
 from django.db.models import F
 
 from billing.models import Invoice, Subscription
-from otpy import Leader, NoReply, Reply
+from otpy import Leader, NoReply, gen_server
 from otpy.cron import Cron
 from otpy.django import DatabaseElection
 
@@ -42,8 +42,9 @@ class Mailer(Leader, election=DatabaseElection("mailer"), every=1.0, name="maile
             sent += Invoice.objects.filter(pk=invoice.pk).update(mails=F("mails") + 1)
         return NoReply(sent)
 
-    def handle_call(self, request, from_, sent):
-        return Reply(sent)
+    @gen_server.request
+    def count(self, sent):
+        return sent
 
 
 EVERY_SLOT = {"promise": "at_least_once", "catch_up": "all", "overlap": "allow"}

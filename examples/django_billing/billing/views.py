@@ -9,7 +9,7 @@ from django.urls import path
 from django.utils import timezone
 from django.views.decorators.http import require_POST
 
-from billing.jobs import end_trial
+from billing.jobs import Mailer, end_trial
 from billing.models import Subscription
 from otpy import cron, gen_server
 
@@ -34,7 +34,7 @@ def status(request):
     """Show the latest billing, on whichever worker it ran, and the mails of this worker."""
     last = cron.last_run("invoices")
     return JsonResponse(
-        {"billing": last and last.state, "mails": gen_server.call("mailer", "sent")}
+        {"billing": last and last.state, "mails": gen_server.call("mailer", Mailer.count())}
     )
 
 
