@@ -21,6 +21,10 @@ role's ``search_path`` decides where the tables are. Two roles with a schema eac
 ledgers, so the second is refused. Give all nodes the same ``schema`` to share a ledger, or
 different ones to keep applications apart. A missing schema is created.
 
+In MySQL, ``slot.transaction()`` gives a PyMySQL connection. In Redis, a finished run takes 0.7 kB,
+or 1.5 kB with a stored entry. A full Redis refuses new entries and slots; to free memory, restart
+``Cron`` with a lower ``keep``. Even a planned ``SENTINEL FAILOVER`` can lose the latest changes.
+
 A transaction handles about 900 entries or slots at most, so other jobs continue while thousands are
 due at once. If many short jobs start too slowly, raise their queue's limit. While 900 entries wait
 for a queue, its other stored entries stay due, and ``catch_up`` applies to those that outlast their
@@ -37,7 +41,7 @@ seconds is reported as a problem.
   s before it treats another as dead.
 - When a node that was treated as dead returns, an "interrupted" slot whose job has ended meanwhile
   gets its real outcome.
-- If a node freezes in a transaction, PostgreSQL ends it after 3 s, and a Raft ledger frees its lock
+- If a node freezes in a transaction, PostgreSQL ends it after 3 s, and Raft and Redis free the lock
   after 5 s. With SQLite on Linux, the problem names the process id of the frozen program.
 - If the answer to a commit is lost, the node looks up the outcome, so a claimed slot runs once.
 - If the ledger is dropped, emptied or restored from a backup, running nodes log a warning, and

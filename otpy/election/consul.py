@@ -92,6 +92,10 @@ class Consul(StoreElection):
     A term lasts at most 60 seconds without a renewal. If the leader's agent leaves the cluster, as
     in a restart, nobody is elected for one more ``ttl``. ``Consul("warmer/.lock")`` and ``consul
     lock warmer`` exclude each other.
+
+    A restart of Consul, or a change of its own leader, may delay a takeover by one ``ttl``. If the
+    key is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a loss of
+    data, tokens begin again with smaller numbers, and a process that has led before logs a warning.
     """
 
     endpoints: Urls | None = None

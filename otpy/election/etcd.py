@@ -80,6 +80,11 @@ class Etcd(StoreElection):
     etcd counts in whole seconds, so it keeps the key of a silent leader for ``ttl`` rounded up.
 
     Candidates of ``etcdctl elect`` can take part in the same election.
+
+    A restart of etcd, or a change of its own leader, may delay a takeover by one ``ttl``. If the
+    key is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a loss of
+    data, tokens begin again with smaller numbers, and a process that has led before logs a warning.
+    Restore etcd with ``--bump-revision`` to keep tokens growing.
     """
 
     endpoints: Urls | None = None

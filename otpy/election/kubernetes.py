@@ -110,6 +110,10 @@ class KubernetesLease(StoreElection):
 
     Kubernetes' own electors can take part. They compare times in whole seconds, so with a ``ttl``
     below 5 the Lease often shows one second more.
+
+    If the lease is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a
+    loss of data, tokens begin again with smaller numbers, and a process that has led before logs a
+    warning.
     """
 
     _: KW_ONLY

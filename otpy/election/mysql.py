@@ -90,6 +90,11 @@ class MySQL(ServerElection, WithLock):
 
     The table is created if it does not exist. This needs PyMySQL:
     ``pip install 'otpy-actors[mysql]'``.
+
+    After a restore or a failover to an asynchronous replica, two processes may lead for up to a
+    ``ttl``. If the row is deleted, candidates that have seen it wait one ``ttl``, but a newly
+    started one can be elected too early. Tokens follow the server's clock, so they keep growing
+    after a loss of data, unless that clock is set back.
     """
 
     url: Url = field(repr=False)  # it may have a password

@@ -163,6 +163,11 @@ class Postgres(StoreElection, WithLock):
     ``schema``. Without it, otpy refuses to create a second table in a database unless the URL sets
     ``search_path``, and warns if there are two already. Without ``direct``, a follower behind such
     a pooler waits for up to a ``ttl``. libpq's ``passfile`` is read for each connection.
+
+    After a restore, a deleted row or a failover to an asynchronous replica, two processes may lead
+    for up to a ``ttl``. Tokens grow through a failover. A service that hides its timeline, such as
+    Aurora, may repeat one, and otpy warns of that. If the data is lost, tokens begin again with
+    smaller numbers, and a process that has led before logs a warning.
     """
 
     url: Url = field(default="", repr=False)  # it may have a password

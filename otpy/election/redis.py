@@ -90,6 +90,12 @@ class Redis(ServerElection):
 
     ``url`` may also be a function that returns the URL for each connection. A Redis Cluster must
     have one shard. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
+
+    After every start of the server, candidates wait one ``ttl``, so that a forgotten lease expires.
+    If the key is evicted or deleted, those that have seen it wait as long, but a newly started one
+    can be elected too early. After a failover, two processes lead only if the old primary is cut
+    off together with the leader and still accepts writes. Tokens follow the server's clock, so they
+    keep growing after a loss of data, unless that clock is set back.
     """
 
     url: Url = field(repr=False)  # it may have a password

@@ -15,6 +15,10 @@ request or an alarm starts a key, even one with ``every=``.
 
 If ``init`` raises in such a start, the key is tried again after pauses, and its requests wait.
 
+If a node stops while the database is down, its unsaved changes move to another node, and their
+callers get ``MaybeHandled``. The last node keeps trying to save until its deadline, and then logs
+the loss.
+
 A process that ends with unsaved changes is restarted to save them. A request that arrives just as
 an idle process stops goes to the next one.
 
@@ -35,13 +39,17 @@ Limits of ``store=``:
 - A key whose row has changed takes the new state, and keeps the attributes of ``self``. It restarts
   instead if the row is gone, if it owes a reply, or if it has ``hand_off`` or an ``init`` with
   ``handed_over`` or ``continue_=``. Messages to its old pid are then lost.
-- Local calls are copied, but plain messages and casts to the pid are not. Immutable values keep
-  their identity. So does an instance that is an attribute of its class, of that class's module or
-  of the server's module, if it is a whole reply or has ``eq=False``.
-- A reply with ``continue_=`` ends the batch of requests that share a save.
-- When a key stops, a task's reply is dropped if the task has sent a message that the key has not
-  handled. otpy does not know who has sent the casts and messages that were queued before the stop,
-  so those hold back the replies of all tasks. A ``horde.cast`` reaches the successor instead, and a
+- The request and the reply of a local call are copied, unless they cannot be sent. Plain messages
+  and casts to the pid are not copied, and neither are immutable values.
+- A constant is not copied if it is the whole reply, or if its class has ``eq=False``. An instance
+  is a constant if its class, that class's module or the server's module has it as an attribute.
+- Queued requests are handled as a batch and saved together, so a reply may wait for later requests.
+  A reply with ``continue_=`` ends the batch.
+- ``gen_server.reply`` waits for the save too, unless a process on another node calls it.
+- A task's reply may confirm a message that the task has sent to its key. If the key stops without
+  handling that message, the reply is dropped. otpy does not know the senders of the messages that
+  were queued before the stop, so any unhandled one of those drops the replies of all tasks.
+- A task that must reach a stopping key should use ``horde.cast``, which goes to the successor. A
   call would deadlock with a ``terminate`` that waits for the task.
 - A task's reply leaves even if a full mailbox has dropped the task's earlier message.
 - A key that is deleted while its node is cut off may restart on the other side, if it is fully
@@ -51,10 +59,11 @@ Limits of ``store=``:
 
 Limits of ``load_state`` and ``save_state``:
 
-- After an error other than ``StoreRefused``, a change is dropped only while ``load_state`` works.
-  That happens when its caller has timed out. For a cast or an answered change, it happens after
-  five minutes in which callbacks have saved other keys of the node. Without a ``save_interval``,
-  the key's further requests wait meanwhile.
+- After an error other than ``StoreRefused``, the save is repeated. Without a ``save_interval``, the
+  key's further requests wait meanwhile.
+- otpy gives such a change up only if ``load_state`` works, because otherwise the database may just
+  be down. It gives up a call when the caller has timed out. It gives up a cast or an answered
+  change after five minutes in which the node has saved other keys.
 - Callbacks that wait for other keys can deadlock if you have given a ``store_concurrency``, or if
   they reach a key through its pid or through another process.
 - Unsaved changes can move to another node only if the state can be sent.

@@ -136,6 +136,19 @@ def start_link(
     ``data_dir`` is a folder of this node alone; ``MemoryStore()`` is for tests. The members that
     the folder has are started. ``clusters`` is as for ``child_spec``. Raises ``StartError`` if the
     folder is in use, belongs to another node or is damaged, and ``AlreadyStarted``.
+
+    A folder is damaged if it has lost acknowledged writes. The error names the file, and no file is
+    changed. To recover:
+
+    - If the other members are sound, move the folder away and start the node. With a
+      ``ClusterSpec`` it rejoins by itself; otherwise call ``replace_member`` on another node.
+      Replace one member at a time.
+    - If this is the last copy, back the folder up, create the empty file ``accept-loss`` in it, and
+      start the node. It continues with whatever it can read.
+
+    Never put back an old copy of a folder, because a member that has forgotten what it acknowledged
+    can make the others lose it. After a crash, ``raft.db-wal`` holds the latest commands, so never
+    delete it, and do not open ``raft.db`` with another program.
     """
     check_may_wait("ra.start_link")
     return gen_server.start_link(System, _options(data_dir, timings, clusters), name=SERVER)
@@ -575,8 +588,14 @@ def force_shrink_to(server: Server) -> int:
     that were answered. Add new members afterwards. Raises ``NotDone`` if a majority answers, or if
     another member that answers has more.
 
-    The member restarts in a new epoch, so indexes and tokens jump. The other members stop when
-    they meet it, and keep their data in a backup file.
+    The member restarts in a new *epoch*. ``meta.index``, terms and fencing tokens jump to about the
+    time in microseconds. They can go back only if this member missed an earlier recovery, and its
+    clock shows a time before that recovery.
+
+    Old members stop when they connect to a member of the new epoch. Until then, a majority of them
+    can still answer clients. Each moves its data into a file ``superseded-*.backup``, and reports
+    ``raft_superseded`` until you move that file elsewhere. Nodes with a ``ClusterSpec`` then rejoin
+    by themselves; for others, call ``add_member``.
     """
     check_may_wait("ra.force_shrink_to")
     member = _member_of(server)
@@ -679,6 +698,7 @@ def backup(
 
     The copy has every command that was answered before this call, which needs a majority. With
     ``local`` it has whatever the member has. ``timeout`` is for each answer of a member.
+    Timers, monitors and the numbers of ``once=`` are part of the copy.
 
     Raises ``NotDone``, and ``OSError`` if the file exists or cannot be written.
     """

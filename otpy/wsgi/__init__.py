@@ -31,6 +31,19 @@ class Lifespan:
     ``node`` is a name or a function, as in ``asgi.running``, or None for workers without a cluster.
     A new worker serves after ``start_wait`` seconds even if its tree is still starting.
     ``shutdown`` is the time in which the tree must stop. Raises ``BadArgument``.
+
+    Under gunicorn, ``flask run``, ``runserver``, uvicorn, hypercorn, granian and daphne the tree
+    starts with the worker, and elsewhere with the first request. otpy detects these servers from
+    the call stack. To start the tree explicitly, import ``post_worker_init`` from this module in
+    ``gunicorn.conf.py``.
+
+    A view that uses processes waits up to 15 s for a tree that is starting, and an async view holds
+    up its event loop meanwhile. A failed tree is tried again after pauses of up to 10 s. Each
+    attempt starts all children, including an ``election.once``. A tree that had to start on a local
+    node restarts when the worker can join the cluster.
+
+    After ``kill -HUP``, old workers wait up to half of ``shutdown`` for a new one to take over
+    their hordes. Under gevent and eventlet, each call of a ``cron`` function opens a connection.
     """
 
     def __init__(

@@ -268,9 +268,19 @@ class Machine(Generic[S]):
 
     **Releases.** A leader may die before it has told anybody the result of a command. If ``apply``
     raises on its successor, that declares the command failed only if both ran the same release;
-    otherwise it stops and asks. otpy recognizes a release by its source files and by
-    ``release_name``. Set that name if ``apply`` depends on anything else that a deploy can change,
-    such as a library, a data file or a setting, or if the code has no files.
+    otherwise the cluster waits for a member with the old leader's release, or for
+    ``ra.fail_command``. Graceful stops never lead to this, nor do refusals that are replies.
+
+    otpy recognizes a release by the source files of the machine's top-level package, by the modules
+    that it imports from the same folder, by the versions of Python and otpy, and by
+    ``release_name``. Keep these equal on all nodes. Set that name if ``apply`` depends on anything
+    else that a deploy can change, such as a library, a data file or a setting. Code without source
+    files needs a name too, or every restart counts as a new release.
+
+    **Stopped members.** A member stops if it lacks a class, or if ``apply`` raises on a command
+    that succeeded on the leader. That also happens after a rollback, while a newer command is in
+    the log. The member refuses queries and hands over its leadership, but still votes and stores
+    the log. It retries every second, and after ten seconds also asks for the leader's state.
 
     **Versions.** A class that changes what ``apply`` does with old commands gets a greater
     ``version``. It is in force as soon as all members have it, at the same command on each of them.
@@ -292,6 +302,10 @@ class Machine(Generic[S]):
     whose state no majority has first replays its commands, to undo a change by a query.
     A member waits half a second before it takes the leader's state, and twice as long at each
     recurrence, up to 30 s. ``raft_differs`` lasts until the states have agreed for a minute.
+
+    A query can change the state by accident, as by reading a missing key of a ``defaultdict``. That
+    wrong state wins if the leader saves or sends a snapshot before it notices. While all members
+    with the correct state are down, answers may also contradict earlier ones.
 
     **Unknown commands.** ``apply`` should raise on a command that it does not know. If older code
     ignores the command instead, the next comparison finds the difference, and those members
