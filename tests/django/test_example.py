@@ -12,7 +12,7 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.django.projects import WAIT, fetch, soon
+from tests.django.projects import ROOT, WAIT, fetch, soon
 from tests.election.servers import ORACLE
 from tests.ports import free_port
 
@@ -29,6 +29,15 @@ def test_its_tests_pass_and_leave_the_real_database_alone(project, kind):
     tables = "SELECT 1 FROM information_schema.tables WHERE table_name LIKE 'otpy%'"
     own = "" if kind == "postgres" else " AND table_schema = DATABASE()"
     assert billing.sql(tables + own) == []
+
+
+def test_the_test_of_the_manual_passes(project, tmp_path):
+    pytest.importorskip("pytest_django")
+    page = (ROOT / "docs" / "django.md").read_text()
+    block = page.partition("```python django-test\n")[2].partition("```")[0]
+    file = tmp_path / "test_trial.py"
+    file.write_text(block.replace("shop.models", "billing.models"))
+    assert "1 passed" in project("postgres").run("-m", "pytest", "-q", "-c", "pytest.ini", file)
 
 
 class Hosts:

@@ -39,7 +39,7 @@ def blocks(kind: str) -> list[Any]:
 
 @pytest.mark.parametrize("text", blocks("run"))
 def test_an_example_of_the_documentation_runs(text: str, own_cluster: dict[str, str]) -> None:
-    done = forking.run(["-c", text], env=own_cluster, timeout=30)
+    done = forking.run(["-c", text], env=own_cluster, cwd=own_cluster["HOME"], timeout=30)
     assert done.returncode == 0, done.stderr
 
 
@@ -65,6 +65,14 @@ def test_a_test_of_the_documentation_passes_or_cannot_run_here(
     outcomes = done.parseoutcomes()
     assert outcomes.keys() <= {"passed", "skipped", "warning", "warnings"}, done.stdout.str()
     assert outcomes.get("passed", 0) + outcomes.get("skipped", 0) == 1
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("text", blocks("counter"))
+def test_a_test_of_the_replicated_counter_passes(text: str, pytester: pytest.Pytester) -> None:
+    program = (ROOT / "docs" / "raft.md").read_text().partition("```python run\n")[2]
+    machine = program.partition("with start_node")[0]
+    test_a_test_of_the_documentation_passes_or_cannot_run_here(machine + text, pytester)
 
 
 @pytest.mark.second_tier
@@ -111,10 +119,14 @@ def test_two_web_workers_of_the_documentation_run_one_job(text: str, tmp_path: P
 
 
 JOB = """
-from otpy import GenServer, Global, Reply
+from otpy import GenServer, Global, Reply, gen_server
 
 class Reminders(GenServer, name=Global("shop.reminders")):
-    def handle_call(self, request, from_, runs):
+    @gen_server.request
+    def runs(self, runs):
+        return runs
+
+    def handle_call(self, request, from_, runs):  # for the recipe of 0.3
         return Reply(runs)
 
 children = [(Reminders, 7)]
@@ -195,10 +207,22 @@ def answer_of(address: str) -> tuple[int, str]:
         return error.code, error.read().decode()
 
 
+def anchors(page: Path) -> set[str]:
+    headings = re.findall(r"^#+ (.+)", page.read_text(), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
 def test_links_between_pages_lead_somewhere() -> None:
-    for page in PAGES:
-        for target in re.findall(r"\]\(([^)#:]+)\)", page.read_text()):
-            assert (page.parent / target).exists(), f"{page.name}: {target}"
+    for page in (*PAGES, ROOT / "CHANGELOG.md"):
+        for path, anchor in re.findall(r"\]\(([^)#:]*)#?([\w-]*)\)", page.read_text()):
+            target = page.parent / path if path else page
+            assert target.exists(), f"{page.name}: {path}"
+            assert not anchor or anchor in anchors(target), f"{page.name}: {path}#{anchor}"
+
+
+def test_only_the_pages_on_callbacks_and_on_other_libraries_teach_handle_call() -> None:
+    found = {page.stem for page in PAGES if re.search("handle_(call|cast)", page.read_text())}
+    assert found <= {"servers", "porting", "porting-reference", "beam", "from-pykka"}
 
 
 def settings() -> list[tuple[str, str, str]]:
@@ -254,7 +278,7 @@ def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
 def test_the_pages_for_users_stay_short() -> None:
     others = ("architecture", "contributing", "internals", "departures", "porting-reference")
     words = sum(len(page.read_text().split()) for page in PAGES if page.stem not in others)
-    assert words <= 39_200
+    assert words <= 38_000
 
 
 def test_the_table_of_contents_has_each_page() -> None:

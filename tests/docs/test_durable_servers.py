@@ -1,4 +1,4 @@
-"""The blocks of "Durable servers" that are no programs of their own."""
+"""The blocks of the pages on durable servers that are no programs of their own."""
 
 import re
 import sqlite3
@@ -12,15 +12,16 @@ import pytest
 from otpy import CallExit, horde, supervisor
 from otpy.testing import ClusterSimulation
 
-PAGE = Path(__file__).parents[2] / "docs" / "durable-servers.md"
+DOCS = Path(__file__).parents[2] / "docs"
+PAGES = (DOCS / "durable-servers.md").read_text() + (DOCS / "save-state.md").read_text()
 
 
 def release(monkeypatch, kind, **names):
-    """Return the page's blocks of a kind as a module, which replaces the previous one."""
+    """Return the blocks of a kind as a module, which replaces the previous one."""
     module = ModuleType("durable_shop")
     vars(module).update(names)
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    blocks = re.findall(rf"```python {kind}\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    blocks = re.findall(rf"```python (?:{kind})\n(.*?)```", PAGES, re.DOTALL)
     exec("\n".join(blocks), vars(module))
     return module
 
@@ -46,7 +47,7 @@ class Shop:
     def start(self):
         supervisor.start_link([horde.child_spec(name="carts", **self.options)])
 
-    def restart(self, kind="import", **options):
+    def restart(self, kind="callbacks|import", **options):
         for name in self.sim.names:
             self.sim.kill(name)
         self.code = release(self.monkeypatch, kind, execute=self.execute)
@@ -56,7 +57,9 @@ class Shop:
         self.sim.wait(self.sim.meshed)
 
     def add(self, user, *items):
-        return self.sim.run(horde.call, "carts", (self.code.Cart, user), [*items])
+        return self.sim.run(
+            horde.call, "carts", (self.code.Cart, user), self.code.Cart.add([*items])
+        )
 
 
 @pytest.fixture

@@ -89,5 +89,19 @@ def test_the_shop_survives_a_kill_and_a_deploy(start, python):
     assert python("buy.py") == "0 left\n"
 
 
+def test_a_cart_survives_the_kill_of_all_nodes(start, python):
+    nodes = [start("carts:children", name) for name in ("a", "b")]
+    assert python("add.py", "lamp") == "['lamp']\n"
+    for node in nodes:
+        node.end()
+    start("carts:children", "c")
+    assert python("add.py", "desk") == "['lamp', 'desk']\n"
+    assert "desk" in python("-m", "otpy", "inspect", "ann", "--timeout", "60")
+
+
+def test_the_test_of_one_server_passes(python):
+    assert "1 passed" in python("-m", "pytest", "-q", "-p", "no:randomly", "test_stock.py")
+
+
 def test_the_test_of_the_tutorial_passes(python):
     assert "1 passed" in python("-m", "pytest", "-q", "-p", "no:randomly", "test_shop.py")
