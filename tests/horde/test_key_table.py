@@ -337,6 +337,8 @@ def test_sqlite_checks_a_row_without_reading_its_state(db, table):
     assert table.tags([[table._id(of("a"))]]) == [["1"]]
     (query,) = [one for one in statements if "FROM otpy_keys" in one]
     assert "COVERING INDEX" in str(db.sql(f"EXPLAIN QUERY PLAN {query}"))
+    db.sql(f"DROP INDEX {Sqlite.TAG_INDEX}")  # as the restore of an older backup does
+    assert table.tags([[table._id(of("a"))]]) == [["1"]]
 
 
 def test_keys_classes_and_hordes_are_compared_exactly(db, table):

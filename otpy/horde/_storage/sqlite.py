@@ -49,7 +49,13 @@ class Sqlite(SqliteFile, Dialect):
 
     def ask(self, sql: str, **values: Any) -> Rows:
         with self._transaction(sql.startswith("SELECT")) as connection:
-            return [connection.execute(one, values).fetchall() for one in sql.split(";")][-1]
+            try:
+                return [connection.execute(one, values).fetchall() for one in sql.split(";")][-1]
+            except sqlite3.OperationalError as error:
+                if f"no such index: {self.TAG_INDEX}" not in str(error):
+                    raise
+            # A backup without the index has been restored. The next connection creates it.
+            return connection.execute(sql.replace(self.by_tag, ""), values).fetchall()
 
     def write(self, changes: list[Change]) -> list[str]:
         done: list[str] = []
