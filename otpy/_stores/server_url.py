@@ -119,5 +119,7 @@ def needing(store: str, driver: str, extra: str) -> Generator[None, None, None]:
     try:
         yield
     except ImportError as error:
-        remedy = f"install it with: pip install 'otpy-actors[{extra}]'"
+        lacks_libpq = "no pq wrapper" in str(error)  # as on a Mac that has the extra
+        package = "psycopg[binary]" if lacks_libpq else f"otpy-actors[{extra}]"
+        remedy = f"install it with: pip install '{package}'"
         raise StoreRefused(f"{store} needs {driver} ({error}); {remedy}") from error

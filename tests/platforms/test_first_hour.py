@@ -89,7 +89,7 @@ def test_the_commands_show_the_carts_of_the_tutorial(laptop):
     laptop.otpy("run carts:children --name a").prints("runs carts")
     assert laptop.python("add.py", "lamp").ends() == "['lamp']\n"
     for command, text in {
-        "ls": "carts",
+        "ls": "ready",
         "tree": "carts",
         "top --all": "Cart",
         "inspect ann": "lamp",
@@ -243,7 +243,7 @@ def cluster():
 if __name__ == "__main__":
     for start in (
         lambda: task.await_(task.async_(os.getpid, isolated=True), 60),
-        lambda: gen_server.start(Worker),
+        lambda: gen_server.start(Worker, None),
         lambda: pool.start_link(Worker, name="workers", size=1),
         peer.start,
         cluster,

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 import otpy
-from otpy import GenServer, Node, StartError, horde, process, start_node, supervisor
+from otpy import GenServer, Node, StartError, StoreRefused, horde, process, start_node, supervisor
+from otpy._stores.server_url import needing
 from otpy._system import files
 from otpy._system.polling import READABLE, WRITABLE, Select, Waker, new_poll
 from otpy.discovery import Static
@@ -123,3 +124,11 @@ def test_a_restarted_node_does_not_wait_for_a_slow_refusal_at_its_old_port():
             "b@127.0.0.1", cookie="c" * 30, discovery=[running], sync_nodes_timeout=30
         ) as b:
             assert list(b.peers) == [a.name]
+
+
+def test_a_system_without_libpq_is_told_which_package_has_it():
+    with (
+        pytest.raises(StoreRefused, match=r"pip install 'psycopg\[binary\]'"),
+        needing("PostgreSQL", "psycopg", "postgres"),
+    ):
+        raise ImportError("no pq wrapper available.")

@@ -1,11 +1,12 @@
 """A program without a guardian, on a system that cannot fork.
 
-The program keeps the guardian's rules itself: it ends at a second signal, and when its stop takes
+A thread keeps the guardian's rules: it ends the program at a second signal, and when a stop takes
 too long. Unlike a guardian, it can do neither while C code holds the interpreter's lock.
 """
 
 import os
 import signal
+import socket
 import sys
 import threading
 import time
@@ -16,7 +17,8 @@ from typing import NoReturn
 from otpy._system.signals import existing
 from otpy.tools.run.pipe import END_GRACE, LATE, ORPHANED, ORPHANED_EXIT_TIME, Pipe, StopRequests
 
-POLL_INTERVAL = 0.1  # seconds between two checks of the deadline
+STOPS = existing("SIGINT", "SIGTERM", "SIGBREAK")
+POLL_INTERVAL = 0.25  # seconds between two checks of the deadline
 
 
 class Unguarded(Pipe):
@@ -30,18 +32,16 @@ class Unguarded(Pipe):
         self._budget = 0.0  # seconds for a stop
         self._deadline = 0.0  # 0 until the stop begins
         self._code: int | None = None
+        # Python's C code writes signals here, also while the main thread cannot run a handler.
+        self._signals, self._channel = socket.socketpair()
+        self._signals.settimeout(POLL_INTERVAL)
+        self._channel.setblocking(False)
+        threading.Thread(target=self._guard, name="otpy-guardian", daemon=True).start()
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:
-        def signalled(number: int, frame: FrameType | None) -> None:
-            self._asked.add(number, time.monotonic())
-            if self._asked.count > 1:
-                name = signal.Signals(number).name
-                _exit(128 + number, f"killed at once because of {name}, the second signal")
-            self._allow(self._budget)
-            handler(number, frame)
-
-        for number in existing("SIGINT", "SIGTERM", "SIGBREAK"):
-            signal.signal(number, signalled)
+        signal.set_wakeup_fd(self._channel.fileno(), warn_on_full_buffer=False)
+        for number in STOPS:
+            signal.signal(number, handler)
 
     def report(self, what: str, value: object) -> None:
         match what, value:
@@ -56,14 +56,23 @@ class Unguarded(Pipe):
 
     def _allow(self, seconds: float) -> None:
         """End the program after this time, unless it asks for more."""
-        is_first = not self._deadline
         self._deadline = max(self._deadline, time.monotonic() + seconds + END_GRACE)
-        if is_first:
-            threading.Thread(target=self._end_late, daemon=True).start()
 
-    def _end_late(self) -> None:
-        while time.monotonic() < self._deadline:
-            time.sleep(POLL_INTERVAL)
+    def _guard(self) -> None:
+        while not self._deadline or time.monotonic() < self._deadline:
+            try:
+                (number,) = self._signals.recv(1)
+            except TimeoutError:
+                continue
+            if number in STOPS:
+                self._asked.add(number, time.monotonic())
+                self._allow(self._budget)
+            if self._asked.count > 1:
+                name = signal.Signals(number).name
+                _exit(128 + number, f"killed at once because of {name}, the second signal")
+        self._end_late()
+
+    def _end_late(self) -> NoReturn:
         if self._code is not None and self._code in (LATE, ORPHANED):
             os._exit(self._code)  # its last line has named the cause
         running = [one.name for one in threading.enumerate() if one.is_alive() and not one.daemon]
