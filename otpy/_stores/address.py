@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from otpy.runtime._current import current
 from otpy.runtime._patched import why_no_threads
+from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.secrets import trimmed
@@ -66,6 +67,9 @@ def sqlite_path(url: object) -> str | None:
         r"(?is)sqlite(?:\+\w*)?://(/.*)", unquoted(url) if isinstance(url, str) else ""
     )
     path = found and unquote(urlsplit(f"sqlite://{found[1]}").path[1:])
+    if found and re.search(r"[\t\n\r]", found[1]):  # as from the Windows path "data\test.db"
+        text = "the tab or line break in %r is ignored, so the file is %r; write / in paths"
+        logger("otpy.node").warning(text, found[1].partition("?")[0], path)
     return os.path.expanduser(path) if path else None
 
 

@@ -95,6 +95,9 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
                 f"{self.path}: {error}: {who} does not end its transaction. {self.lock_advice}"
                 "If that program is frozen, let it continue or kill it"
             )
+        folder = os.path.dirname(self.path)
+        if code == sqlite3.SQLITE_CANTOPEN and folder and not os.path.exists(folder):
+            return StoreRefused(f"{self.path}: {error}; create the folder {folder} first")
         return (StoreRefused if code in LASTING else StoreError)(f"{self.path}: {error}")
 
     def _lock_holders(self) -> list[int]:

@@ -92,7 +92,8 @@ class RequestMethod(Generic[S, P, T_co]):
         if not isinstance(function, FunctionType):
             raise BadArgument(
                 f"gen_server.request({shown(function)}): expected a method that is defined with "
-                "def or async def; name expected exceptions with raises="
+                "def or async def, without a decorator that turns it into an object. Options are "
+                "keywords, as with raises= and read_only="
             )
         self.function, self.raises = function, raises
         self.is_read_only = is_read_only
@@ -202,8 +203,9 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     - Under pytest and in a simulation, any server crashes with an ``AssertionError`` if its state
       changes while such a method runs. The check does not look into the objects of libraries, such
       as connections. Keep a cache in an attribute of ``self``, or in a ``cached_property``.
-    - Elsewhere a change in place is not noticed. It is saved only after the next other message, or
-      when the key stops. The same holds for what an asyncio task changes between two messages.
+    - Elsewhere a node checks only the first such request to a saved key, for each method. If the
+      state has changed, it warns, and ignores the declaration. A later change in place is not
+      noticed, and may be lost. The same holds for what an asyncio task changes between messages.
     - A returned new state, an alarm, a saved task and a deletion are saved as usual. So is the id
       of a request with ``request_id=`` or from ``horde.tell``, which makes that request a write.
 
@@ -260,7 +262,10 @@ def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> An
     server, arguments = host.module, request.arguments
     method = server._otpy_methods.get(request.name)
     if method is None:
-        return refusal(f"{type(server).__qualname__} has no request {request.name!r}")
+        return refusal(
+            f"{type(server).__qualname__} has no request {request.name!r}; if it is new, deploy it "
+            "to all nodes before you use it"
+        )
     # A request with the method's own list was built by that method, which checked its arguments.
     if request.optional is not method.optional:
         arguments = method.fitted(request)

@@ -1,4 +1,4 @@
-"""The check, in tests and simulations, that a request with ``read_only=True`` changes nothing.
+"""The check that a request with ``read_only=True`` changes nothing.
 
 The state of any server is checked, so it need not be sendable. The check looks into containers,
 arrays, data classes and instances of the program's own classes. Any other object, such as a
@@ -35,14 +35,23 @@ class ReadOnlyCheck:
         self.state = state
         self.before = self._contents(state)
 
+    @property
+    def complaint(self) -> str:
+        """The text for a method that has changed the state."""
+        return (
+            f"{self.name} has read_only=True, but the state has changed while it ran. Remove "
+            "read_only=True, or make the change in another request"
+        )
+
+    def has_changed(self, state: Any) -> bool:
+        """Return whether a state differs from the one before the method."""
+        after = self._contents(state)
+        return len(after) != len(self.before) or not all(map(_is_same, self.before, after))
+
     def passed(self, result: Any) -> Any:
         """Return the method's ``Reply``, ``NoReply`` or ``Stop``. Raises ``AssertionError``."""
-        after = self._contents(self.state if result.state is UNSET else result.state)
-        if len(after) != len(self.before) or not all(map(_is_same, self.before, after)):
-            raise AssertionError(
-                f"{self.name} has read_only=True, but the state has changed while it ran. Remove "
-                "read_only=True, or make the change in another request"
-            )
+        if self.has_changed(self.state if result.state is UNSET else result.state):
+            raise AssertionError(self.complaint)
         return result
 
     async def awaited(self, result: Any) -> Any:

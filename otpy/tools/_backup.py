@@ -41,7 +41,10 @@ def run_command(options: argparse.Namespace) -> int:
         return error.code
     except (BadArgument, NotAName, ra.RaftError, ra.RaftStoreError, OSError) as error:
         hint = "; --local NODE needs no majority" if "no_quorum" in str(error) else ""
-        complain(options.command, f"{error}{hint}")
+        text = f"{error}{hint}"
+        if "otpy.ra." in text and "is not loaded on this node" in text:
+            text = f"{options.cluster!r} is no Raft cluster; for a horde, back up its database"
+        complain(options.command, text)
         return MISUSED if isinstance(error, (BadArgument, NotAName)) else PROBLEM
     except KeyboardInterrupt:
         return INTERRUPTED

@@ -126,6 +126,7 @@ def test_a_checked_read_costs_the_same_at_any_size(production):
     def steps(size):
         s = production()
         s.call(A, Notes.add([(number,) for number in range(size)]))
+        s.call(A, Notes.count())  # the first one is checked
         with counted(copies=True) as work:
             s.call(A, Notes.count())
         return work.steps
@@ -224,3 +225,12 @@ def test_a_simulation_fails_a_read_that_changes_the_state(shop, monkeypatch, cls
     with pytest.raises(CallExit, match=rf"{cls.__name__}\.sneak has read_only=True"):
         s.call(A, Notes.sneak("in place"))
     assert s.call(A, Notes.whole()) == [1]
+
+
+@each_kind
+def test_a_method_whose_first_request_changes_the_state_is_saved(production, cls, caplog):
+    s = production(cls)
+    for count in (1, 2):
+        s.call(A, Notes.sneak("in place"))
+        assert stored(s) == {"ann": [1, *["in place"] * count]}
+    assert caplog.text.count("sneak has read_only=True") == 1

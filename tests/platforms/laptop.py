@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 import urllib.request
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -106,8 +107,8 @@ class Laptop:
             terminal.kill()
 
 
-def fetch(url):
-    """Return a page, as a browser gets it."""
+def shows(url, pattern):
+    """Return whether one of the first lines of a page or a stream has a pattern."""
     handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor()
     with urllib.request.build_opener(*handlers).open(url, timeout=TIMEOUT) as answer:
-        return answer.read().decode()
+        return any(re.search(pattern, line.decode()) for line in islice(answer, 30))

@@ -8,7 +8,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.cron.ledgers import postgres
-from tests.platforms.laptop import IS_WINDOWS, ROOT, Laptop, fetch
+from tests.platforms.laptop import IS_WINDOWS, ROOT, Laptop, shows
 from tests.ports import free_port
 
 __all__ = ["postgres"]
@@ -90,14 +90,17 @@ def test_the_commands_show_the_carts_of_the_tutorial(laptop):
     assert laptop.python("add.py", "lamp").ends() == "['lamp']\n"
     for command, text in {
         "ls": "ready",
-        "tree": "carts",
+        "tree": "`- " if IS_WINDOWS else "└─ ",
         "top --all": "Cart",
         "inspect ann": "lamp",
         "keys carts Cart": "ann",
     }.items():
         assert text in laptop.otpy(f"{command} --timeout 60").ends()
+    assert "no Raft cluster" in laptop.otpy("backup carts carts.backup").ends(1)
     observer = laptop.otpy("observer --port 0").prints("token=")
-    assert "a@127.0.0.1" in fetch(re.search(r"http://\S+", observer.text)[0])
+    link = re.search(r"http://\S+", observer.text)[0]
+    assert shows(link, "otpy observer")
+    assert shows(link.replace("/?", "/live/cluster?"), "a@127.0.0.1")
     trace = laptop.otpy("trace ann --timeout 60")
     eventually(lambda: laptop.python("add.py", "desk").ends() and "desk" in trace.text)
     assert "Ctrl-C" in trace.ctrl_c().ends()
@@ -106,7 +109,7 @@ def test_the_commands_show_the_carts_of_the_tutorial(laptop):
 
 STORED = """
 from datetime import timedelta
-from otpy import GenServer, Ok, Postgres, gen_server, horde
+from otpy import GenServer, Ok, Postgres, gen_server, horde, supervisor
 from otpy.cron import Cron
 
 class Counter(GenServer):
@@ -118,7 +121,7 @@ class Counter(GenServer):
         runs.append(1)
         return len(runs)
 
-class Report(GenServer, election=Postgres("report", URL), every=60):
+class Report(GenServer, every=60):
     def handle_tick(self, state):
         print("elected")
 
@@ -129,7 +132,7 @@ crontab = [(timedelta(seconds=1), job)]
 children = [
     horde.child_spec(name="counters", store=URL),
     (Cron, {"crontab": crontab, "ledger": URL, "timezone": "Europe/Berlin"}),
-    Report,
+    supervisor.child_spec(Report, election=Postgres("report", URL)),
 ]
 """
 
@@ -183,7 +186,7 @@ def test_fastapi(laptop):
     laptop.save("docs/from-asyncio.md")
     port = free_port()
     server = laptop.python("-m", "uvicorn", "app:app", "--port", str(port)).prints("running on")
-    assert re.search(r"\d", fetch(f"http://127.0.0.1:{port}/runs"))
+    assert shows(f"http://127.0.0.1:{port}/runs", r"\d")
     server.ctrl_c().prints("Application shutdown complete")
 
 
@@ -224,7 +227,7 @@ def test_django(laptop):
     port = free_port()
     server = laptop.python(*f"-m django runserver --noreload --settings settings {port}".split())
     server.prints("the job ran").prints("Quit the server")
-    assert fetch(f"http://127.0.0.1:{port}/") == "hello"
+    assert shows(f"http://127.0.0.1:{port}/", "^hello$")
     server.ctrl_c().ends()
 
 

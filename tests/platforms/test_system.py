@@ -11,6 +11,7 @@ import pytest
 
 import otpy
 from otpy import GenServer, Node, StartError, StoreRefused, horde, process, start_node, supervisor
+from otpy._stores.address import sqlite_path
 from otpy._stores.server_url import needing
 from otpy._system import files
 from otpy._system.polling import READABLE, WRITABLE, Select, Waker, new_poll
@@ -132,3 +133,17 @@ def test_a_system_without_libpq_is_told_which_package_has_it():
         needing("PostgreSQL", "psycopg", "postgres"),
     ):
         raise ImportError("no pq wrapper available.")
+
+
+def test_a_backslash_that_became_a_tab_in_a_path_gets_a_warning(caplog):
+    assert sqlite_path("sqlite:///data/test.db\n") == "data/test.db"
+    assert not caplog.text
+    assert sqlite_path("sqlite:///data\test.db") == "dataest.db"  # where earlier releases saved
+    assert "write / in paths" in caplog.text
+
+
+@pytest.mark.usefixtures("node")
+def test_the_missing_folder_of_a_store_is_named(tmp_path):
+    supervisor.start_link([horde.child_spec(name="carts", store=tmp_path / "data" / "shop.db")])
+    with pytest.raises(StartError, match="create the folder"):
+        horde.call("carts", (Cart, "ann"), "hello", timeout=30)

@@ -62,6 +62,7 @@ def test_run_01_each_kind_of_target_runs_and_stops(run, name, child):
         ("shop:number", "shop:number is 3; expected a list of children"),
         ("shop:needs", "expected a list of children"),
         ("shop:makes_nothing", "shop:makes_nothing() returned 7; expected a list"),
+        ("/app/shop.py:children", "in its folder, give its module: shop:children"),
         ("shop.py", "'shop.py' is a file; give its module: shop:NAME"),
         ("shop", "'shop': expected MODULE:NAME"),
     ],

@@ -24,6 +24,7 @@ from otpy.horde._hosting.held_reply import HeldReply
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop, Step
+from otpy.horde._hosting.reads import FirstRead, TrustedReads
 from otpy.horde._hosting.saving import LOG, Release, Saving
 from otpy.horde._key_values import DELETED, LOAD_FAILED, NO_ROW, UNREADABLE, Displaced, Posted
 from otpy.horde._storage._machines.gate import Waiters
@@ -50,7 +51,15 @@ REFUSAL_HINT = "If this state can never be saved, raise otpy.StoreRefused"
 class SavedKeyLoop(KeyLoop):
     """The loop of one key with a saved state."""
 
-    __slots__ = ("is_reading", "loaded", "recorded_state", "save_timer", "saving", "store")
+    __slots__ = (
+        "first_read",
+        "is_reading",
+        "loaded",
+        "recorded_state",
+        "save_timer",
+        "saving",
+        "store",
+    )
     life: SavedLife
 
     def __init__(
@@ -66,6 +75,7 @@ class SavedKeyLoop(KeyLoop):
         self.loaded: Loaded | None = None  # during ``init``, if it begins with the row's state
         self.save_timer: Ref | None = None
         self.is_reading = False  # True if the only callback of this message is a read-only method
+        self.first_read: FirstRead | None = None  # the check of that method, if it gets one
         self.recorded_state: Any = UNSET  # the state, while a snapshot or the row has all of it
         KeyLoop.__init__(self, horde, local, saving.life, inherited, *arguments)
 
@@ -183,6 +193,9 @@ class SavedKeyLoop(KeyLoop):
 
     def _handled(self) -> Any:
         life = self.life
+        if self.first_read is not None:
+            self.is_reading = self.is_reading and self.first_read.finish(self.proc.node)
+            self.first_read = None
         if not self.is_reading or self.state is not self.recorded_state or life.needs_snapshot:
             return self._changed()
         self._release(life.record_read())
@@ -195,6 +208,11 @@ class SavedKeyLoop(KeyLoop):
     def _note_method(self, request: MethodCall) -> None:
         method = self.module._otpy_methods.get(request.name)
         self.is_reading = method is not None and method.is_read_only
+        if self.is_reading and not self.checks_read_only:
+            is_trusted = self.proc.node.own(TrustedReads).get((type(self.module), request.name))
+            if is_trusted is None:
+                self.first_read = FirstRead(self.module, request.name, self.state)
+            self.is_reading = is_trusted is not False
 
     def cast_method(self, request: MethodCall, state: Any, /) -> Any:
         self._note_method(request)

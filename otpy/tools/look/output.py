@@ -16,6 +16,7 @@ from otpy._system.terminal import takes_escapes
 from otpy.tools.look.text import cut
 
 BOLD, RED, DIM = "1", "31", "2"
+ASCII_BRANCHES = str.maketrans("│├└─", "||`-")
 FEWEST_ROWS = 10  # rows that a list has on a terminal, however small it is
 LINES_AROUND = 4  # lines of a terminal for the prompt, the head of a table and the line below it
 
@@ -40,6 +41,8 @@ class Output:
     def line(self, text: str = "", style: str | None = None, whole: bool = False) -> None:
         """Print a line, cut to the screen unless it is to be seen ``whole``."""
         text = text if whole else cut(text, self.width)
+        if not (self.stream.encoding or "utf").lower().startswith("utf"):  # as a pipe on Windows
+            text = text.translate(ASCII_BRANCHES)
         print(self.styled(text, style) if style else text, file=self.stream, flush=True)
 
     def table(self, lines: Sequence[str], marked: str = "!") -> None:

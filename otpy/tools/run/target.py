@@ -80,6 +80,10 @@ def find_beam(text: str) -> "OtherNodes":
 
 def _loaded(target: str) -> tuple[ModuleType, str]:
     """Import the module of ``MODULE:NAME``, which may be in the current directory."""
+    if os.path.isabs(target):  # on Windows such a path has a colon of its own
+        file, _, name = os.path.basename(target).partition(":")
+        wanted = f"{Path(file).stem}:{name or 'NAME'}"
+        raise NoTarget(f"{target!r} is a file; in its folder, give its module: {wanted}")
     module_name, _, name = target.partition(":")
     if module_name.endswith(".py") or os.sep in module_name:
         stem = Path(module_name).with_suffix("").as_posix().replace("/", ".").strip(".")
