@@ -5,7 +5,8 @@ thread blocks in ``accept``. So what it *owns* is closed for it, whatever the ex
 rules:
 
 - Sockets are shut down as part of the death, before links and monitors fire.
-- Nothing is closed while the body, or work done elsewhere for it, may be using it.
+- Nothing is closed while the body, or work done elsewhere for it, may be using it. The exception is
+  a socket whose shutdown wakes nobody: see ``_system/socket_waits.py``.
 - The lock of this module may be taken under a process record's lock. No lock is taken under it.
 """
 
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import msgspec
 
+from otpy._system import socket_waits
 from otpy._system.sockets import lingers
 from otpy.runtime._current import TASK_PROCESS, THREAD, current, current_or_none, running_loop
 from otpy.runtime._patched import why_no_threads
@@ -70,7 +72,7 @@ class OwnedResource(msgspec.Struct, frozen=True, eq=False):
         return self.plain and not lingers(self.resource)
 
     def shut_down(self) -> None:
-        """Shut down a socket: threads blocked in it wake, and its port is free. Else do nothing."""
+        """Shut down a socket that is closed next. Do nothing to another resource."""
         if isinstance(self.resource, socket.socket):
             try:
                 # Not a subclass's method: user code must not run where a death is handled.
@@ -305,7 +307,7 @@ class ResourceTable:
         sockets of a parked body are also closed, because it is in no system call. The rest is
         closed when the body has ended.
         """
-        held = self.shut_down_sockets(proc.pid)
+        held = self.shut_down_sockets(proc)
         if not held:
             return
         if self._has_crashed():
@@ -321,12 +323,14 @@ class ResourceTable:
         elif proc.waiting and proc.pid not in self._offloads:
             self._close_parked(proc.pid, held)
 
-    def shut_down_sockets(self, pid: Pid) -> list[OwnedResource]:
+    def shut_down_sockets(self, proc: "Process") -> list[OwnedResource]:
         """Shut down the sockets of a process; return all its resources, the latest first."""
         with self._lock:
-            held = list((self.table.get(pid) or _ProcessResources()).values())[::-1]
+            held = list((self.table.get(proc.pid) or _ProcessResources()).values())[::-1]
+            is_in_loop = proc.kind == "async" and proc.pid not in self._offloads
         for owned in held:
-            owned.shut_down()
+            if isinstance(owned.resource, socket.socket):
+                socket_waits.interrupt(owned.resource, is_in_loop=is_in_loop)
         return held
 
     def _has_crashed(self) -> bool:
@@ -444,7 +448,9 @@ def own(resource: T, close: CalledBack[Callable[[], Any] | None] = None) -> T:
     It is closed whatever the exit reason, "kill" included: by ``close()`` or, without that
     argument, by its own method ``close``. A ``socket.socket`` is shut down before links and
     monitors fire. That wakes threads blocked in it, and its port can be bound again (with
-    ``SO_REUSEADDR``, which ``socket.create_server`` sets).
+    ``SO_REUSEADDR``, which ``socket.create_server`` sets). Where a shutdown does not have this
+    effect, the socket is closed at that point: on Windows, and on macOS if it waits for clients. On
+    Windows the port of an async process is free only when its body has ended.
 
     Thread and async processes close their resources when the body has ended, the latest first, on
     their own thread or event loop; an async process awaits the result of ``close``. If the body

@@ -245,7 +245,7 @@ class Parking(LockedProcess):
     def interrupt_wait(self) -> None:
         """Wake a plain function that waits on a socket it owns; a callback may finish."""
         if self.server is None:
-            self.node.resources.shut_down_sockets(self.pid)
+            self.node.resources.shut_down_sockets(self)
 
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
         if self.leaving is not None:

@@ -5,6 +5,7 @@ import socket
 import threading
 from collections.abc import Callable
 
+from otpy._system.socket_waits import interrupt
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.values import Seconds
 
@@ -48,7 +49,7 @@ class Proxy:
         with self._changed:
             self._is_cut = True
             for one in self._sockets:
-                _shut(one)
+                interrupt(one)
             self._changed.notify_all()
 
     def heal(self) -> None:
@@ -60,7 +61,7 @@ class Proxy:
     def close(self) -> None:
         """End all connections and stop listening."""
         self.cut()
-        _shut(self._listener)
+        interrupt(self._listener)
         self._accepting.join()
         self._listener.close()
         for thread in self._threads:
@@ -115,8 +116,8 @@ class Proxy:
                 return
         except OSError:
             self._passes()  # a silent network does not deliver a reset either
-        _shut(source)
-        _shut(sink)
+        interrupt(source)
+        interrupt(sink)
 
     def _passes(self) -> bool:
         """Wait as long as the network holds data back; return False if it is cut."""
@@ -125,8 +126,3 @@ class Proxy:
                 self._changed.wait_for(lambda: self._is_cut or not self._delay, self._delay)
             self._changed.wait_for(lambda: self._is_cut or not self._is_silent)
             return not self._is_cut
-
-
-def _shut(connection: socket.socket) -> None:
-    with contextlib.suppress(OSError):  # it has ended already
-        connection.shutdown(socket.SHUT_RDWR)
