@@ -13,6 +13,7 @@ import signal
 import socket
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import cache
@@ -22,6 +23,7 @@ SERVER = Path(__file__).with_name("forking_server.py")
 # The modules that every node imports when it starts.
 NODE = ("otpy.cluster.start", "otpy.distribution.zeromq")
 READ_AT_START = ("PYTHON", "LANG", "LC_", "TZ")  # prefixes of variables that a fork cannot change
+SENDING = threading.Lock()  # so that each thread gets the answer to its own request
 
 
 @cache
@@ -55,7 +57,10 @@ class Forked:
         self._status, theirs = socket.socketpair()
         with theirs, ExitStack() as sent:
             descriptors = self._open_streams(streams, sent)
-            socket.send_fds(control, [b"!"], [*descriptors, theirs.fileno()])
+            with SENDING:
+                socket.send_fds(control, [b"!"], [*descriptors, theirs.fileno()])
+                # macOS may break a socket that is closed before its receiver has it.
+                assert control.recv(1), "the forking server has ended; see stderr"
         request = {"words": self.args, "env": env, "cwd": os.path.abspath(cwd)}
         request["cookie"] = cookie or env.get("OTPY_COOKIE")
         self._status.sendall(json.dumps(request).encode() + b"\n")

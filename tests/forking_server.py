@@ -18,6 +18,7 @@ import types
 def serve(control):
     """Fork for each request, until the tests end. Only a forked program returns, with its words."""
     while descriptors := socket.recv_fds(control, 1, 4)[1]:
+        control.sendall(b"!")
         *streams, status = descriptors
         with open(status, closefd=False) as lines:
             request = json.loads(lines.readline())

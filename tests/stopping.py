@@ -6,9 +6,15 @@ once more.
 
 import os
 import signal
-from pathlib import Path
 
-from otpy.testing._cluster_process import await_stopped
+from tests.os_processes import all_processes, states_of
+
+NOT_RUNNING = {"T", "t", "Z", "X"}  # the states of a thread that is stopped or has ended
+
+
+def await_stopped(pid):
+    while states_of(pid) - NOT_RUNNING:
+        os.sched_yield()
 
 
 def stop(*pids):
@@ -22,10 +28,6 @@ def stop(*pids):
 def stop_group(group):
     """Stop all processes of a process group; return when none of their threads runs."""
     os.killpg(group, signal.SIGSTOP)
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            member = int(stat.read_text().rpartition(")")[2].split()[2]) == group
-        except OSError:
-            continue  # it has ended meanwhile
-        if member:
-            await_stopped(int(stat.parent.name))
+    for one in all_processes():
+        if one.group == group:
+            await_stopped(one.pid)

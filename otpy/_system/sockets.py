@@ -9,6 +9,7 @@ import sys
 # was out of reach. Windows repeats a refused attempt for two seconds.
 REFUSAL_TIME = 2.9 if sys.platform == "win32" else 1.0
 LINGER = struct.Struct("HH" if sys.platform == "win32" else "ii")
+NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)  # a flag of ``send``
 
 
 def set_tcp_option(sock: socket.socket, name: str, value: int) -> None:

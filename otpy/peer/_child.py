@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from otpy._system import processes
 from otpy.peer import (
     _callbacks,
     _context,
@@ -24,11 +25,11 @@ from otpy.peer import (
     _loading,
     _output,
     _surroundings,
-    _system,
     _way_out,
 )
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
 from otpy.peer._fork_server import DUMP_SIGNAL, INTERRUPT_SIGNAL, do_nothing
+from otpy.peer._sent_sockets import send_socket, take_socket
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
 from otpy.runtime.frames import frames_of_task, user_places
@@ -56,7 +57,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     first, control, faults, *streams = fds
     faulthandler.enable(faults)
     faulthandler.register(DUMP_SIGNAL, faults, chain=True)
-    _system.prefer_for_oom_kill()
+    processes.prefer_for_oom_kill()
     _way_out.leave_stops_to_parent()
     _surroundings.adopt(plan)
     child = Child(Wire(socket.socket(fileno=control)), plan)
@@ -130,7 +131,7 @@ class Child(Side):
                 if frame.head[0] == "stack":
                     self.notify_watcher(("stack", *self._stack()))
                     continue
-                sock = socket.socket(fileno=frame.fds[0])
+                sock = take_socket(frame.fds)
             except EOFError:  # the parent has ended, and perhaps the fork server with it
                 os.killpg(os.getpid(), signal.SIGKILL)
             except OSError as error:
@@ -169,7 +170,7 @@ class Child(Side):
             self.here.depth -= 1
             if framework is not None:
                 framework.release()
-        if self._max_memory is not None and _system.own_peak_memory() > self._max_memory:
+        if self._max_memory is not None and processes.own_peak_memory() > self._max_memory:
             signal.raise_signal(DUMP_SIGNAL)  # at once, so that the request fails that caused it
         return result
 
@@ -199,9 +200,13 @@ class Child(Side):
     def begin_talk(self) -> Conversation:
         """Begin a conversation with a new process of the parent, which ends with it."""
         ours, theirs = socket.socketpair()
-        with theirs, self._sending:
-            self._control.send((NOTE, "thread"), fds=[theirs.fileno()])
-        return Conversation(ours, self)
+        talk = Conversation(ours, self)
+        send_socket(theirs, self._announce_thread)
+        return talk
+
+    def _announce_thread(self, fds: Sequence[int]) -> None:
+        with self._sending:
+            self._control.send((NOTE, "thread"), fds=fds)
 
     def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
         return self.talk().value(what, fields, value)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from otpy.behaviours.isolation import pinned, pinned_file
-from otpy.peer._wire import Wire, pack
+from otpy.peer._wire import NOTHING, Packed, Wire, pack
 
 ANSWER_TIMEOUT = 60.0  # seconds for the server to start, to fork or to end
 START = """
@@ -78,22 +78,38 @@ class ForkServer:
         ours, theirs = socket.socketpair()
         status = Wire(ours)
         try:
-            with self._lock:
-                with theirs:
-                    try:
-                        request = (program, max_memory), pack(plan), [theirs.fileno(), *fds]
-                        self._control.send(*request)
-                    except ConnectionError:
-                        raise _ended(self.pid) from None
-                pid, *error = _answer(self._control, self.pid, ANSWER_TIMEOUT)
+            with theirs:  # until the answer: macOS may break a socket that is closed on its way
+                request = ("fork", program, max_memory)
+                pid, *error = self._ask(request, pack(plan), [theirs.fileno(), *fds])
             if pid is None:
                 raise OSError(*error)
-        except BaseException as failed:
+        except BaseException:
             status.close()
-            if isinstance(failed, TimeoutError):
-                self._process.kill()  # its late answer would pass for that of the next request
             raise
         return Forked(pid, status, self.pid)
+
+    def pause(self, child: "Forked") -> None:
+        """Suspend a child, and return when none of its threads runs. Raises ``OSError``."""
+        if not child.ends_within(0.0):
+            self._ask(("pause", child.pid))
+
+    def resume(self, child: "Forked") -> None:
+        """Let a suspended child go on. Raises ``OSError``."""
+        if not child.ends_within(0.0):
+            self._ask(("resume", child.pid))
+
+    def _ask(
+        self, head: Sequence[Any], value: Packed = NOTHING, fds: Sequence[int] = ()
+    ) -> list[Any]:
+        with self._lock:
+            try:
+                self._control.send(head, value, fds)
+                return _answer(self._control, self.pid, ANSWER_TIMEOUT)
+            except ConnectionError:
+                raise _ended(self.pid) from None
+            except TimeoutError:
+                self._process.kill()  # its late answer would pass for that of the next request
+                raise
 
     def retire(self) -> None:
         """Have the server fork no more, and end with its last child."""
@@ -135,6 +151,11 @@ class Forked:
         with suppress(OSError):  # it has ended, or is being killed
             self.status.send([(when, None)])
 
+    def ends_within(self, timeout: float | None) -> bool:
+        """Wait until the child or the server has ended; return False after ``timeout`` seconds."""
+        fd = self.status.sock.fileno()
+        return fd == -1 or _becomes_readable(fd, timeout)
+
     def wait(self, timeout: float | None = None) -> Ending:
         """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""
         return Ending(*_answer(self.status, self._server, timeout))
@@ -144,10 +165,14 @@ class Forked:
         self.status.close()
 
 
-def _answer(wire: Wire, server: int, timeout: float | None) -> list[Any]:
+def _becomes_readable(fd: int, timeout: float | None) -> bool:
     poll = select.poll()  # ``select.select`` fails from 1,024 open files on
-    poll.register(wire.sock, select.POLLIN)
-    if not poll.poll(None if timeout is None else 1000 * timeout):
+    poll.register(fd, select.POLLIN)
+    return bool(poll.poll(None if timeout is None else 1000 * timeout))
+
+
+def _answer(wire: Wire, server: int, timeout: float | None) -> list[Any]:
+    if not _becomes_readable(wire.sock.fileno(), timeout):
         raise TimeoutError(f"the fork server, process {server}, does not answer")
     try:
         return wire.receive().head

@@ -22,21 +22,19 @@ from contextlib import suppress
 from math import inf
 from typing import Any, NoReturn
 
-from otpy.peer import _system
+from otpy._system import processes
 from otpy.peer._fork_client import Cause
-from otpy.peer._wire import Wire
+from otpy.peer._wire import Frame, Wire
 
 PARENT_INTERVAL = 0.25  # seconds between two checks that the program lives
-MEMORY_INTERVAL = 0.05 if _system.LINUX else 0.5  # seconds between two checks of ``max_memory``
+MEMORY_INTERVAL = processes.USAGE_INTERVAL  # seconds between two checks of ``max_memory``
 DUMP_TIMEOUT = 1.0  # seconds for a child that has exceeded a limit to write its traceback and end
 OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end of a child
 STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
 STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
 DUMP_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
-# Sockets and Go's runtime send SIGURG, so it serves only where real-time signals are missing.
-_RT: int | None = getattr(signal, "SIGRTMIN", None)
-INTERRUPT_SIGNAL = _RT + 17 if _RT else signal.SIGURG  # a child's callback gets ``ProcessExit``
-LAST_SIGNAL = _RT + 18 if _RT else signal.SIGWINCH  # a child stops waiting for its threads
+# With the first a child's callback gets ``ProcessExit``; the second ends the wait for its threads.
+INTERRUPT_SIGNAL, LAST_SIGNAL = processes.spare_signals()
 IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
 
 
@@ -49,7 +47,8 @@ def main(preload: list[str], control: int, contains: bool) -> None:
         signal.signal(order, do_nothing)
     for module in preload:
         __import__(module)
-    _system.prctl(_system.PR_SET_CHILD_SUBREAPER, contains)
+    if contains:
+        processes.adopt_orphans()
     gc.freeze()  # a collection in a child would copy the memory that it shares with the others
     server = Server(Wire(socket.socket(fileno=control)), parent, contains)
     try:
@@ -74,6 +73,7 @@ class Child:
         self.alarms: list[tuple[float, int]] = []  # when it gets which signal
         self.expires = inf  # when it is killed, unless the program moves that time
         self.killed = False
+        self.paused = False
 
 
 class OomKills:
@@ -104,11 +104,11 @@ class Server:
         self.control = control
         self.parent = parent
         self.contains = contains
-        self.rights = _system.rights(parent)
+        self.rights = processes.rights(parent)
         self.retired = False  # it forks no more, and ends with its last child
         self.children: dict[int, Child] = {}  # by pid
         self.watched: dict[int, Child] = {}  # by the descriptor of the status socket
-        self.oom_kills = OomKills(_system.oom_kills)
+        self.oom_kills = OomKills(processes.oom_kills)
         self.wakeup, self.waker = socket.socketpair()
         self.waker.setblocking(False)
         signal.signal(signal.SIGCHLD, do_nothing)
@@ -145,7 +145,7 @@ class Server:
         while self.children:
             self._reap(0)
 
-    # Starting a child.
+    # Requests of the program.
 
     def _obey(self) -> None:
         try:
@@ -153,13 +153,43 @@ class Server:
         except OSError as error:
             self.control.send((None, str(error)))
             return
-        self.retired |= not frame.head
-        if self.retired or _system.rights(self.parent) != self.rights:
+        match frame.head:
+            case ["fork", program, max_memory]:
+                self._fork(program, max_memory, frame)
+            case ["pause", pid]:
+                self._pause(pid)
+                self.control.send(())
+            case ["resume", pid]:
+                self._resume(pid)
+                self.control.send(())
+            case _:
+                self.retired = True
+
+    def _pause(self, pid: int) -> None:
+        """Stop a child, and wait until its last thread has stopped."""
+        child = self.children.get(pid)
+        if child is None:
+            return
+        os.kill(pid, signal.SIGSTOP)
+        if child.paused:  # the kernel reports a stop only once
+            return
+        _, status = os.waitpid(pid, os.WUNTRACED)
+        if os.WIFSTOPPED(status):
+            child.paused = True
+        else:
+            self._ended(self.children.pop(pid), os.waitstatus_to_exitcode(status))
+
+    def _resume(self, pid: int) -> None:
+        if child := self.children.get(pid):
+            child.paused = False
+            os.kill(pid, signal.SIGCONT)
+
+    def _fork(self, program: str, max_memory: int | None, frame: Frame) -> None:
+        if self.retired or processes.rights(self.parent) != self.rights:
             for fd in frame.fds:
                 os.close(fd)
             self.control.send((None, "the program's user or groups have just changed"))
             return
-        program, max_memory = frame.head
         status, fds = Wire(socket.socket(fileno=frame.fds[0])), frame.fds[1:]
         module, plan = sys.modules[program], frame.value.open()
         if hasattr(module, "prepare"):
@@ -189,12 +219,12 @@ class Server:
         """Run a child from the fork to its end."""
         code = 1
         try:
-            _system.prctl(_system.PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() != server:  # the server ended before the call of prctl
+            processes.die_with_parent()
+            if os.getppid() != server:  # the server ended before that call
                 os._exit(1)
             if self.contains:
                 os.setpgid(0, 0)
-                _system.mark_descendants()
+                processes.mark_descendants()
             else:
                 signal.signal(signal.SIGTERM, signal.SIG_DFL)
                 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -261,7 +291,7 @@ class Server:
     def _check_memory(self) -> None:
         for child in self.children.values():
             if child.cause is None and child.max_memory is not None:
-                used = _system.usage(child.pid)
+                used = processes.usage(child.pid)
                 if used is not None and used.memory > child.max_memory:
                     child.cause, now = "max_memory", time.monotonic()
                     child.alarms += [(now, DUMP_SIGNAL), (now + DUMP_TIMEOUT, signal.SIGKILL)]
@@ -297,9 +327,9 @@ class Server:
         until = time.monotonic() + STRAY_TIMEOUT
         # An orphan without a mark may be any child's, so it ends with the last of them.
         spared: set[int | None] = {*self.children, None} if self.children else set()
-        while _system.LINUX and time.monotonic() < until:
-            orphans = _system.own_children() - self.children.keys()
-            strays = [pid for pid in orphans if _system.marked_by(pid) not in spared]
+        while time.monotonic() < until:
+            orphans = processes.own_children() - self.children.keys()
+            strays = [pid for pid in orphans if processes.marked_by(pid) not in spared]
             if not strays:
                 return
             for pid in strays:

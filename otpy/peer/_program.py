@@ -28,11 +28,14 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from otpy.peer import _forwarding, _loading, _output, _surroundings, _system
+from otpy._system import processes
+from otpy._system.shared_memory import unnamed_file
+from otpy.peer import _forwarding, _loading, _output, _surroundings
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Side
 from otpy.peer._fork_client import Ending, Forked, ForkServer
 from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT, INTERRUPT_SIGNAL, LAST_SIGNAL
-from otpy.peer._wire import NOTHING, Frame, Packed, Wire, unnamed_file
+from otpy.peer._sent_sockets import send_socket, take_socket
+from otpy.peer._wire import NOTHING, Frame, Packed, Wire
 from otpy.runtime._current import current
 from otpy.runtime._deadline import ALL
 from otpy.runtime._term import has_lost_term, may_work, outwards
@@ -249,9 +252,9 @@ class Program(Side):
         """True until the OS process has ended or is told to."""
         return self._wanted and self._waiters is not None
 
-    def usage(self) -> _system.Usage | None:
+    def usage(self) -> processes.Usage | None:
         """Return its memory and processor time; None if it has ended."""
-        return _system.usage(self.os_pid) if self._waiters is not None else None
+        return processes.usage(self.os_pid) if self._waiters is not None else None
 
     def poll_stack(self) -> list[str]:
         """Ask where its code is, without waiting; return the answer to the question before."""
@@ -296,8 +299,7 @@ class Program(Side):
                 return self.guests[me.pid][1].value(what, fields, value)
             ours, theirs = socket.socketpair()
             with self._as_guest(me, ours) as talk:
-                with theirs:
-                    self._tell("talk", [theirs.fileno()])
+                send_socket(theirs, partial(self._tell, "talk"))
                 return talk.value(what, fields, value)
         except Gone as gone:
             raise self._lost(gone) from None
@@ -350,7 +352,7 @@ class Program(Side):
             case [_, "began"]:
                 self.began()
             case [_, "thread"]:
-                sock = socket.socket(fileno=frame.fds[0])
+                sock = take_socket(frame.fds)
                 try:
                     self.node.pool.submit(partial(self._serve_thread, sock))
                 except RuntimeError:  # no thread is left; the child's thread gets ``Gone``

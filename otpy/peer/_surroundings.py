@@ -9,30 +9,23 @@ from importlib import import_module
 from itertools import pairwise
 from typing import Any
 
-from otpy._system.kernel import granted_cpus, kernel_file
+from otpy._system import inherited
+from otpy._system.kernel import granted_cpus
+from otpy._system.processes import rights
 from otpy.behaviours.isolation import pinned
 from otpy.peer._conversation import Conversation, Result
-from otpy.peer._system import LINUX, rights
 from otpy.peer._wire import Packed, pack
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
-
-if sys.platform != "win32":
-    import resource
 
 BLAS = b"OMP_NUM_THREADS OPENBLAS_NUM_THREADS MKL_NUM_THREADS VECLIB_MAXIMUM_THREADS".split()
 
 
 def surroundings(workers: int | None) -> dict[str, Any]:
     """Return what a child adopts. It may be one of several ``workers``, which share the cores."""
-    environment, me = dict(os.environb), os.getpid()
+    environment = dict(os.environb)
     if workers and environment.keys().isdisjoint(BLAS):
         environment |= dict.fromkeys(BLAS, b"%d" % max(1, granted_cpus() // workers))
-    if found := re.search(r"Umask:\s(\d+)", kernel_file("/proc/self/status")):
-        umask = int(found[1], 8)
-    else:
-        os.umask(umask := os.umask(0o077))
-    kinds = {kind for name, kind in vars(resource).items() if name.startswith("RLIMIT_")}
     return {
         "environment": environment,
         "folder": _folder(),
@@ -40,10 +33,10 @@ def surroundings(workers: int | None) -> dict[str, Any]:
         "argv": [os.fsencode(one) for one in sys.argv],
         "command": _command(),
         "django": _databases(),
-        "umask": umask,
-        "limits": {kind: resource.getrlimit(kind) for kind in kinds},
-        "priority": os.getpriority(os.PRIO_PROCESS, me),
-        "affinity": os.sched_getaffinity(me) if LINUX else None,
+        "umask": inherited.umask(),
+        "limits": inherited.limits(),
+        "priority": os.getpriority(os.PRIO_PROCESS, os.getpid()),
+        "affinity": inherited.affinity(),
     }
 
 
@@ -74,12 +67,9 @@ def adopt(plan: dict[str, Any]) -> None:
     os.environb.update(plan["environment"].items() - os.environb.items())
     time.tzset()
     os.umask(plan["umask"])
-    for kind, limit in plan["limits"].items():
-        if resource.getrlimit(kind) != limit:
-            resource.setrlimit(kind, limit)
+    inherited.set_limits(plan["limits"])
     with suppress(OSError):  # a sandbox may refuse these
-        if LINUX:
-            os.sched_setaffinity(0, plan["affinity"])
+        inherited.set_affinity(plan["affinity"])
         os.setpriority(os.PRIO_PROCESS, 0, plan["priority"])
     if plan["folder"] not in (None, _folder()):  # a new user may have no right to enter it again
         os.chdir(plan["folder"])

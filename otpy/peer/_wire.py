@@ -9,7 +9,6 @@ import mmap
 import os
 import socket
 import sys
-import tempfile
 from array import array
 from collections.abc import Sequence
 from functools import partial
@@ -17,6 +16,8 @@ from typing import Any, cast
 
 import msgspec
 
+from otpy._system.shared_memory import unnamed_file
+from otpy._system.sockets import NO_SIGPIPE
 from otpy.distribution.codec import PLAIN, SIMPLE, Form, decoding, encode_apart, write
 from otpy.distribution.codec.format import read
 from otpy.peer._pickling import Find, Pickle, dump, imported, loaded, or_else, unpacked
@@ -30,24 +31,8 @@ MIN_SHARED_BYTES = 2 << 20  # bytes from which an array travels in shared memory
 MAX_SHARED = 32  # arrays of one value that travel in shared memory, because each takes a descriptor
 MAX_WRITE_BYTES = 1 << 30  # bytes of one write to a file
 MAX_SHOWN = 2_000  # characters of the text that replaces a value
-MFD_CLOEXEC = 1
 FD_ROOM_BYTES = 512  # bytes for the descriptors that one read may bring
-_NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)
 _NUMBERS = frozenset((float, bool, type(None)))
-
-
-def unnamed_file() -> int:
-    """Return the descriptor of a new file without a name; on Linux it is in memory."""
-    if hasattr(os, "memfd_create"):
-        return os.memfd_create("otpy")
-    if sys.platform == "linux":  # a Python that was built for very old kernels, as conda's is
-        import ctypes
-
-        create = getattr(ctypes.CDLL(None), "memfd_create", None)
-        if create is not None and (fd := int(create(b"otpy", MFD_CLOEXEC))) >= 0:
-            return fd
-    with tempfile.TemporaryFile() as file:
-        return os.dup(file.fileno())
 
 
 def _is_scarce(fd: int) -> bool:
@@ -200,12 +185,12 @@ class Wire:
             if parts:
                 fds = [*fds, *(part.fd for part in parts if isinstance(part, Shared))]
             if fds:
-                data = data[socket.send_fds(self.sock, [data], fds, _NO_SIGPIPE) :]
+                data = data[socket.send_fds(self.sock, [data], fds, NO_SIGPIPE) :]
             if data:
-                self.sock.sendall(data, _NO_SIGPIPE)
+                self.sock.sendall(data, NO_SIGPIPE)
             for part in parts:
                 if not isinstance(part, Shared):
-                    self.sock.sendall(part, _NO_SIGPIPE)
+                    self.sock.sendall(part, NO_SIGPIPE)
         finally:
             self.sending = False
 

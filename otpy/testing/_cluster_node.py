@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from otpy import erpc, gen_server, process, supervisor
+from otpy._system.networks import leave_network
 from otpy.behaviours._requests import PendingResponse, RequestIds
 from otpy.cluster.start import start_node
 from otpy.distribution.codec import DecodeError, decode, encode, function_of
@@ -33,7 +34,6 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
 from otpy.testing._channel import Channel
-from otpy.testing._fork_server import leave_network
 from otpy.testing._node_options import unpacked
 from otpy.testing.assertions import eventually
 

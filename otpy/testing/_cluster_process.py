@@ -1,15 +1,10 @@
 """The test's side of a cluster: its OS processes, and the wait until the nodes see each other."""
 
-import contextlib
-import os
-import select
-import signal
 import socket
 import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -21,13 +16,11 @@ from otpy.terms.texts import shown
 from otpy.testing import _cluster_node as there
 from otpy.testing._channel import Channel, RequestClient
 from otpy.testing._fork_server import ForkServer
-from otpy.testing._pidfd import pidfd_open, pidfd_send_signal
 
 # One OS process of a cluster.
 
 PROGRAM = "otpy.testing._cluster_node"
 START_TIMEOUT = 30.0  # seconds that a node may take to start
-NOT_RUNNING = (b"T", b"t", b"Z", b"X")  # states of a thread that is stopped or has ended
 ANSWER_MARGIN = 10.0  # seconds that an answer may take beyond the wait
 NOTICE_TIMEOUT = 5.0  # seconds that the other nodes may take to notice that one has ended
 
@@ -48,10 +41,7 @@ class Program:
         with theirs:
             self._forked = forks.fork(PROGRAM, [theirs.fileno()], plan)
         self.pid = self._forked.pid
-        try:
-            self._handle: int | None = pidfd_open(self.pid)
-        except ProcessLookupError:
-            self._handle = None  # the process has ended already
+        self._forks = forks
         self.channel = Channel(ours)
         self.asker = RequestClient(self.channel)
         self._owed: list[int] = []  # questions sent while the process was paused
@@ -63,11 +53,7 @@ class Program:
 
     def await_end(self, timeout: float | None) -> bool:
         """Wait until the process has ended; return False if ``timeout`` seconds pass first."""
-        if self._handle is None:
-            return True
-        poll = select.poll()
-        poll.register(self._handle, select.POLLIN)
-        return bool(poll.poll(None if timeout is None else timeout * 1000))
+        return self._forked.ends_within(timeout)
 
     def expect(self, what: str) -> None:
         """Wait until the process reports ``what`` during its start. Raises ``ClusterFailed``."""
@@ -121,24 +107,17 @@ class Program:
 
     # Signals.
 
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal to this process only, even if its pid has been reused."""
-        if self._handle is not None:
-            with contextlib.suppress(ProcessLookupError):  # it has ended by itself
-                pidfd_send_signal(self._handle, number)
-
     def pause(self) -> None:
         """Suspend the process, and return when it has stopped running."""
-        self.signal(signal.SIGSTOP)
+        self._forks.pause(self._forked)
         self.paused = True
-        await_stopped(self.pid)
 
     def resume(self, timeout: float) -> None:
         """Resume the process, and wait until it has done what it was asked while it was paused.
 
         Raises ``ClusterFailed``.
         """
-        self.signal(signal.SIGCONT)
+        self._forks.resume(self._forked)
         self.paused = False
         owed, self._owed = self._owed, []
         for number in owed:
@@ -153,9 +132,13 @@ class Program:
             raise ClusterFailed(f"{self.name} did not stop within {timeout} s")
         self.reap()
 
+    def begin_kill(self) -> None:
+        """Have the process killed, without waiting."""
+        self._forked.kill()
+
     def kill(self) -> None:
         """Kill the process, even a paused one, and wait until it ends."""
-        self.signal(signal.SIGKILL)
+        self.begin_kill()
         self.reap()
 
     def reap(self) -> None:
@@ -164,23 +147,6 @@ class Program:
             self.code = self._forked.wait(START_TIMEOUT).code
             self._forked.close()
             self.channel.close()
-            if self._handle is not None:
-                os.close(self._handle)
-                self._handle = None
-
-
-def await_stopped(pid: int) -> None:
-    """Wait until no thread of a process runs that was sent SIGSTOP.
-
-    The signal stops one thread after the other, so on a busy machine the process can still answer
-    for a while.
-    """
-    for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
-        try:
-            while stat.read_bytes().rpartition(b")")[2].split()[0] not in NOT_RUNNING:
-                os.sched_yield()
-        except (FileNotFoundError, ProcessLookupError):
-            pass  # the thread has ended
 
 
 def named_module(module: ModuleType | str) -> tuple[str, str | None]:

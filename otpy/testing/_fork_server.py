@@ -1,14 +1,12 @@
 """The fork server of the test kit, which has the modules of a cluster's nodes loaded."""
 
-import ctypes
 import sys
 from collections.abc import Sequence
 
+from otpy._system.forks import require_fork
 from otpy.peer import _fork_client
 from otpy.terms.errors import NodeError
-from otpy.testing._pidfd import pidfds_work
 
-CLONE_NEWNET = 0x40000000
 # Modules that nodes need, also those that ``start_node`` only loads when it opens sockets.
 NEEDED = (
     "otpy.testing._cluster_node",
@@ -27,17 +25,6 @@ class ForkServer(_fork_client.ForkServer):
     """
 
     def __init__(self, prefix: Sequence[str] = (), preload: Sequence[str] = ()) -> None:
-        if not pidfds_work():
-            raise NodeError(
-                "clusters of OS processes run on Linux only; elsewhere start several nodes in the "
-                "test's own process, with start_node, or simulate them"
-            )
+        require_fork("a cluster of OS processes", NodeError)
         loaded = ["pytest"] if "pytest" in sys.modules else []  # else each node would load it
         super().__init__([*NEEDED, *loaded, *preload], prefix)
-
-
-def leave_network() -> None:
-    """Move this process, which has one thread, into an empty network namespace of its own."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.unshare(CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "unshare(CLONE_NEWNET) failed")

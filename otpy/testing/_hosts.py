@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from otpy._system.networks import HAS_MANY_LOOPBACKS
 from otpy.distribution.codec import encode
 from otpy.erpc import Outcome
 from otpy.terms.errors import BadArgument
@@ -160,7 +161,7 @@ class Hosts(Cluster):
         with self._control:
             for host in hosts:
                 if host.program is not None and (kill or not host.up):
-                    host.program.signal(signal.SIGKILL)
+                    host.program.begin_kill()
                 elif host.program is not None:
                     host.program.ask("stop")
         with self._changed:
@@ -215,10 +216,11 @@ class Hosts(Cluster):
             return program
 
     def _new_name(self, host: Host) -> str:
-        """Return a name that no node has had. On loopback it has a new address, too."""
+        """Return a name that no node has had. On Linux's loopback it has a new address, too."""
         high, low = divmod(self._starts, 250)
-        own = host.slot.partition("@")[2]
-        address = f"127.1.{high % 250}.{low + 1}" if self.network == "mesh" else own
+        address = host.slot.partition("@")[2]
+        if self.network == "mesh" and HAS_MANY_LOOPBACKS:
+            address = f"127.1.{high % 250}.{low + 1}"
         return f"{host.letter}-{self._starts}@{address}"
 
     def _run(self, host: Host, program: Program) -> str | None:

@@ -12,6 +12,8 @@ import os
 import shutil
 import subprocess
 
+from otpy._system.networks import HAS_NAMESPACES, network_of
+
 COMMANDS = ("ip", "nsenter", "unshare")
 APART = ("unshare", "--net")  # runs a command in a new network namespace
 BRIDGE = "br0"
@@ -26,6 +28,8 @@ class NoNamespaces(Exception):
 
 def check_possible() -> None:
     """Raise ``NoNamespaces`` unless this process can create network namespaces."""
+    if not HAS_NAMESPACES:
+        raise NoNamespaces("network namespaces need Linux")
     if os.geteuid() != 0:
         raise NoNamespaces("network namespaces need root")
     missing = [command for command in COMMANDS if shutil.which(command) is None]
@@ -98,15 +102,10 @@ class Namespaces:
 
     def _try(self, pid: int, *lines: str) -> "subprocess.CompletedProcess[str]":
         # A process without its own namespace is in the machine's network, which must not change.
-        if _network_of(pid) == _network_of(os.getpid()):
+        if network_of(pid) == network_of(os.getpid()):
             raise OSError(f"process {pid} has no network namespace of its own")
         command = ["nsenter", "--target", str(pid), "--net", "ip", "-batch", "-"]
         return _run(command, "\n".join(lines) + "\n")
-
-
-def _network_of(pid: int) -> tuple[int, int]:
-    found = os.stat(f"/proc/{pid}/ns/net")
-    return found.st_dev, found.st_ino
 
 
 def _way(number: int, address: str) -> str:

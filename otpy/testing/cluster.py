@@ -20,6 +20,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Literal, TypeVar, overload
 
+from otpy._system.forks import register_at_fork
 from otpy.cluster.options import PerNode, for_each_node, full_name
 from otpy.distribution.codec import encode
 from otpy.distribution.cookie import check_cookie
@@ -57,8 +58,7 @@ WIDEST_LINE = 2000  # characters of such a line
 # Cookies of clusters that have ended, for the next ones. A new one costs each program that uses it
 # 60 ms, because the derivation of its key is slow on purpose.
 FREE_COOKIES: list[str] = []
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=FREE_COOKIES.clear)  # the parent passes them on
+register_at_fork(after_in_child=FREE_COOKIES.clear)  # the parent passes them on
 
 
 class Cluster:

@@ -68,7 +68,8 @@ class Drill:
     first. ``env`` has environment variables for the nodes. In their values ``{disk}`` stands for a
     directory of the host, ``{shared}`` for one of all hosts, ``{host}`` for its letter,
     ``{release}`` for the number of its release, and ``{store}`` for the ``HOST:PORT`` of its proxy
-    in front of ``store``. With ``new_names`` a node gets a new name and address at each start.
+    in front of ``store``. With ``new_names`` a node gets a new name at each start, and on Linux
+    a new address.
     ``min_nodes`` is that of ``otpy run``. A pause of more than ``stall`` seconds must be named by
     the log or by ``otpy ls``. Other options are those of ``Cluster``.
 

@@ -5,9 +5,9 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Any, Literal
 
+from otpy._system.signals import process_exists
 from otpy.distribution.codec import DecodeError
 from otpy.erpc import _value_of
 from otpy.terms.reasons import Crash
@@ -279,6 +279,6 @@ class Work(Traffic):
         """End the watch, and compare the records with the keys that should have been done."""
         end, records = self.stop(), self.records
         unfinished = {one.pid for one in records if one.ended is None}
-        running = {pid for pid in unfinished if Path(f"/proc/{pid}").exists()}
+        running = {pid for pid in unfinished if process_exists(pid)}
         tally = tally_of_work(self.subject, records, expected, running, self.began, end)
         return self._witness.complete(tally)

@@ -1,11 +1,10 @@
 """One fork server for many tests, because its start takes longer than most of them."""
 
-import os
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
+from otpy._system.signals import process_exists
 from otpy.peer._fork_client import ForkServer
 from otpy.peer._program import PRELOAD, Programs
 
@@ -48,24 +47,4 @@ def forks(node, fork_server):
 
 def exists(os_pid):
     """Whether an OS process exists, even as a zombie."""
-    return Path(f"/proc/{os_pid}").exists()
-
-
-def runs(os_pid):
-    """Whether an OS process has not ended. Nobody may be left to reap it."""
-    try:
-        return Path(f"/proc/{os_pid}/stat").read_bytes().rpartition(b")")[2].split()[0] != b"Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return False
-
-
-def children_of(os_pid):
-    found = []
-    for pid in filter(str.isdecimal, os.listdir("/proc")):
-        try:
-            fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-        except OSError:
-            continue
-        if int(fields[1]) == os_pid:
-            found.append(int(pid))
-    return found
+    return process_exists(os_pid)

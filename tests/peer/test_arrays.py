@@ -36,6 +36,7 @@ def test_an_array_is_a_copy_on_both_sides(forks):
     assert (sys.get_state(server) == numpy.arange(LARGE)).all()
 
 
+@pytest.mark.linux
 def test_no_shared_memory_is_left_after_a_crash_in_the_middle(forks):
     before = shared_memory()
     server = gen_server.start(Server, None)
@@ -47,6 +48,7 @@ def test_no_shared_memory_is_left_after_a_crash_in_the_middle(forks):
     eventually(lambda: (gc.collect(), shared_memory())[1] == before)
 
 
+@pytest.mark.linux
 def test_arrays_that_wait_or_are_kept_leave_descriptors_for_other_uses():
     large, limits = numpy.ones(LARGE), resource.getrlimit(resource.RLIMIT_NOFILE)
     with socket.socket() as lowest:

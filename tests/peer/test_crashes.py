@@ -18,12 +18,13 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.peer import _system
+from otpy._system import processes
 from otpy.peer._fork_client import Ending
 from otpy.peer._fork_server import OOM_WINDOW, OomKills
 from otpy.peer._program import Programs, explained
 from otpy.testing import eventually
-from tests.peer.forks import exists, runs
+from tests.os_processes import runs
+from tests.peer.forks import exists
 from tests.peer.servers import (
     MAX_MEMORY,
     Laden,
@@ -105,6 +106,7 @@ def test_a_request_behind_the_one_that_crashed_was_surely_not_handled(forks):
         gen_server.call(pid, "next", 30, wait=True)
 
 
+@pytest.mark.linux
 def test_kill_ends_a_call_into_c_and_the_programs_that_the_server_started(forks):
     pid, ref = gen_server.start_monitor(Server, None)
     programs = ask(pid, start_programs)
@@ -133,6 +135,7 @@ def test_the_end_of_shutdown_ends_a_server_that_hangs(forks, kind):
     assert not exists(child)
 
 
+@pytest.mark.linux
 def test_ends_of_every_kind_leave_no_file_open_even_without_the_garbage_collector(node, forks):
     gc.disable()
     try:
@@ -170,10 +173,10 @@ def test_a_kill_by_the_kernel_explains_one_sigkill_for_a_while():
 
 
 def test_ps_gives_what_proc_gives():
-    by_ps, by_proc = _system.usage_by_ps(os.getpid()), _system.usage(os.getpid())
+    by_ps, by_proc = processes.usage_by_ps(os.getpid()), processes.usage(os.getpid())
     assert by_ps.memory == pytest.approx(by_proc.memory, rel=0.2)
     assert by_ps.cpu_seconds <= by_proc.cpu_seconds
-    assert _system.usage_by_ps(2**22 + 1) is None
+    assert processes.usage_by_ps(2**22 + 1) is None
 
 
 @pytest.mark.parametrize("kind", ["one piece", "many pieces"])

@@ -9,6 +9,7 @@ from otpy.tools.look.tree import _lines
 from tests.peer.servers import Named, Server, ask, hang, os_pid
 
 
+@pytest.mark.linux
 @pytest.mark.usefixtures("forks")
 def test_the_tree_and_the_table_of_processes(node):
     children = [(Named, "ocr"), pool.child_spec(Server, name="workers", size=1)]

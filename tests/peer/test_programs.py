@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from otpy.testing import eventually
-from tests.peer.forks import runs
+from tests.os_processes import runs
 
 pytestmark = pytest.mark.second_tier
 
@@ -100,6 +100,7 @@ def test_a_class_without_a_file_is_told_to_move(tmp_path):
     )
 
 
+@pytest.mark.linux
 def test_a_hanging_child_and_its_programs_end_after_kill_9_of_the_parent():
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen([sys.executable, "-c", HOLDS], cwd=ROOT, **pipes) as parent:

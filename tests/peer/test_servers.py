@@ -230,6 +230,7 @@ def test_a_child_that_imports_the_next_release_understands_its_parent(monkeypatc
         del modules["released_ocr"]
 
 
+@pytest.mark.linux
 def test_nobody_can_connect_to_the_child_or_its_fork_server(server, forks):
     addressed = {
         line.split()[9 if table != "unix" else 6]

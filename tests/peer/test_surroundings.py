@@ -87,6 +87,7 @@ def run(folder, source, **variables):
     return done.stderr
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_a_child_has_the_present_settings_and_the_release_of_its_parent(tmp_path):
     write(tmp_path, {"old/release.py": "NAME = 'old'", "new/release.py": "NAME = 'new'"})
@@ -111,6 +112,7 @@ def test_a_module_that_calls_settings_configure_gets_those_of_the_test(tmp_path,
     assert "DATABASES" not in run(tmp_path, SETTINGS + configure + DJANGO)
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize(
     ("groups", "files", "count"),
     [

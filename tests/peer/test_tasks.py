@@ -23,8 +23,9 @@ from otpy import (
 )
 from otpy.behaviours.isolation import IsolatedFunction, TimeLimit
 from otpy.testing import eventually
+from tests.os_processes import children_of
 from tests.peer import jobs
-from tests.peer.forks import children_of, exists
+from tests.peer.forks import exists
 from tests.peer.servers import (
     MAX_MEMORY,
     Job,

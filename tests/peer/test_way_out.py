@@ -12,8 +12,9 @@ from otpy import Down, gen_server, pool, process, self_pid, supervisor, task
 from otpy.peer._program import EXIT_TIMEOUT
 from otpy.runtime._term import Term
 from otpy.testing import eventually
+from tests.os_processes import runs
 from tests.peer import leavers
-from tests.peer.forks import exists, runs
+from tests.peer.forks import exists
 from tests.peer.leavers import ALL, Brief, Patient, prepare, written
 from tests.peer.servers import ask, fail, os_pid
 
@@ -128,6 +129,7 @@ def test_a_server_outlives_a_signal_that_ends_its_programs(number):
     assert ask(pid, leavers.codes_after, number) == (-number, -number)
 
 
+@pytest.mark.linux
 def test_an_orphan_is_reaped_and_ends_with_its_own_server_only():
     first, second = (gen_server.start_link(Patient, None) for _ in range(2))
     brief = ask(first, leavers.orphan, 0.05)
@@ -139,6 +141,7 @@ def test_an_orphan_is_reaped_and_ends_with_its_own_server_only():
     assert runs(daemons[1])
 
 
+@pytest.mark.linux
 def test_a_server_ignores_the_signals_that_any_program_ignores():
     pid = gen_server.start_link(Patient, None)
     for number in (signal.SIGURG, signal.SIGWINCH, signal.SIGCHLD):

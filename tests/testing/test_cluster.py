@@ -33,9 +33,11 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy._system.signals import process_exists
 from otpy.distribution.mesh import Mesh
 from otpy.runtime._current import current
 from otpy.testing import Cluster, ClusterFailed, eventually
+from tests.os_processes import states_of
 
 Make = Callable[..., Cluster]
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
@@ -374,6 +376,17 @@ def test_a_paused_node_does_nothing_and_is_bound_by_a_partition_when_it_goes_on(
     assert c.call("a", node.list_) == [B, C]
 
 
+@pytest.mark.first_tier
+def test_a_pause_returns_when_the_node_has_stopped_also_a_second_one(cluster: Make) -> None:
+    c = cluster(1)
+    for _ in range(5):
+        c.pause("a")
+        assert states_of(c.pid("a")) == {"T"}
+        c.pause("a")
+        c.resume("a")
+        assert "T" not in states_of(c.pid("a"))
+
+
 def test_a_paused_node_can_be_killed_and_comes_back(cluster: Make) -> None:
     c = cluster(2)
     before = c.pid("a")
@@ -422,7 +435,7 @@ def test_a_cluster_alone_leaves_neither_process_nor_file() -> None:
         pids, folder = [c.pid(name) for name in c.nodes], c.folder
         c.pause("b")
     assert not folder.exists()
-    assert not any(Path(f"/proc/{pid}").exists() for pid in pids)
+    assert not any(process_exists(pid) for pid in pids)
     with pytest.raises(RemoteError, match="noconnection"):
         c.call("a", os.getpid)
 

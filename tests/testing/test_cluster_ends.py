@@ -1,7 +1,6 @@
 """What ends with the test, whatever ends it: every OS process of its clusters."""
 
 import os
-import select
 import signal
 import subprocess
 import sys
@@ -9,13 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from otpy.testing import Cluster, cluster
+from otpy.testing import Cluster, cluster, eventually
 from otpy.testing._fork_server import ForkServer
-from otpy.testing._pidfd import pidfd_open
+from tests.os_processes import runs
 
 pytestmark = pytest.mark.second_tier
 
-EXIT_TIMEOUT_MS = 20_000  # milliseconds
 HOLDS = """
 import os, signal, sys
 from otpy.testing import Cluster
@@ -30,11 +28,8 @@ with Cluster(3) as c:
 """
 
 
-def ended(handle: int) -> bool:
-    """Whether the process behind the handle ends in time."""
-    poll = select.poll()
-    poll.register(handle, select.POLLIN)
-    return bool(poll.poll(EXIT_TIMEOUT_MS))
+def await_ends(pids: list[int]) -> None:
+    eventually(lambda: not any(map(runs, pids)))
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
@@ -52,39 +47,35 @@ def test_nodes_end_with_a_killed_test_also_a_paused_one(
     with program:
         assert program.stdout is not None
         heir, *pids = map(int, program.stdout.readline().split())
-        handles = [pidfd_open(pid) for pid in pids]
-        assert len(handles) == 4
+        assert len(pids) == 4
         program.send_signal(number)
         assert program.wait(10) == -number
         try:
-            assert [ended(handle) for handle in handles] == [True] * 4
+            await_ends(pids)
         finally:
             os.kill(heir, signal.SIGKILL)
-    for handle in handles:
-        os.close(handle)
 
 
+@pytest.mark.linux
 def test_nodes_end_when_the_server_that_forked_them_is_killed() -> None:
     forks = ForkServer()
     c = Cluster(2, forks=forks).open()
-    handles = [pidfd_open(c.pid(name)) for name in c.nodes]
+    pids = [c.pid(name) for name in c.nodes]
     c.pause("b")
     os.kill(forks.pid, signal.SIGKILL)
-    assert [ended(handle) for handle in handles] == [True, True]
+    await_ends(pids)
     with pytest.raises(OSError, match="fork server"):
         c.close()
     forks.close()
-    for handle in handles:
-        os.close(handle)
 
 
 def test_the_fork_server_ends_with_a_cluster_whose_network_fails(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    handles = []
+    pids = []
 
     def failing(switch: int, nodes: int) -> None:
-        handles.append(pidfd_open(switch))
+        pids.append(switch)
         raise OSError("no bridge")
 
     monkeypatch.setattr(cluster, "check_possible", lambda: None)
@@ -93,9 +84,8 @@ def test_the_fork_server_ends_with_a_cluster_whose_network_fails(
     failed = Cluster(1, network="netns")
     with pytest.raises(OSError, match="no bridge"):
         failed.open()
-    (handle,) = handles
-    assert ended(handle)
-    os.close(handle)
+    assert len(pids) == 1
+    await_ends(pids)
 
 
 def test_a_cluster_that_cannot_open_leaves_the_fork_server_of_others_alone(
@@ -113,6 +103,7 @@ def test_a_cluster_that_cannot_open_leaves_the_fork_server_of_others_alone(
     assert not closed
 
 
+@pytest.mark.linux
 def test_the_fork_server_has_one_thread_so_that_it_may_fork() -> None:
     forks = ForkServer()
     try:

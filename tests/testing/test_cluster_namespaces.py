@@ -80,6 +80,7 @@ def test_a_pair_that_loses_its_packets_is_in_two_groups_in_the_end(
     c.wait_for(lambda: views(c) == [[B, C], [A, C], [A, B]], WAIT)
 
 
+@pytest.mark.linux
 def test_the_machines_own_network_is_never_touched() -> None:
     before = interfaces()
     with pytest.raises(OSError, match="has no network namespace of its own"):
@@ -87,6 +88,7 @@ def test_the_machines_own_network_is_never_touched() -> None:
     assert interfaces() == before
 
 
+@pytest.mark.linux
 def test_what_is_missing_for_namespaces_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(shutil, "which", nowhere)

@@ -8,6 +8,8 @@ import time
 import pytest
 
 from otpy import BadArgument, NotHandled, RemoteError, aio, gen_server
+from otpy._system.networks import HAS_MANY_LOOPBACKS
+from otpy._system.signals import process_exists
 from otpy.testing import Drill, DrillFailed, DrillStore, eventually, record, recording
 from tests.testing import drill_program as shop
 
@@ -240,7 +242,7 @@ def test_a_split_moves_and_holds_for_new_names(drill, network):
     await_sides("abc")
     assert d.node("b") == first[1]
     assert {d.node("a"), d.node("c")}.isdisjoint(first)
-    if network == "mesh":
+    if network == "mesh" and HAS_MANY_LOOPBACKS:
         assert len({name.partition("@")[2] for name in [*first, d.node("a"), d.node("c")]}) == 5
     # A cut of the mesh may reach the other side as a graceful disconnect, which is no problem.
     killed = d.node("c")
@@ -310,7 +312,7 @@ def test_a_drill_leaves_no_process_and_no_thread():
     with Drill(shop.children, env=ENV) as d:
         d.clients(shop.order)
         pids = [d.pid(host) for host in d.hosts]
-    assert [pid for pid in pids if os.path.exists(f"/proc/{pid}")] == []
+    assert [pid for pid in pids if process_exists(pid)] == []
     assert set(threading.enumerate()) <= before
 
 

@@ -28,6 +28,7 @@ def states(pid):
     return {stat.read_text().rpartition(")")[2].split()[0] for stat in stats}
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_no_thread_of_a_stopped_process_runs():
     command = [sys.executable, "-c", BUSY]

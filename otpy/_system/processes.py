@@ -2,13 +2,14 @@
 
 import os
 import re
+import signal
 import subprocess
 import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from otpy._system.kernel import kernel_file
+from otpy._system.kernel import kernel_file, prctl
 
 if sys.platform != "win32":
     import resource
@@ -18,6 +19,7 @@ PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 RLIMIT_LOCKS, MARK = 10, 1 << 40  # Linux passes this limit on, but has not enforced it since 2.4
 OOM_SCORE = 500  # the scale ends at 1000; the kernel kills such a process before its parent
 PS_TIMEOUT = 5.0  # seconds
+USAGE_INTERVAL = 0.05 if LINUX else 0.5  # seconds between calls of ``usage`` that cost little
 
 
 class Usage(NamedTuple):
@@ -68,6 +70,8 @@ def _status_fields(pid: int | str) -> list[bytes]:
 
 def own_children() -> list[int]:
     """Return the children of this process, which has one thread. Linux only."""
+    if not LINUX:
+        return []
     me = os.getpid()
     with suppress(FileNotFoundError):  # not every kernel has this file
         return [int(pid) for pid in Path(f"/proc/{me}/task/{me}/children").read_bytes().split()]
@@ -114,9 +118,18 @@ def prefer_for_oom_kill() -> None:
         file.write(b"%d" % max(OOM_SCORE, int(file.read())))
 
 
-def prctl(option: int, value: int) -> None:
-    """Set an option of this process on Linux. Some emulators refuse that, which is ignored."""
-    if LINUX:
-        import ctypes  # takes 4 ms, and only the fork server and its children need it
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent ends. Linux only."""
+    prctl(PR_SET_CHILD_SUBREAPER, 1)
 
-        ctypes.CDLL(None).prctl(option, value, 0, 0, 0)
+
+def die_with_parent() -> None:
+    """Have the kernel kill this process when its parent ends. Linux only."""
+    prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def spare_signals() -> tuple[int, int]:
+    """Return two signals that programs hardly use."""
+    first: int | None = getattr(signal, "SIGRTMIN", None)
+    # Sockets and Go's runtime send SIGURG, so it serves only where real-time signals are missing.
+    return (first + 17, first + 18) if first else (signal.SIGURG, signal.SIGWINCH)
