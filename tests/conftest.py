@@ -10,6 +10,7 @@ from functools import cache
 import pytest
 from hypothesis import settings
 
+from otpy._system.kernel import usable_cpus
 from otpy.distribution import cookie
 from otpy.runtime.switch_interval import Lateness
 from tests import seeds
@@ -31,8 +32,11 @@ def pytest_addoption(parser):
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config):
-    """Give ``-n auto`` more workers than a small machine has cores, because many tests wait."""
-    return {"first": 5, "second": 8}.get(config.getoption("tier"))
+    """Give ``-n auto`` more workers than a small machine has cores, because many tests wait.
+
+    Each worker collects all tests, which takes ten CPU seconds, so the first tier has only a few.
+    """
+    return {"first": min(usable_cpus() + 1, 5), "second": 8}.get(config.getoption("tier"))
 
 
 @pytest.hookimpl(tryfirst=True)  # before the plugin that shuffles the tests and seeds ``random``

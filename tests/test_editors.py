@@ -5,9 +5,7 @@ import inspect
 from pathlib import Path
 from typing import is_typeddict
 
-import jedi
 import pytest
-from jedi.api.environment import SameEnvironment
 
 import otpy
 from otpy.registry._server import RegistryOptions
@@ -54,8 +52,9 @@ def test_a_public_module_defines_no_helper_under_a_public_name():
 
 @pytest.fixture
 def script(tmp_path, monkeypatch):
+    jedi = pytest.importorskip("jedi")
     monkeypatch.setattr(jedi.settings, "cache_directory", str(tmp_path))
-    where = {"project": jedi.Project(ROOT), "environment": SameEnvironment()}
+    where = {"project": jedi.Project(ROOT), "environment": jedi.api.environment.SameEnvironment()}
     yield lambda line: jedi.Script(f"from otpy import aio\n{line}", **where)
     where.clear()
     gc.collect()  # jedi ends its OS process in a finalizer

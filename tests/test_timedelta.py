@@ -271,6 +271,7 @@ class IsolatedIdle(Idle, isolated=True):
     pass
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", [Idle, IsolatedIdle])
 def test_the_timeout_of_a_result(node, kind):
     server = gen_server.start_link(kind, otpy.self_pid())

@@ -5,7 +5,6 @@ Each test's docstring begins with the item of that list that it shows.
 
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -29,6 +28,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy._system.clocks import boottime
 from otpy.testing import Cluster, Proxy
 from tests.election.servers import postgres
 
@@ -195,7 +195,7 @@ def says_valid() -> tuple[bool, float]:
         held = bool(gen_server.call(child().pid, "valid"))
     except CallExit:  # it stands by, or does so from this instant on
         held = False
-    return held, time.clock_gettime(time.CLOCK_BOOTTIME)
+    return held, boottime()
 
 
 @pytest.mark.first_tier
@@ -207,7 +207,7 @@ def test_a_majority_elects_and_the_minority_steps_down_before(cluster: Make) -> 
     old = c.wait_for(lambda: c.call("c", leader))
     start(c, LEASED, "ab")
     split(c)
-    began = time.clock_gettime(time.CLOCK_BOOTTIME)
+    began = boottime()
     last_valid = first_valid = 0.0
     while not first_valid:
         held, at = c.call("c", says_valid)

@@ -76,6 +76,7 @@ class Failing:
         return call
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("step", STEPS)
 def test_nothing_stays_open_when_a_step_fails(step, tmp_path, monkeypatch):
     where, name = STEPS[step]
@@ -172,6 +173,7 @@ assert len(os.listdir("/proc/self/fd")) - 1 == used
 """
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_too_few_files_are_an_error_and_no_end_of_the_program(tmp_path):
     done = subprocess.run(

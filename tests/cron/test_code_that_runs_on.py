@@ -183,6 +183,7 @@ def test_a_new_slot_waits_for_the_code_that_a_killed_cron_has_left(
     assert driver.most == 1
 
 
+@pytest.mark.linux
 def test_a_job_that_computes_past_its_timeout_is_interrupted(options):
     def spin():
         while True:

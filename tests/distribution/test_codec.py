@@ -294,6 +294,7 @@ def test_random_bytes_give_a_decode_error_or_a_value_and_nothing_else(data: byte
             continue
 
 
+@pytest.mark.second_tier
 @given(values, st.data())
 def test_mutated_bytes_never_raise_anything_but_a_decode_error(value: Any, data: Any) -> None:
     raw = bytearray(encode(value))

@@ -183,6 +183,7 @@ def test_a_node_enters_itself_again_when_its_file_or_the_directory_is_removed(tm
     assert table.all() == []
 
 
+@pytest.mark.linux
 def test_a_node_that_stops_unlocks_a_file_that_is_gone(tmp_path):
     table = Directory(tmp_path)
     open_before = len(os.listdir("/dev/fd"))

@@ -252,6 +252,7 @@ def test_gossip_beyond_loopback_needs_a_strong_cookie(join: Join) -> None:
         join(A, cookie="short", discovery=[discovery.Gossip("255.255.255.255")])
 
 
+@pytest.mark.linux
 def test_an_address_that_cannot_be_listened_at_is_said_so(join: Join) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
         taken.bind(("127.255.255.255", 0))

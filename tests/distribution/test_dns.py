@@ -163,6 +163,7 @@ def start(join: Join, server: NameServer, *numbers: int) -> list[FakeNode]:
     ]
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_the_nodes_of_a_service_become_a_mesh_though_some_of_its_addresses_are_none(
     join: Join,
@@ -179,6 +180,7 @@ def test_the_nodes_of_a_service_become_a_mesh_though_some_of_its_addresses_are_n
     assert foreign.router.nodes() == other.router.nodes() == []
 
 
+@pytest.mark.linux
 def test_answers_that_rotate_make_a_whole_mesh_and_end_no_session(join: Join) -> None:
     count = itertools.count()
 
@@ -194,6 +196,7 @@ def test_answers_that_rotate_make_a_whole_mesh_and_end_no_session(join: Join) ->
         assert meshed(*nodes)
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 @pytest.mark.parametrize(("fate", "number"), [("dropped", 41), ("no such name", 43)])
 def test_a_resolver_that_fails_costs_no_session_and_is_told_of_once(

@@ -19,6 +19,8 @@ from tests.distribution.meshes import Join, meshed
 from tests.ports import free_port
 from tests.work import counted
 
+pytestmark = pytest.mark.linux  # only its loopback carries broadcasts
+
 BROADCAST = "127.255.255.255"
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 COOKIE = "cookie of the tests"

@@ -42,6 +42,7 @@ def told(here: Node, name: str) -> str:
     return here.router.connections[name].address
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize(
     ("name", "host", "says"),
     [
@@ -61,6 +62,7 @@ def test_a_node_that_listens_on_all_addresses_tells_the_host_of_its_name(
         assert entry.host == says
 
 
+@pytest.mark.linux
 def test_others_hear_in_the_hello_where_to_dial_back(tmp_path: Path) -> None:
     with (
         start_node(FAR, cookie=COOKIE, directory=tmp_path / "one", host="0.0.0.0") as a,

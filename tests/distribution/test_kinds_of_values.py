@@ -111,7 +111,7 @@ def test_a_via_name_works_once_its_module_has_been_imported():
 
 def test_any_other_module_is_refused():
     with pytest.raises(NotSendable, match="module cannot be sent"):
-        encode(sys)
+        encode(pytest)
 
 
 def test_attrs_classes_come_back_without_running_their_converters():

@@ -83,6 +83,7 @@ def test_numbers_of_every_length_are_read_whatever_stands_beside_them() -> None:
         assert [*map(type, back)] == [*map(type, value)]
 
 
+@pytest.mark.second_tier
 @given(st.binary(max_size=300))
 def test_random_bytes_give_a_value_or_an_exception_and_come_to_an_end(data: bytes) -> None:
     try:

@@ -110,6 +110,7 @@ def test_a_lookup_names_every_server_that_has_failed(store, port):
         election.leader(election_at(store, "job", hosts))
 
 
+@pytest.mark.linux
 def test_a_host_that_answers_at_its_second_address_stays_the_first_choice(node, resolver):
     asked = []
 

@@ -60,6 +60,7 @@ def trace(monkeypatch: pytest.MonkeyPatch) -> Trace:
     return seen
 
 
+@pytest.mark.linux
 def test_a_directory_that_is_made_is_there_after_a_crash(tmp_path: Path, trace: Trace) -> None:
     LeaseStore(Directory(tmp_path / "new" / "state"), NAME).load()
     assert trace == [
@@ -70,6 +71,7 @@ def test_a_directory_that_is_made_is_there_after_a_crash(tmp_path: Path, trace: 
     ]
 
 
+@pytest.mark.linux
 def test_a_record_is_on_the_disk_before_its_name_is_and_that_before_the_write_returns(
     tmp_path: Path, trace: Trace
 ) -> None:
@@ -82,6 +84,7 @@ def test_a_record_is_on_the_disk_before_its_name_is_and_that_before_the_write_re
     assert left(store, tmp_path).records == (record("x"),)
 
 
+@pytest.mark.linux
 def test_the_floor_is_on_the_disk_before_any_name_is_dropped(tmp_path: Path, trace: Trace) -> None:
     store = LeaseStore(Directory(tmp_path), NAME)
     kept = store.load()

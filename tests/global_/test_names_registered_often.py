@@ -68,6 +68,7 @@ def test_without_a_number_it_is_never_told(tmp_path: Path) -> None:
         assert told == []
 
 
+@pytest.mark.second_tier
 def test_by_default_it_is_told_above_six_hundred(tmp_path: Path) -> None:
     with start_node("a@127.0.0.1", cookie=COOKIE, directory=tmp_path) as node:
         told = told_of(node)

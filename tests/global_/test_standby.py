@@ -130,6 +130,7 @@ class Simulated:
         return found
 
 
+@pytest.mark.second_tier
 def test_a_standby_is_an_ordinary_child_that_has_not_run_init() -> None:
     for seed in SEEDS:
         it = Simulated(seed)
@@ -259,6 +260,7 @@ def test_a_transient_standby_ends_with_a_holder_that_ended_normally(
             assert it.logs[other] == []
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("reason", ["normal", "shutdown", "boom"])
 def test_a_permanent_standby_takes_over_for_every_reason(reason: Any) -> None:
     for seed in SEEDS:

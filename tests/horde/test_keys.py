@@ -512,6 +512,7 @@ class Unsteady(SavedCart, every=1.0):
             raise RuntimeError("crash")
 
 
+@pytest.mark.second_tier
 def test_ticks_go_on_after_a_crash_without_a_request(shop, caplog):
     s = shop(Unsteady)
     s.call(A, "items")

@@ -42,6 +42,7 @@ class Async(Worker):
         return Reply(None)
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("kind", [Worker, Green, Async])
 def test_met_01_messages_are_counted_for_each_class_also_of_the_dead(kind):
     with Node("a@127.0.0.1") as node, node.attached():
@@ -76,6 +77,7 @@ def test_obs_09_a_node_keeps_an_hour_of_figures():
         assert len(history(node)["rows"]) == 5
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("kind", [Worker, Green])
 def test_cli_12_a_process_that_computes_is_busy(kind):
     with Node("a@127.0.0.1") as node, node.attached():

@@ -190,6 +190,7 @@ def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
         assert process.receive(list, timeout=10) == ["one", {"two": 2}]
 
 
+@pytest.mark.second_tier
 @with_timings(snapshot_entries=10)
 @pytest.mark.usefixtures("no_repeats")
 def test_ra_53_the_log_of_such_a_machine_stays_until_it_is_released(nodes):

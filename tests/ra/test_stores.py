@@ -291,6 +291,7 @@ def test_rlog_17_an_opening_reads_each_entry_after_the_snapshot_once(disk, monke
     assert [what.rpartition(": ")[2] for what in read if "the entry" in what] == ["the entry 1001"]
 
 
+@pytest.mark.linux
 def test_rlog_07_a_new_file_counts_when_its_folder_is_synced(tmp_path, monkeypatch):
     synced, sync = [], os.fsync
     monkeypatch.setattr(
@@ -325,7 +326,9 @@ def test_rlog_09_the_reserve_is_taken_again_when_there_is_space(disk, monkeypatc
     reserve = disk.folder / "reserve"
     assert reserve.stat().st_size > 4 << 20
     with monkeypatch.context() as full:
-        full.setattr(os, "posix_fallocate", lambda *_: (_ for _ in ()).throw(OSError("full")))
+        full.setattr(
+            os, "posix_fallocate", lambda *_: (_ for _ in ()).throw(OSError("full")), raising=False
+        )
         disk.delete("bank")
     assert not reserve.exists()
     disk.create(CONFIG)

@@ -62,6 +62,7 @@ def look_on(node: Node) -> None:
         gone(node, killed(spin))  # it died later, and was found computing in two looks
 
 
+@pytest.mark.linux
 @pytest.mark.parametrize("fn", [spin, spin_deeper], ids=["a loop", "calls without end"])
 def test_an_orphan_that_computes_for_ever_is_ended(
     fn: Callable[[], Any], capture_reports: Reports
@@ -75,6 +76,7 @@ def test_an_orphan_that_computes_for_ever_is_ended(
     assert not capture_reports.labelled("crash")
 
 
+@pytest.mark.linux
 def test_what_comes_up_in_an_orphan_is_the_exit_that_ended_it() -> None:
     seen: list[BaseException] = []
 
@@ -92,6 +94,7 @@ def test_what_comes_up_in_an_orphan_is_the_exit_that_ended_it() -> None:
     ]
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_an_orphan_that_catches_the_interruption_is_left_alone(done: threading.Event) -> None:
     def refuses() -> None:
@@ -111,6 +114,7 @@ def test_an_orphan_that_catches_the_interruption_is_left_alone(done: threading.E
         assert gone(node, pid)
 
 
+@pytest.mark.linux
 def test_an_orphan_whose_cpu_clock_stands_still_is_left_alone(
     done: threading.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,6 +135,7 @@ def test_an_orphan_whose_cpu_clock_stands_still_is_left_alone(
         assert gone(node, still)
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_a_thread_that_runs_a_blocking_call_is_never_interrupted(done: threading.Event) -> None:
     begun, ended = threading.Event(), threading.Event()
@@ -156,6 +161,7 @@ def test_a_thread_that_runs_a_blocking_call_is_never_interrupted(done: threading
     assert not up
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_a_thread_that_was_a_process_for_a_while_is_never_interrupted(
     done: threading.Event,
@@ -210,6 +216,7 @@ def busy(cls: type[Busy], fn: Callable[[], Any]) -> Pid:
     return pid
 
 
+@pytest.mark.linux
 @pytest.mark.second_tier
 def test_a_server_is_interrupted_in_its_callback_unless_its_class_forbids_it(
     done: threading.Event,
@@ -224,6 +231,7 @@ def test_a_server_is_interrupted_in_its_callback_unless_its_class_forbids_it(
         assert gone(node, spared)
 
 
+@pytest.mark.linux
 def test_a_killed_supervisor_is_interrupted_in_a_start_function() -> None:
     begun = threading.Event()
     child = ChildSpec(id="spins", start=(lambda: begun.set() or spin(), ()))
@@ -244,6 +252,7 @@ def test_interrupt_is_once_or_never() -> None:
         type("Wrong", (GenServer,), {}, interupt="never")
 
 
+@pytest.mark.linux
 @pytest.mark.usefixtures("eager_switching")
 def test_an_interruption_leaves_no_lock_behind() -> None:
     tools = [Toolbox() for _ in range(4)]

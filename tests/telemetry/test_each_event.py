@@ -221,6 +221,7 @@ def take_all():
     process.receive(where=lambda message: message is go)
 
 
+@pytest.mark.linux
 @emits("scheduler_held", "scheduler_released", "orphan", "orphan_interrupted")
 def test_tel_01_the_events_of_code_that_does_not_return():
     with Node("a@127.0.0.1", orphan_grace=0.05) as node, node.attached():

@@ -86,6 +86,7 @@ def sample(node, name, **labels):
     return samples(node).get((name, *sorted(labels.items())))
 
 
+@pytest.mark.linux
 def test_met_01_figures_are_read_when_somebody_scrapes(mesh):
     a = mesh.start("ab").nodes["a"]
     labels = {"class": "tests.telemetry.test_metrics.Orders"}

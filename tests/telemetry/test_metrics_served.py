@@ -27,6 +27,7 @@ def served(app):
         thread.join()
 
 
+@pytest.mark.linux
 def test_a_web_application_serves_its_node_with_one_line():
     app = FastAPI(lifespan=asgi.lifespan([], strategy="one_for_one"))
     app.mount("/metrics", metrics.app())

@@ -190,6 +190,7 @@ def test_threads_of_processes_that_have_ended_are_forgotten() -> None:
     assert Simulation(1).run(body) < 100
 
 
+@pytest.mark.linux
 def test_what_stands_for_a_process_is_no_thread_to_start_or_to_signal() -> None:
     def body() -> None:
         number, thread = who()

@@ -159,6 +159,7 @@ def test_what_one_process_scheduled_runs_in_that_order(seed: int) -> None:
     assert Simulation(seed).run(main) == [0, 5, 1, 6, 2, 7, 3, 8, 4, 9, *range(10, 15)]
 
 
+@pytest.mark.second_tier
 def test_what_a_simulation_left_is_collected_within_another_one_unnoticed(
     capture_reports: Reports, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -17,7 +17,7 @@ CHUNK = 10
 
 @dataclass(frozen=True, slots=True)
 class Share:
-    """A search, and how many seeds of each run are its own."""
+    """A search, and its number of seeds. Only a long run goes beyond the first chunk."""
 
     name: str
     search: Search
@@ -36,7 +36,9 @@ SHARES = (
     Share("leases_changed", lease_changes.SEARCH, 10),
 )
 CHUNKS = [
-    pytest.param(share.search, first, id=f"{share.name}-{first}")
+    pytest.param(
+        share.search, first, id=f"{share.name}-{first}", marks=pytest.mark.long if first else ()
+    )
     for share in SHARES
     for first in range(0, share.seeds, CHUNK)
 ]

@@ -2,6 +2,8 @@
 
 import signal
 
+import pytest
+
 CARTS = """
 from otpy import GenServer, NoReply, Ok, aio, gen_server, process, task
 from otpy.runtime._current import current
@@ -38,6 +40,7 @@ children = [Stock, Cart, GreenCart, AsyncCart]
 KINDS = ("thread", "green", "async")
 
 
+@pytest.mark.second_tier
 def test_every_lamp_that_was_taken_reaches_its_cart(run, tmp_path):
     (tmp_path / "carts.py").write_text(CARTS)
     program = run("carts:children")

@@ -145,6 +145,7 @@ def test_another_holds_soon_after_the_holder_is_gone(harm: str, most: float) -> 
     assert failovers(harm)[-1] < most * LEASE
 
 
+@pytest.mark.second_tier
 def test_candidates_that_do_not_ask_again_take_several_leases_to_agree() -> None:
     assert failovers("pause", mistakes.AsksOnlyOnce)[-1] > 3 * LEASE
 

@@ -21,6 +21,7 @@ def play(seed, make=Children, gentle=False):
         raise AssertionError(f"seed {seed}: {error}") from error
 
 
+@pytest.mark.second_tier
 @pytest.mark.search
 def test_hbet_05_no_schedule_loses_or_doubles_a_child_while_a_node_that_knew_of_it_lives():
     seen = sum((play(seed) for seed in range(SEEDS)), Counter())

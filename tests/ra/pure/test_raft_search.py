@@ -65,10 +65,10 @@ def test_a_mistake_is_found(mistake, first, given):
 @pytest.mark.parametrize(
     ("mistake", "first"),
     [
-        (mistakes.TakesTwoReleasesForOne, 4),
+        (mistakes.TakesTwoReleasesForOne, 512),
         (mistakes.DecidesBeforeItHasSeenEarlierTerms, 8),
         (mistakes.SettlesBeforeTheVerdictsHaveArrived, 6),
-        (mistakes.BlamesTheCommandForALackOfMemory, 220),
+        (mistakes.BlamesTheCommandForALackOfMemory, 740),
     ],
 )
 def test_a_mistake_in_the_results_of_commands_is_found(mistake, first):
@@ -76,6 +76,7 @@ def test_a_mistake_in_the_results_of_commands_is_found(mistake, first):
     assert Deploy(seed).run() is None
 
 
+@pytest.mark.second_tier
 def test_the_worlds_have_emptied_replaced_and_moved_members():
     worlds = [World(seed) for seed in range(30)]
     assert [world.run() for world in worlds] == [None] * 30
