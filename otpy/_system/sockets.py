@@ -15,7 +15,11 @@ NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)  # a flag of ``send``
 def set_tcp_option(sock: socket.socket, name: str, value: int) -> None:
     """Set an option such as "TCP_KEEPIDLE", if this system has it."""
     if hasattr(socket, name):
-        sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        try:
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+        except OSError as error:
+            if error.errno != errno.ENOPROTOOPT:  # Python may know more options than the system
+                raise
 
 
 def lingers(sock: socket.socket) -> bool:

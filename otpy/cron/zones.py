@@ -4,7 +4,9 @@ import re
 import zoneinfo
 from datetime import UTC, tzinfo
 from difflib import get_close_matches
+from functools import cache
 
+from otpy._system.dates import HAS_EXACT_ZONE_NAMES
 from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
@@ -26,7 +28,7 @@ def read_zone(zone: object) -> tzinfo:
     if name.upper() == "UTC":
         return UTC
     try:
-        return zoneinfo.ZoneInfo(name)
+        return zoneinfo.ZoneInfo(name if HAS_EXACT_ZONE_NAMES else _spelled_exactly(name))
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):  # OSError: it is a folder
         pass
     known = {one.lower(): one for one in zoneinfo.available_timezones()}
@@ -37,6 +39,15 @@ def read_zone(zone: object) -> tzinfo:
     if exact := known.get(name.lower().replace(" ", "_")):
         return zoneinfo.ZoneInfo(exact)
     raise BadArgument(f"zone={shown(zone)}{_why_unknown(name, known)}")
+
+
+@cache
+def _exact_names() -> dict[str, str]:
+    return {one.lower(): one for one in zoneinfo.available_timezones()}
+
+
+def _spelled_exactly(name: str) -> str:
+    return _exact_names().get(name.lower(), name)
 
 
 def _why_unknown(name: str, known: dict[str, str]) -> str:

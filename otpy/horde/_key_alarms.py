@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
+from otpy._system.dates import utc_time
 from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.runtime._current import current, current_or_none
 from otpy.terms.errors import BadArgument
@@ -45,7 +46,7 @@ def set_alarm(when: datetime | Seconds | None) -> None:
 def get_alarm() -> datetime | None:
     """Return the time of the current key's alarm in UTC, or None. Raises as ``set_alarm``."""
     at = _loop("get_alarm").life.alarm_time
-    return None if at is None else datetime.fromtimestamp(at, UTC)
+    return None if at is None else utc_time(at)
 
 
 def _loop(function: str) -> TableKeyLoop:

@@ -38,7 +38,7 @@ REPEATS = Doubling(10.0, 3600.0)  # seconds until a problem is logged again
 MAX_CAUSES = 5  # different causes of a problem that are logged between two repeats
 MAX_REPEATS = 10  # repeats of one kind that a check logs; it counts the others in one line
 MAX_TEXT = 2_000  # characters of a cause
-NUMBER = re.compile(r"0x[0-9a-f]+|\d+(\.\d+)?")
+NUMBER = re.compile(r"0x[0-9a-fA-F]+|\d+(\.\d+)?")
 
 
 def duration_text(seconds: float) -> str:

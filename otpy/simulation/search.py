@@ -34,7 +34,7 @@ from otpy.terms.values import Seconds, in_seconds, is_whole
 #
 # Their messages are not compared, because pids, tokens and instants in them change with the faults.
 
-ADDRESS = re.compile(r"\b0x[0-9a-f]+")
+ADDRESS = re.compile(r"\b0x[0-9a-fA-F]+")
 OTPY = str(Path(otpy.__file__).parent)
 # Directories of libraries, whose functions raise for many callers, as ``assertEqual`` does.
 LIBRARIES = tuple(sysconfig.get_path(key) for key in ("stdlib", "platstdlib", "purelib", "platlib"))

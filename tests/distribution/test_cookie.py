@@ -1,6 +1,7 @@
 """The cookie: one secret, however it was written down."""
 
 import logging
+import re
 
 import pytest
 
@@ -28,7 +29,7 @@ def file(tmp_path, monkeypatch):
 @pytest.mark.parametrize("data", [b"", b" \r\n", b"\xef\xbb\xbf", "\n".encode("utf-16")])
 def test_an_empty_cookie_file_is_named(file, tmp_path, data):
     file.write_bytes(data)
-    with pytest.raises(NodeError, match=f"{file} is empty"):
+    with pytest.raises(NodeError, match=re.escape(f"{file} is empty")):
         start_node(A, directory=tmp_path / "nodes")
 
 
@@ -48,14 +49,14 @@ def test_a_cookie_file_may_be_saved_by_any_editor(file, data):
 
 def test_a_cookie_file_in_another_encoding_is_named(file):
     file.write_bytes("größer".encode("latin-1"))
-    with pytest.raises(NodeError, match=f"{file} is not UTF-8 text"):
+    with pytest.raises(NodeError, match=re.escape(f"{file} is not UTF-8 text")):
         default_cookie()
 
 
 def test_a_directory_in_the_place_of_the_cookie_file_is_said_to_be_one(file):
     file.unlink()
     file.mkdir()
-    with pytest.raises(NodeError, match=f"{file} is a directory"):
+    with pytest.raises(NodeError, match=re.escape(f"{file} is a directory")):
         default_cookie()
 
 

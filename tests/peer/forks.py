@@ -6,7 +6,6 @@ import pytest
 
 from otpy._system.signals import process_exists
 from otpy.peer._fork_client import ForkServer
-from otpy.peer._program import PRELOAD, Programs
 
 
 class LastingForkServer(ForkServer):
@@ -20,6 +19,8 @@ class LastingForkServer(ForkServer):
 
 @contextmanager
 def lasting(*modules):
+    from otpy.peer._program import PRELOAD  # it cannot be imported on Windows
+
     server = LastingForkServer([*PRELOAD, *modules], contains=True)
     try:
         yield server
@@ -29,6 +30,8 @@ def lasting(*modules):
 
 def use(node, server):
     """Let a node start its children from this server."""
+    from otpy.peer._program import Programs
+
     node.own(Programs)._server = server
 
 

@@ -1,6 +1,7 @@
 """What a new user tries first, on macOS and Windows. Other tests do the same for Linux."""
 
 import re
+import subprocess
 import sys
 from contextlib import closing
 
@@ -299,5 +300,7 @@ def test_a_second_ctrl_c_ends_a_slow_stop(laptop):
     laptop.write("slow.py", SLOW)
     node = laptop.otpy("run slow:children --shutdown 500").prints("busy").prints("runs slow")
     node.ctrl_c().prints("stopping")
-    eventually(lambda: node.ctrl_c().process.poll() is not None)
+    with pytest.raises(subprocess.TimeoutExpired):  # a signal that is repeated at once counts once
+        node.process.wait(2)
+    node.ctrl_c()
     assert "the second signal" in node.ends(130)

@@ -10,7 +10,17 @@ from pathlib import Path
 import pytest
 
 import otpy
-from otpy import GenServer, Node, StartError, StoreRefused, horde, process, start_node, supervisor
+from otpy import (
+    GenServer,
+    Node,
+    StartError,
+    StoreRefused,
+    horde,
+    node,
+    process,
+    start_node,
+    supervisor,
+)
 from otpy._stores.address import sqlite_path
 from otpy._stores.server_url import needing
 from otpy._system import files
@@ -24,6 +34,7 @@ from otpy.runtime.threads import ThreadProcess
 from otpy.testing import eventually
 from tests.ports import free_port
 
+pytestmark = pytest.mark.first_tier
 QUESTION = re.compile(
     r"sys\.platform|\bos\.name\b|platform\.system|\"/proc|\"/sys/|hasattr\(signal,"
     r"|(has|get)attr\((os|select|selectors|socket|time), \"|getattr\(signal, \"SIG"
@@ -87,6 +98,7 @@ def test_a_node_counts_as_ended_after_the_time_that_this_system_takes_to_refuse(
     absent = Static([f"b@127.0.0.1:{free_port()}"])
     with start_node("a@127.0.0.1", cookie="c" * 30, discovery=[absent]) as a, a.attached() as me:
         a.connections.end_readers[me] = None
+        node.connect("b@127.0.0.1")
         assert process.receive(NodeEnded, timeout=30) == NodeEnded("b@127.0.0.1")
 
 

@@ -165,7 +165,7 @@ def chances() -> list[Any]:
         random.SystemRandom().random(),
         secrets.token_hex(8),
         os.urandom(8),
-        os.getrandom(8),
+        getattr(os, "getrandom", os.urandom)(8),
         uuid.uuid4(),
         uuid.uuid1(),
     ]

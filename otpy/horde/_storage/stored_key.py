@@ -1,9 +1,10 @@
 """A row of the table as users and tools get it."""
 
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, Literal
 
+from otpy._system.dates import utc_time
 from otpy.distribution.codec import DecodeError, decode, decode_exact
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.browsing import Columns
@@ -134,4 +135,4 @@ def _part_of_identity(columns: Columns, index: int) -> Any:
 def _time(seconds: float | None) -> datetime | None:
     if seconds is None:
         return None
-    return datetime.fromtimestamp(min(LAST_TIME, max(0.0, seconds)), UTC)
+    return utc_time(min(LAST_TIME, max(0.0, seconds)))

@@ -6,9 +6,9 @@ read has the reason in ``error``, and None for what is unknown.
 
 import json
 from contextlib import suppress
-from datetime import UTC, datetime
 from typing import Any
 
+from otpy._system.dates import utc_time
 from otpy.gen_server import GenServer
 from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
 from otpy.horde._storage.row_body import unpacked
@@ -112,7 +112,7 @@ def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
 
 
 def _iso(seconds: float | None) -> str | None:
-    return None if seconds is None else datetime.fromtimestamp(seconds, UTC).isoformat()
+    return None if seconds is None else utc_time(seconds).isoformat()
 
 
 def _formats_status(cls: Any) -> bool:

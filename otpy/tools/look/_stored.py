@@ -2,9 +2,9 @@
 
 import time
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from typing import Any
 
+from otpy._system.dates import utc_time
 from otpy.tools.look.text import MAX_KEY_WIDTH, UNKNOWN, ago, clean, cut, period, plural, size
 
 Item = dict[str, Any]
@@ -14,7 +14,7 @@ MAX_TASKS = 10  # of one key
 
 def moment(at: float | None) -> str:
     """Return a time in UTC, as the table has it."""
-    return UNKNOWN if at is None else f"{datetime.fromtimestamp(at, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    return UNKNOWN if at is None else f"{utc_time(at):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def title(key: Item) -> str:
