@@ -262,6 +262,7 @@ class Connection:
                 self.end("restarted")
         if self.in_id is None and self._dials_old_port():
             self.end("restarted")
+            self.retrying = False  # during a delay, the discovery could name the old port again
         self.in_id, self.in_creation = rid, hello.creation
         self.hidden = self.mesh.hidden or hello.hidden
         self.understood = hello.understood

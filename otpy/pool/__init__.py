@@ -10,12 +10,13 @@ A pool is the supervisor of its workers: ``supervisor.which_children`` lists the
 from typing import Any
 
 from otpy import gen_server, process
+from otpy._system.forks import require_fork
 from otpy._system.kernel import granted_cpus
 from otpy.behaviours._callback_module import name_of
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.gen_server import GenServer
 from otpy.pool._server import GetStatus, Options, Pool
-from otpy.runtime._current import current_for_blocking
+from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
@@ -55,6 +56,8 @@ def start_link(
     """
     current_for_blocking("pool.start_link")
     options = _options(module, arg, size, max_waiting, max_requests, timeout)
+    if module._otpy_isolation is not None and not current().node.simulated:
+        require_fork("isolated=True", BadArgument)
     return gen_server.start_link(Pool, options, name=name_of(module, arg, name))
 
 

@@ -78,7 +78,8 @@ class Laptop:
     def __init__(self, folder):
         self.folder = folder
         self.env = os.environ | dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
-        self.env.pop("PYTHONUTF8", None)
+        for name in ("PYTHONUTF8", "PYTHONIOENCODING"):  # tox sets them
+            self.env.pop(name, None)
         self._terminals = []
 
     def write(self, name, text):

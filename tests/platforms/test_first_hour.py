@@ -129,10 +129,10 @@ class Report(GenServer, every=60):
 def job():
     print(f"run {horde.call('counters', (Counter, 1), Counter.add())};")
 
-crontab = [(timedelta(seconds=1), job)]
+crontab = [("* * * * * *", job, {"zone": "Europe/Berlin"})]
 children = [
     horde.child_spec(name="counters", store=URL),
-    (Cron, {"crontab": crontab, "ledger": URL, "timezone": "Europe/Berlin"}),
+    (Cron, {"crontab": crontab, "ledger": URL}),
     supervisor.child_spec(Report, election=Postgres("report", URL)),
 ]
 """
