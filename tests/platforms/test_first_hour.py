@@ -104,7 +104,7 @@ def test_the_commands_show_the_carts_of_the_tutorial(laptop):
     assert shows(link.replace("/?", "/live/cluster?"), "a@127.0.0.1")
     trace = laptop.otpy("trace ann --timeout 60")
     eventually(lambda: laptop.python("add.py", "desk").ends() and "desk" in trace.text)
-    assert "Ctrl-C" in trace.ctrl_c().ends()
+    assert "no longer traced" in trace.ctrl_c().ends()
     observer.ctrl_c().ends()
 
 
@@ -141,7 +141,7 @@ children = [
 def test_cron_keys_and_an_election_in_postgresql(laptop, postgres):
     laptop.write("jobs.py", f"URL = {postgres.url()!r}{STORED}")
     first = laptop.otpy("run jobs:children").prints("elected").prints("run 1;")
-    assert "jobs.job" in laptop.otpy("cron list jobs:children").ends()
+    assert "jobs:job" in laptop.otpy("cron list jobs:children").ends()
     first.ctrl_c().ends()
     second = laptop.otpy("run jobs:children").prints("elected")
     eventually(lambda: re.search(r"run \d+;", second.text))
