@@ -36,8 +36,8 @@ def _has_passed_on_all(server: Process) -> bool:
     """Return whether no earlier broadcast is under way. The checks follow the way that it takes."""
     kernel = server.node.kernel
     loop: Any = server.server
-    if kernel.inbound or not kernel.sleeping or server.waiting != ANY:
+    if kernel.has_posts or not kernel.sleeping or server.waiting != ANY:
         return False
     if loop is None or loop.special:  # it has ended, or is suspended or traced
         return False
-    return THREAD.sched is not None and not THREAD.sched.inbound
+    return THREAD.sched is not None and not THREAD.sched.has_posts

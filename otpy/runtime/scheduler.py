@@ -402,6 +402,11 @@ class Scheduler:
         """Use ``poller`` as the poller from now on."""
         self.poller = poller
 
+    @property
+    def has_posts(self) -> bool:
+        """True if other threads have posted something that this one has not taken yet."""
+        return bool(self.inbound)
+
     def awake(self) -> None:
         """Mark the thread as awake: it will see what is posted without a wakeup."""
         self._sleeping = False

@@ -147,7 +147,7 @@ def test_a_name_keeps_its_addresses_while_the_resolver_fails_and_follows_it_othe
         (socket.gaierror(socket.EAI_AGAIN, "try again"), ["127.0.0.2"]),
         (
             socket.gaierror(socket.EAI_NONAME, "gone"),
-            "the name cannot be resolved: [Errno -2] gone",
+            f"the name cannot be resolved: [Errno {socket.EAI_NONAME}] gone",
         ),
         (["127.0.0.3"], ["127.0.0.3"]),
     ):
