@@ -79,7 +79,7 @@ def test_keys_are_read_from_what_a_terminal_sends():
 def test_a_character_that_the_output_cannot_encode_ends_no_command():
     stream = io.TextIOWrapper(io.BytesIO(), "ascii", errors="backslashreplace")
     Output(stream, {}, as_json=False).line("└─ 漢字")
-    assert stream.buffer.getvalue() == b"\\u2514\\u2500 \\u6f22\\u5b57\n"
+    assert stream.buffer.getvalue() == b"`- \\u6f22\\u5b57\n"
 
 
 def test_one_thing_is_no_plural():
