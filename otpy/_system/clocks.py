@@ -9,9 +9,12 @@ LONGEST_WAIT = min(1e8, threading.TIMEOUT_MAX / 2)
 _BOOTTIME: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 
-def boottime() -> float:
+def _boottime() -> float:
     """Return the time of a monotonic clock that advances while the machine is suspended."""
     return time.monotonic() if _BOOTTIME is None else time.clock_gettime(_BOOTTIME)
+
+
+boottime = _boottime  # the released signature of election.MemoryServer shows the function's name
 
 
 def own_cpu_clock() -> int | None:
