@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from typing import Any
 
 from otpy import GenServer, Pid, cluster_ready, erpc, gen_server, process, start_node
+from otpy._system.kernel import own_memory
 from otpy.runtime.limits import Overflow
-from otpy.runtime.vitals import memory
 
 COOKIE = "the cookie of the benchmarks"
 STEP = 0.001  # seconds of work for one message
@@ -26,7 +26,7 @@ def start_slow(overflow: Overflow | None) -> Pid:
 
 
 def used() -> int:
-    return memory() or 0
+    return own_memory() or 0
 
 
 class End:
