@@ -42,6 +42,11 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
     arguments: dict[str, Any]
     optional: list[str]  # the sender's parameters with defaults, which a server may lack
 
+    _otpy_crash_hint = (
+        ": the server has crashed (declare an expected exception with "
+        "@gen_server.request(raises=...))"
+    )
+
     def __repr__(self) -> str:
         arguments = ", ".join(f"{name}={value!r}" for name, value in self.arguments.items())
         return f"{self.owner}.{self.name}({arguments})"

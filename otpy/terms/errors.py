@@ -46,10 +46,10 @@ Exception
 from typing import Any
 
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import is_word, start_failure
+from otpy.terms.reasons import Crash, is_word, start_failure
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown, text_of, unwound
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_tuple, type_of
 
 
 def _why(reason: Any) -> str:
@@ -210,6 +210,8 @@ class CallExit(OtpyError):
             return why
         module, function, args = self.request
         text = f"{why} in {module}.{function}({', '.join(shown(arg) for arg in args)})"
+        if type_of(self.reason) is Crash:
+            text += "".join(getattr(type_of(arg), "_otpy_crash_hint", "") for arg in args)
         return text + _explained(cause) + self._hint
 
     def __repr__(self) -> str:

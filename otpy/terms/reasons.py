@@ -117,6 +117,11 @@ def start_failure(reason: Any) -> str | None:
         return text_of(rest[0], MAX_TEXT)
     if len(rest) == 1 and is_word(word, "unreadable_row", "store_refused"):
         return text_of(rest[0], MAX_TEXT)
+    if len(rest) == 1 and is_word(word, "already_started"):
+        return (
+            f"{text_of(reason)}: that process has the name (stop it first; in a test, the fixture "
+            "start_supervised does so)"
+        )
     if len(rest) == 1 and is_word(word, "bad_return_from_init"):
         return f"init returned {shown(rest[0])}; expected Ok(state, data), IGNORE or Stop(reason)"
     if len(rest) == 1 and is_word(word, "bad_return") and is_tuple(rest[0]) and len(rest[0]) == 3:

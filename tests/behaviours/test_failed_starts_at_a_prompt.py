@@ -14,6 +14,7 @@ from otpy import (
     agent,
     aio,
     gen_server,
+    horde,
     process,
     supervisor,
 )
@@ -42,6 +43,14 @@ def test_the_first_tree_keeps_running(node, start):
     with pytest.raises(StartError) as caught:
         start()
     assert isinstance(caught.value, ProcessExit)
+    supervisor.stop(first)
+
+
+def test_a_second_start_of_a_horde_says_what_to_do(node):
+    children = [horde.child_spec(name="carts")]
+    first = supervisor.start_link(children)
+    with pytest.raises(StartError, match=r"already_started.*stop it first.*start_supervised"):
+        supervisor.start_link(children)
     supervisor.stop(first)
 
 

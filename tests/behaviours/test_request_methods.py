@@ -146,6 +146,13 @@ def test_an_unexpected_exception_is_a_crash(kind, start_supervised):
     eventually(lambda: not process.alive(pid))
 
 
+@pytest.mark.parametrize("way", ["wait", "aio", "election", "key", "saved key"])
+def test_the_error_of_a_crash_says_how_to_declare_an_exception(way, start_supervised, tmp_path):
+    ask, _ = start(way, Auction, start_supervised, tmp_path)
+    with pytest.raises(CallExit, match=r"TypeError.*@gen_server.request\(raises="):
+        ask(Auction.bid("five"))
+
+
 @pytest.mark.parametrize("way", ["election", "key"])
 def test_a_method_whose_own_call_was_not_handled_is_not_run_again(way, start_supervised):
     ask, _ = start(way, Auction, start_supervised, None)
