@@ -7,7 +7,7 @@ from functools import partial
 from tests.benchmarks import beam
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.scale_ends import STATM
-from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.benchmarks.worker import worker
 
 DEPTH = 60
@@ -179,7 +179,11 @@ def scheduler_held(plan: Plan) -> list[Figure]:
                 restart, timers = fresh.do("measure", plan.hold, compute)
                 taken.setdefault(f"otpy restart, {how}", []).append(restart)
                 taken.setdefault(f"otpy timers, {how}", []).append(timers)
+            taken.setdefault("bare threads, computing", []).append(
+                fresh.do("bare_timers", plan.hold)
+            )
     made = figures("scheduler_held", "s", taken)
-    for figure in made:
-        judge(made, figure.candidate, Reach("<= 10 ms late", 0.010))
+    for what in ("restart", "timers"):
+        judge(made, f"otpy {what}, asleep", Reach("<= 10 ms late", 0.010))
+        show_floor(made, f"otpy {what}, computing", "bare threads, computing")
     return made

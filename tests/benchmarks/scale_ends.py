@@ -7,6 +7,7 @@ import threading
 import time
 from contextlib import ExitStack
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 from otpy import (
@@ -193,6 +194,33 @@ class Held:
             late = _timers(seconds / 2)
             assert process.alive(pid), "the watchdog ended it before everything was known"
             return Victim.started[-1] - killed, late
+
+    def bare_timers(self, seconds: float) -> float:
+        """How late the latest of ten messages from a sleeping thread is, while another computes."""
+        messages: SimpleQueue[float] = SimpleQueue()
+        known = threading.Event()
+
+        def compute() -> None:
+            while not known.is_set():
+                sum(range(100))
+
+        def send() -> None:
+            for _ in range(10):
+                due = time.monotonic() + seconds / 20
+                time.sleep(seconds / 20)
+                messages.put(due)
+
+        threads = [threading.Thread(target=one) for one in (compute, send)]
+        for thread in threads:
+            thread.start()
+        late = 0.0
+        for _ in range(10):
+            due = messages.get()
+            late = max(late, time.monotonic() - due)
+        known.set()
+        for thread in threads:
+            thread.join()
+        return late
 
 
 def _timers(within: float) -> float:
