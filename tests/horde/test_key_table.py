@@ -648,6 +648,31 @@ def test_only_old_rows_of_proofs_are_removed(table):
     assert table.keys(PROOF, None, 10) == [young.identity]
 
 
+@only("postgres", "mariadb", "mysql")
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK", "SELECT 1"])
+def test_the_archive_waits_briefly_for_another_writer_of_a_receipt(db, table, monkeypatch, end):
+    entries = [(task_sql.ANN, {"a": task_sql.DONE})]
+    archive.add(table, entries)
+    db.sql("CREATE TABLE copied AS SELECT * FROM otpy_keys")
+    db.sql("DELETE FROM otpy_keys")
+    other = db.hold("INSERT INTO otpy_keys SELECT * FROM copied")
+    ask = table._dialect.ask
+
+    def ask_and_end(sql, **values):
+        rows = ask(sql, **values)
+        if sql.startswith("SELECT id, tag"):
+            other.execute(end)
+        return rows
+
+    monkeypatch.setattr(table._dialect, "ask", ask_and_end)
+    (error,) = archive.add(table, entries)
+    if end == "SELECT 1":
+        assert "its row is locked" in str(error)
+    else:
+        assert error is None
+        assert task_sql.found(table, "a") == [task_sql.DONE]
+
+
 @pytest.mark.parametrize("check", task_sql.CHECKS)
 def test_the_sql_of_tasks_and_receipts(table, check):
     check(table)

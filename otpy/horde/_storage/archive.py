@@ -19,6 +19,8 @@ from otpy.terms.errors import StoreError
 
 RETENTION = 24 * 3600.0  # seconds
 HOLD_TIME = 3600.0  # seconds between two questions to a sender
+LOCK_WAIT = 1.0  # seconds for another writer of a receipt to commit
+LOCK_PAUSE = 0.02  # seconds between two attempts meanwhile
 FORMAT = "otpy receipt 1"
 OPEN = "open"  # the tag of a receipt without a reply
 DONE = "done"
@@ -89,19 +91,34 @@ def add(table: Table, entries: Sequence[Entry]) -> list[StoreError | None]:
 
 
 def _unsaved(sql: Dialect, changes: list[Change]) -> dict[str, StoreError]:
-    """Insert or complete the rows of receipts; return the errors by id."""
+    """Insert or complete the rows of receipts; return the errors by id.
+
+    A write skips the rows that another program is archiving, so it is repeated until that commits.
+    """
     until = time.monotonic() + TIMEOUT
-    written = _written(sql, changes, until)
-    rest = {one.id: one for one in changes if written.get(one.id) is not True}
-    if not rest:
-        return {}
-    _written(sql, [x._replace(expected=OPEN) for x in rest.values() if x.tag == DONE], until)
-    tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {listed(rest)}"))
+    written, rest = _attempt(sql, changes, until)
+    locked_until = time.monotonic() + LOCK_WAIT
+    while any(one.id not in written for one in rest) and time.monotonic() < locked_until:
+        time.sleep(LOCK_PAUSE)
+        written, rest = _attempt(sql, rest, until)
     return {
-        id_: StoreError(f"a receipt was not saved: {written.get(id_, 'its row is locked')}")
-        for id_, change in rest.items()
-        if tags.get(id_) not in (DONE, change.tag)
+        one.id: StoreError(f"a receipt was not saved: {written.get(one.id, 'its row is locked')}")
+        for one in rest
     }
+
+
+def _attempt(
+    sql: Dialect, changes: list[Change], until: float
+) -> tuple[dict[str, bool | StoreError], list[Change]]:
+    """Return the outcomes of the writes, and the changes that the table still lacks."""
+    written = _written(sql, changes, until)
+    rest = [one for one in changes if written.get(one.id) is not True]
+    if not rest:
+        return written, []
+    written |= _written(sql, [x._replace(expected=OPEN) for x in rest if x.tag == DONE], until)
+    ids = listed(one.id for one in rest)
+    tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {ids}"))
+    return written, [one for one in rest if tags.get(one.id) not in (DONE, one.tag)]
 
 
 def _insert(table: Table, sql: Dialect, identity: bytes, id_: str, receipt: Receipt) -> Change:
