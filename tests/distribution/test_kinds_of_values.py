@@ -235,7 +235,7 @@ def test_an_array_comes_back_with_its_dtype_shape_and_order(source):
     assert (type(back), back.dtype, back.shape) == (type(array), array.dtype, array.shape)
     assert np.array_equal(back, array)
     assert back.flags.writeable or type(back) is not np.ndarray
-    assert np.isfortran(np.asarray(back)) == np.isfortran(np.asarray(array))
+    assert np.asarray(back).flags.fnc == np.asarray(array).flags.fnc
 
 
 def test_a_stored_array_is_shared_like_a_list():

@@ -209,7 +209,7 @@ class SavedKeyLoop(KeyLoop):
         method = self.module._otpy_methods.get(request.name)
         self.is_reading = method is not None and method.is_read_only
         if self.is_reading and not self.checks_read_only:
-            is_trusted = self.proc.node.own(TrustedReads).get((type(self.module), request.name))
+            is_trusted = self.proc.node.own(TrustedReads).get((type_of(self.module), request.name))
             if is_trusted is None:
                 self.first_read = FirstRead(self.module, request.name, self.state)
             self.is_reading = is_trusted is not False
