@@ -129,8 +129,8 @@ class Orphans(dict[Pid, "ThreadProcess"]):
                     continue
                 while not (found := self._successors(proc, case)) and time.monotonic() < until:
                     time.sleep(POLL_INTERVAL)
-                self._report(proc, self._node.clock.now() - case.died, case.names, found)
                 case.is_reported = True
+                self._report(proc, self._node.clock.now() - case.died, case.names, found)
 
     def interrupt_when_awake(self, pid: Pid) -> None:
         """Have the orphan of a lost term interrupted when it next runs the user's code."""
@@ -192,8 +192,8 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             successors = self._successors(proc, case)
             if case.names and not successors and now - case.died < SUCCESSOR_TIMEOUT:
                 return
+            case.is_reported = True  # first, because ``name_part`` may reset it during the report
             self._report(proc, now - case.died, case.names, successors)
-            case.is_reported = True
         elif cpu is not None and case.cpu is not None and cpu > case.cpu and not case.is_exempt:
             self._interrupt(proc, case)
         else:

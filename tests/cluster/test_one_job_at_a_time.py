@@ -131,6 +131,31 @@ def test_a_warning_says_that_work_left_to_others_takes_too_long(start, tmp_path,
     assert "'witnessed'" in log.text
 
 
+def test_a_name_that_is_released_during_the_report_of_an_orphan_is_reported_too(start, monkeypatch):
+    node, _ = start(NAMES[0], orphan_grace=0.01)
+    begun, done = threading.Event(), threading.Event()
+    report = node.orphans._report
+
+    def job():
+        begun.set()
+        done.wait(60)
+
+    def report_and_release(proc, seconds, names, successors):
+        report(proc, seconds, names, successors)
+        if not names:
+            node.orphans.name_part(proc.pid, proc.pid, ["witnessed"])
+
+    monkeypatch.setattr(node.orphans, "_report", report_and_release)
+    with node.attached(), capture_log() as log:
+        pid = process.spawn(job)
+        assert begun.wait(60)
+        process.exit(pid, "kill")
+        try:
+            eventually(lambda: "may run" in log, 10.0)
+        finally:
+            done.set()
+
+
 @pytest.mark.second_tier
 def test_a_leader_that_is_shut_down_has_its_time_for_a_task_as_well(start, tmp_path):
     node, tree = start(NAMES[0], WithTask, orphan_grace=0.01)
