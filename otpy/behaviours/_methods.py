@@ -42,6 +42,7 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
     arguments: dict[str, Any]
     optional: list[str]  # the sender's parameters with defaults, which a server may lack
 
+    # ``CallExit`` adds this to its text if an exception has ended the server.
     _otpy_crash_hint = (
         ": the server has crashed (declare an expected exception with "
         "@gen_server.request(raises=...))"

@@ -119,8 +119,8 @@ def start_failure(reason: Any) -> str | None:
         return text_of(rest[0], MAX_TEXT)
     if len(rest) == 1 and is_word(word, "already_started"):
         return (
-            f"{text_of(reason)}: that process has the name (stop it first; in a test, the fixture "
-            "start_supervised does so)"
+            f"{text_of(reason)}: that process has the name (stop it first; in tests, use the "
+            "fixture start_supervised, which stops its child after each test)"
         )
     if len(rest) == 1 and is_word(word, "bad_return_from_init"):
         return f"init returned {shown(rest[0])}; expected Ok(state, data), IGNORE or Stop(reason)"
