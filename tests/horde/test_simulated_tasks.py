@@ -186,6 +186,13 @@ class Bank:
                 self.sim.kill(name)
                 self.sim.restart(name)
 
+    def cut_power(self):
+        """Kill and restart all nodes, so that only the table knows of unfinished transfers."""
+        for name in self.sim.names:
+            self.sim.kill(name)
+        for name in self.sim.names:
+            self.sim.restart(name)
+
     def bodies(self, name=""):
         rows = twin_of(self.sim.sched).ask(
             "SELECT key_text, state FROM otpy_keys "
@@ -237,6 +244,8 @@ def money_is_conserved(sim):
     bank.let_pass(10.0)
     bank.restart_stopped()
     bank.is_open = False
+    if sim.seed % 2:
+        bank.cut_power()
     for _ in range(60):  # no request wakes a key
         sim.let_pass(10.0)
         if not bank.unfinished():
