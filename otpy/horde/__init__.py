@@ -38,7 +38,8 @@ Limits of ``store=``:
 
 - A key whose row has changed takes the new state, and keeps the attributes of ``self``. It restarts
   instead if the row is gone, if it owes a reply, or if it has ``hand_off`` or an ``init`` with
-  ``handed_over`` or ``continue_=``. Messages to its old pid are then lost.
+  ``handed_over`` or ``continue_=``. It also restarts if its node has frozen or lost a member since
+  the key started, so that requests stay in order. Messages to its old pid are then lost.
 - The request and the reply of a local call are copied, unless they cannot be sent. Plain messages
   and casts to the pid are not copied, and neither are immutable values.
 - A constant is not copied if it is the whole reply, or if its class has ``eq=False``. An instance

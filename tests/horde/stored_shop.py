@@ -16,7 +16,7 @@ from otpy import (
     process,
     task,
 )
-from otpy.distribution.codec import decode
+from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sqlite import twin_of
 from otpy.horde._storage.table import Table
@@ -53,6 +53,11 @@ def batches(monkeypatch):
 
 def sql(shop, statement):
     return twin_of(shop.sim.sched).ask(statement)
+
+
+def overwrite(shop, state):
+    data = encode_stored(state).hex()
+    sql(shop, f"UPDATE otpy_keys SET state = x'{data}', tag = tag || 'f'")
 
 
 def stored(shop):

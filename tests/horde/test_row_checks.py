@@ -3,21 +3,15 @@
 import pytest
 
 from otpy import Down, GenServer, MaybeHandled, NoReply, Ok, Reply, StartError, horde, process
-from otpy.distribution.codec import encode_stored
 from otpy.horde._storage import archive
 from otpy.horde._storage.table import Table
 from tests.horde.carts import AsyncCart, Cart, Store, ThreadCart, Unlocked
 from tests.horde.key_shop import A, B, C, errors
 from tests.horde.key_shop import shop as shop
-from tests.horde.stored_shop import URL, sql, stored
+from tests.horde.stored_shop import URL, overwrite, sql, stored
 from tests.horde.stored_shop import batches as batches
 
 KEYS = range(12)
-
-
-def overwrite(s, state):
-    data = encode_stored(state).hex()
-    sql(s, f"UPDATE otpy_keys SET state = x'{data}', tag = tag || 'f'")
 
 
 @pytest.fixture

@@ -52,7 +52,7 @@ class Ringing(OwnItem):
 class TableKeyLoop(SavedKeyLoop):
     """The loop of one key with a row. ``durable_loop.py`` adds tasks and receipts."""
 
-    __slots__ = ("alarm_timer", "init_continues", "task_replies")
+    __slots__ = ("alarm_timer", "init_continues", "started_at", "task_replies")
     store: TableStore
 
     def __init__(self, *arguments: Any) -> None:
@@ -60,7 +60,7 @@ class TableKeyLoop(SavedKeyLoop):
         self.task_replies: TaskReplies | None = None
         self.init_continues = False
         SavedKeyLoop.__init__(self, *arguments)
-        self.life.checked_at = self.now()
+        self.started_at = self.life.checked_at = self.now()
         if is_coroutine_function(callback(self, "handle_alarm")):
             self.is_async = True
 
@@ -136,6 +136,9 @@ class TableKeyLoop(SavedKeyLoop):
         start_sees_state = self.init_reads_state or self.init_continues or self.has_hand_off
         # A task that owes a reply may go on to change the old state.
         if start_sees_state or self.proc.deferred or self.life.gate.unsaved:
+            return False
+        # Senders may have given up their requests to this pid, and the row may have later ones.
+        if self.store.checks.was_cut_off(self.started_at):
             return False
         with suppress(StoreError, Refused):
             if (loaded := self.store.load()) is not None:

@@ -36,6 +36,7 @@ class RowChecks:
         self.members: set[Pid] = {queue.server}
         self.ticked_at = node.clock.now()
         self.doubted_at = -inf  # when the latest split or freeze may have ended
+        self.cut_off_at = -inf  # when the latest one was noticed
         self.pending: dict[Job, None] = {}
         self.is_watching = False
         self.failed_after: int | None = None  # ``queue.answers`` when a check last failed
@@ -45,6 +46,12 @@ class RowChecks:
         if now - self.ticked_at > FREEZE_TIME:
             return now
         return max(self.doubted_at, now - self.validity)
+
+    def was_cut_off(self, since: float) -> bool:
+        """Return whether other nodes may have taken this one for lost at any moment since then."""
+        frozen_at = self.ticked_at + FREEZE_TIME
+        is_frozen = since <= frozen_at < self.node.clock.now()
+        return self.node.router is not None and (is_frozen or since < self.cut_off_at)
 
     def tags(self, ids: list[str]) -> list[str | None]:
         """Return the tag of each of these rows, or None if it is missing. Raises ``StoreError``."""
@@ -103,6 +110,8 @@ class RowChecks:
     def follow(self, members: Iterable[Pid]) -> None:
         """Note the members within reach. One that joins may have run the same keys until now."""
         before, self.members = self.members, set(members)
+        if not before <= self.members:
+            self.cut_off_at = self.node.clock.now()
         if not self.members <= before:
             self.doubted_at = self.node.clock.now()
             self.other_writer.clear()
@@ -111,7 +120,7 @@ class RowChecks:
         """Do what is due once a second."""
         now = self.node.clock.now()
         if now - self.ticked_at > FREEZE_TIME:
-            self.doubted_at = now
+            self.doubted_at = self.cut_off_at = now
         self.ticked_at = now
         if now - self.other_wrote_at >= OTHER_WRITER_TIME:
             self.other_writer.clear()
