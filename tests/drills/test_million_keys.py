@@ -125,12 +125,13 @@ def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(tmp_p
         phases.append(counters.work("killed"))
         answers, doubtful, wrong = counters.ask("stop")
         rows = server.sql("SELECT CAST(key_text AS int), state FROM otpy_keys")
-        assert "ERROR" not in counters.logged()
+        logged = counters.logged()
 
     assert (len(rows), wrong) == (keys, [])
     for key, state in rows:
         extra = decode(state) - answers[key]
         assert not extra or 0 < extra <= doubtful.count(key), key
+    assert "ERROR" not in logged
     assert before_kill == (0, "")
     assert all(code == 0 and seconds < 8.0 for code, seconds in stops), stops
     for phase in phases:
