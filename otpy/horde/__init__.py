@@ -74,7 +74,10 @@ Limits of ``load_state`` and ``save_state``:
   cannot be sent. Further requests wait. Ticks and messages to the pid cannot wait, so beyond twice
   that number, or with a state that cannot be sent, their changes share a save.
 - If a save raises but has written its row, the caller gets the reply only if all nodes were
-  reachable, and otherwise ``MaybeHandled``.
+  reachable, and otherwise ``MaybeHandled``. Only nodes that this one has heard of count. Without a
+  quorum, a node that starts during a split runs keys unknown to the others. After a failed save,
+  either side may then take the other's row for its own, and lose answered changes. ``store=`` has
+  no such limit.
 """
 
 from otpy.horde import _program_end, dynamic_supervisor, registry

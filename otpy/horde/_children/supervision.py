@@ -200,9 +200,10 @@ class Supervision:
         of_children = [key for key in keys if type(key) is not tuple]
         self.names.learn(of_children)
         self.changed.update(dict.fromkeys(of_children))
-        if isinstance(message, (Down, NodeUp, NodeDown)) or len(of_children) < len(keys):
+        is_about_members = len(of_children) < len(keys)
+        if isinstance(message, (Down, NodeUp, NodeDown)) or is_about_members:
             self.must_compare_all = True
-        if isinstance(message, Down) or message == TICK_MESSAGE:
+        if isinstance(message, Down) or is_about_members or message == TICK_MESSAGE:
             liveness.note_absences(self.children.joined, self.node.clock.now())
         if isinstance(message, Down):
             process.send_after(self.member.pid, COMPARE, liveness.timeout + TIMER_SLACK)

@@ -53,6 +53,7 @@ class Liveness:
         self.without_quorum: float | None = None  # since when
         self.absent: set[Pid] = set()  # supervisors that are out of reach, and may still run
         self.divided_at = float("-inf")  # when there last were any
+        self.unreached: set[Pid] = set()  # also those that it has just heard of, and not yet met
 
     def members(self) -> list[Pid]:
         """Return the supervisors within reach, this one included. Any thread may call this."""
@@ -118,20 +119,25 @@ class Liveness:
         """Note which supervisors may run children without this one knowing."""
         exchange = self.exchange
         before = self.absent
-        lost = [one for one in supervisors if self._is_lost(one, now)]
-        self.absent = {
+        self.unreached = {
             one
-            for one in (*before, *exchange.away, *lost)
+            for one in (*before, *exchange.away, *supervisors)
             if (since := exchange.absent_since(one, now)) is not None
             and now - since < WRITTEN_OFF_TIME - ABSENCE_TIMEOUT  # before the exchange forgets it
             and exchange.ended_at(one, now) is None
+        }
+        self.absent = {
+            one
+            for one in self.unreached
+            if one in before or one in exchange.away or self._is_lost(one, now)
         }
         if before or self.absent:
             self.divided_at = now
 
     def is_whole_since(self, time: float) -> bool:
         """Return whether no child can have run twice since then. Any thread may call this."""
-        return not self.absent and self.divided_at + CHILDREN_TIMEOUT < time
+        is_whole = not self.absent and self.unreached.issubset(self.members())
+        return is_whole and self.divided_at + CHILDREN_TIMEOUT < time
 
     def _announced(self, voter: Pid) -> tuple[Pid, ...] | None:
         for one in self.exchange.map.versions((LOST, voter)):
