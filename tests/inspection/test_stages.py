@@ -73,12 +73,14 @@ def test_exb_14_inspect_shows_demand_events_and_the_stage_that_all_wait_for(node
     culprit = pid_text(sink)
     expected = [(culprit, "handles 5 events")] * 3
     eventually(lambda: reasons(node, source, middle, sink) == expected)
-    _, (first, second, third) = look(node, middle)
     short = Short([node.name]).pid
     awaited = f"all wait for {short(culprit)}, which handles 5 events"
-    assert first == f"producer_consumer, 0 events buffered; {awaited}"
-    assert second == f"{short(pid_text(source))}: 0 open demand, 0 in flight, 10 buffered"
-    assert third == f"{short(culprit)}: 0 open demand, 10 in flight, 0 buffered"
+    lines = [
+        f"producer_consumer, 0 events buffered; {awaited}",
+        f"{short(pid_text(source))}: 0 open demand, 0 in flight, 10 buffered",
+        f"{short(culprit)}: 0 open demand, 10 in flight, 0 buffered",
+    ]
+    eventually(lambda: look(node, middle)[1] == lines)  # it refills its buffer while the sink hangs
 
 
 def test_exb_14_a_producer_that_owes_events_is_waited_for(node):
