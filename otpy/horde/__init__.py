@@ -38,8 +38,8 @@ Limits of ``store=``:
 
 - A key whose row has changed takes the new state, and keeps the attributes of ``self``. It restarts
   instead if the row is gone, if it owes a reply, or if it has ``hand_off`` or an ``init`` with
-  ``handed_over`` or ``continue_=``. It also restarts if its node has frozen or lost a member since
-  the key started, so that requests stay in order. Messages to its old pid are then lost.
+  ``handed_over`` or ``continue_=``. A changed row also restarts a key that has run through a freeze
+  or the loss of a member, so that requests stay in order. A restart loses messages to the old pid.
 - The request and the reply of a local call are copied, unless they cannot be sent. Plain messages
   and casts to the pid are not copied, and neither are immutable values.
 - A constant is not copied if it is the whole reply, or if its class has ``eq=False``. An instance
@@ -74,10 +74,10 @@ Limits of ``load_state`` and ``save_state``:
   cannot be sent. Further requests wait. Ticks and messages to the pid cannot wait, so beyond twice
   that number, or with a state that cannot be sent, their changes share a save.
 - If a save raises but has written its row, the caller gets the reply only if all nodes were
-  reachable, and otherwise ``MaybeHandled``. Only nodes that this one has heard of count. Without a
-  quorum, a node that starts during a split runs keys unknown to the others. After a failed save,
-  either side may then take the other's row for its own, and lose answered changes. ``store=`` has
-  no such limit.
+  reachable, and otherwise ``MaybeHandled``.
+- Without a quorum, a node that starts during a split runs keys although the two sides do not know
+  of each other. After a failed save, either side may then mistake the other's write for its own,
+  and lose answered changes. ``store=`` has no such limit.
 """
 
 from otpy.horde import _program_end, dynamic_supervisor, registry

@@ -36,7 +36,7 @@ class RowChecks:
         self.members: set[Pid] = {queue.server}
         self.ticked_at = node.clock.now()
         self.doubted_at = -inf  # when the latest split or freeze may have ended
-        self.cut_off_at = -inf  # when the latest one was noticed
+        self.cut_off_at = -inf  # when this node last noticed a freeze or lost a member
         self.pending: dict[Job, None] = {}
         self.is_watching = False
         self.failed_after: int | None = None  # ``queue.answers`` when a check last failed

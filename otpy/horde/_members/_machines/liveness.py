@@ -53,7 +53,7 @@ class Liveness:
         self.without_quorum: float | None = None  # since when
         self.absent: set[Pid] = set()  # supervisors that are out of reach, and may still run
         self.divided_at = float("-inf")  # when there last were any
-        self.unreached: set[Pid] = set()  # also those that it has just heard of, and not yet met
+        self.unreached: set[Pid] = set()  # absent supervisors, and new ones that it has not met
 
     def members(self) -> list[Pid]:
         """Return the supervisors within reach, this one included. Any thread may call this."""
