@@ -19,7 +19,11 @@ TIMEOUT = 120  # seconds
 
 
 class Terminal:
-    """A running command."""
+    """A running command. Its ``text`` has the lines of both stdout and stderr.
+
+    Each stream has its own pipe. An unbuffered ``print`` writes its newline separately, so in a
+    shared pipe another thread's log record could end up in the middle of the line.
+    """
 
     def __init__(self, words, folder, env):
         self.process = subprocess.Popen(
@@ -28,34 +32,35 @@ class Terminal:
             env=env,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
+            stderr=subprocess.PIPE,
             errors="replace",
         )
         self.text = ""
-        self._has_ended = False
+        self._open_pipes = 2
         self._changed = threading.Condition()
-        threading.Thread(target=self._read, daemon=True).start()
+        for pipe in (self.process.stdout, self.process.stderr):
+            threading.Thread(target=self._read, args=[pipe], daemon=True).start()
 
-    def _read(self):
-        with self.process.stdout as lines:
+    def _read(self, pipe):
+        with pipe as lines:
             for line in lines:
                 with self._changed:
                     self.text += line
                     self._changed.notify_all()
         with self._changed:
-            self._has_ended = True
+            self._open_pipes -= 1
             self._changed.notify_all()
 
     def prints(self, text):
         with self._changed:
-            self._changed.wait_for(lambda: text in self.text or self._has_ended, TIMEOUT)
+            self._changed.wait_for(lambda: text in self.text or not self._open_pipes, TIMEOUT)
         assert text in self.text, self.text
         return self
 
     def ends(self, code=0):
         """Wait for this exit code; return the output."""
         with self._changed:
-            assert self._changed.wait_for(lambda: self._has_ended, TIMEOUT), self.text
+            assert self._changed.wait_for(lambda: not self._open_pipes, TIMEOUT), self.text
         assert self.process.wait(TIMEOUT) == code, self.text
         return self.text
 
