@@ -12,10 +12,18 @@ from tests.horde.carts import AsyncCart, Cart, SavedCart, ThreadCart
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL, overwrite, stored
 
+
+class TrappingCart(Cart):
+    def init(self, key):
+        process.flag(trap_exit=True)
+        return super().init(key)
+
+
 FORMS = {
     "green": (Cart, {"store": URL}),
     "thread": (ThreadCart, {"store": URL}),
     "async": (AsyncCart, {"store": URL}),
+    "trapping": (TrappingCart, {"store": URL}),
     "unchecked": (Cart, {"store": URL, "check_rows": False}),
     "interval": (Cart, {"store": URL, "save_interval": 1}),
     "callbacks": (SavedCart, {}),
