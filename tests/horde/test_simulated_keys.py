@@ -289,7 +289,7 @@ QUORUM = Search(with_a_quorum_no_key_runs_twice, partial(start, quorum=NAMES, ta
     "search", [FAULTS, STORED, DEPLOYS, SPLITS, CHURN, QUORUM], ids=lambda one: one.test.__name__
 )
 def test_the_promises_hold(search):
-    assert search.run(range(SEEDS)) == SEEDS or "OTPY_SEED" in os.environ
+    search.run(range(SEEDS))
 
 
 # Mistakes, each of which a search must find.

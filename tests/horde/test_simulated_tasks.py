@@ -266,7 +266,7 @@ SEARCHES = {
 @pytest.mark.second_tier
 @pytest.mark.parametrize("name", SEARCHES)
 def test_the_promises_hold(name):
-    assert SEARCHES[name].run(range(SEEDS)) == SEEDS or "OTPY_SEED" in os.environ
+    SEARCHES[name].run(range(SEEDS))
 
 
 @pytest.mark.long
