@@ -82,7 +82,8 @@ def obey():
 
 def host():
     store, limit = os.environ["STORE"], int(os.environ["LIMIT"])
-    return [horde.child_spec(name="counters", store=store, max_running_keys=limit), (Task, greet)]
+    options = {"max_running_keys": limit, "recover_keys": os.environ["RECOVER"] == "True"}
+    return [horde.child_spec(name="counters", store=store, **options), (Task, greet)]
 
 
 def client():

@@ -29,6 +29,15 @@ COPY = """COPY otpy_keys (id, horde_id, identity, key_text, state, horde, class_
 failures) FROM STDIN"""
 HARMLESS = re.compile(r"^ |WARNING.*(holds the scheduler|requests wait for|fsync = off)")
 GROWTH = 1.25  # the most memory of a node, as a multiple of that before the deploy
+SHUTDOWN = 8  # seconds; the default of ``otpy run``
+CASES = {  # the number of keys, ``recover_keys``, ``--shutdown``, and the growth of a host
+    "small": (50_000, True, SHUTDOWN, GROWTH),
+    "full-without-recovery": (1_000_000, False, SHUTDOWN, GROWTH),
+    # With recovery, every node tracks all 100,000 running keys. A stop then takes 5 to 10 s of a
+    # modest core, so the default limit would test the machine's speed; the manual says to raise it.
+    # A host also grows by up to a third in its first deploy.
+    "full-with-recovery": (1_000_000, True, 20, 1.5),
+}
 
 
 def fill(server, keys):
@@ -67,10 +76,11 @@ def own_core(pid, others):
 class Counters:
     """Three hosts and a client. Each start of a node has a new name, as in Kubernetes."""
 
-    def __init__(self, stack, folder, server, keys):
+    def __init__(self, stack, folder, server, keys, **variables):
         self.stack, self.folder, self.numbers = stack, folder, count()
         self.server, self.running = server, keys // 10
         self.variables = {"STORE": server.url(), "KEYS": keys, "LIMIT": self.running // 3 + 1}
+        self.variables |= variables
         self.hosts = [self.start("host") for _ in range(3)]
         self.client, self.client_pid = self.start("client")
 
@@ -111,11 +121,12 @@ class Counters:
 
 
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("keys", [50_000, 1_000_000], ids=["small", "full"])
-def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(tmp_path, keys):
+@pytest.mark.parametrize("case", CASES)
+def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(tmp_path, case):
+    keys, recover, shutdown, growth = CASES[case]
     with closing(postgres.Server(settings=postgres.DEFAULTS)) as server, ExitStack() as stack:
         fill(server, keys)
-        counters = Counters(stack, tmp_path, server, keys)
+        counters = Counters(stack, tmp_path, server, keys, RECOVER=recover, OTPY_SHUTDOWN=shutdown)
         phases, stops = [counters.work("filled"), counters.work("steady")], []
         for _ in range(3):
             stops.append(counters.replace_oldest(signal.SIGTERM))
@@ -133,8 +144,8 @@ def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(tmp_p
         assert not extra or 0 < extra <= doubtful.count(key), key
     assert "ERROR" not in logged
     assert before_kill == (0, "")
-    assert all(code == 0 and seconds < 8.0 for code, seconds in stops), stops
+    assert all(code == 0 and seconds < shutdown for code, seconds in stops), stops
     for phase in phases:
         assert phase["running"] == pytest.approx(counters.running, rel=0.1)
-        assert max(phase["MB of hosts"]) <= GROWTH * max(phases[1]["MB of hosts"])
+        assert max(phase["MB of hosts"]) <= growth * max(phases[1]["MB of hosts"])
         assert phase["MB of client"] <= GROWTH * phases[1]["MB of client"]
