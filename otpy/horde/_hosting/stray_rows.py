@@ -70,6 +70,8 @@ class StrayRows:
                 with suppress(ReceiveTimeout):
                     process.receive(Down, timeout=INTERVAL)
                     return
+                if self.horde.is_leaving:
+                    return  # the last saves of thousands of keys may be waiting for the queue
                 for name in self._suspects(is_last=False):
                     if self._may_be_elsewhere(name):
                         self.known.add(name)
