@@ -362,6 +362,32 @@ def test_a_graceful_stop_is_no_loss_if_the_map_forgets_the_node_early(shop, capl
     assert "has lost" not in caplog.text
 
 
+@pytest.mark.parametrize("options", [{}, {"quorum": NODES}], ids=["plain", "quorum"])
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_member_that_lags_behind_reports_only_a_real_loss(
+    shop, caplog, monkeypatch, options, is_killed
+):
+    """A newcomer may get a member's last changes only after the map has forgotten that member."""
+    s = shop(**options)
+    fill(s)
+    s.sim.let_pass(0.5)
+    _, lagging, leaver = sorted((find(s.sim.nodes[x], "carts") for x in NODES), key=lambda x: x.pid)
+    with monkeypatch.context() as patch:
+        patch.setattr(lagging.replica.map, "_join", lambda changes: None)
+        if is_killed:
+            s.sim.call(leaver.pid.node, process.exit, leaver.pid, "kill")
+        else:
+            s.stop_node(leaver.pid.node)
+        s.sim.let_pass(2.0)
+    s.sim.let_pass(25.0)
+    if is_killed:
+        # With a quorum, the restarted server also reports its predecessor.
+        assert caplog.text.count("has lost the node") == (3 if options else 2)
+    else:
+        assert "has lost" not in caplog.text
+        assert [s.call(lagging.pid.node, 2, key) for key in KEYS] == [[1, 2]] * len(KEYS)
+
+
 def test_running_keys_are_found_while_no_member_is_there(shop):
     s = shop()
     fill(s)

@@ -173,6 +173,8 @@ class KeySupervision(Supervision):
             self.host.enter(local)
 
     def _replicated(self, message: Any, keys: list[Key]) -> None:
+        if isinstance(message, Down) and isinstance(message.pid, Pid):
+            self.shards.note_exit(message.pid, message.reason)
         super()._replicated(message, self.shards.replicated(keys))
 
     def _tick(self) -> None:

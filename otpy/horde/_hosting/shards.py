@@ -15,6 +15,7 @@ from otpy.horde._members._machines.liveness import GONE
 from otpy.horde._routing._machines.directory import Claim, Grant, Identities, Release, shard_of
 from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import is_shutdown
 from otpy.terms.values import is_tuple
 
 TAG = "shards"  # begins each message; then come its sender and its body
@@ -47,6 +48,7 @@ class Shards:
         # The map may forget that a member has joined or is leaving before its end is known here.
         self.joined: set[Pid] = set()
         self.leaving: set[Pid] = set()
+        self.stopped: set[Pid] = set()  # members whose exit reason shows a graceful stop
         self.returning: dict[str, float] = {}  # nodes that were found gone, and until when
 
     def may_add(self, identity: bytes) -> bool:
@@ -80,6 +82,11 @@ class Shards:
         # The keys of a parcel look missing until ``advance`` has taken it.
         self.directory.ready &= ~self.rows.parcel_shards
         return others
+
+    def note_exit(self, pid: Pid, reason: object) -> None:
+        """Remember a graceful stop, because a map that lags behind may never show it."""
+        if is_shutdown(reason):
+            self.stopped = {*self.stopped, pid} & self.directory.known
 
     def announce_use(self) -> None:
         """Tell the others once that this node has had keys."""
@@ -186,7 +193,7 @@ class Shards:
 
     def _report_loss(self, pid: Pid, identities: Identities) -> None:
         reports = self.server.reports
-        if pid in self.leaving:
+        if pid in self.leaving or pid in self.stopped:
             packed = {moved.identity for moved in self.rows.waiting()} if identities else ()
             why = f"{pid.node} ended before it had handed it over".replace("%", "%%")
             for identity in identities:
