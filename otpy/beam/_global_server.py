@@ -32,13 +32,14 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.nodes import connect
-from otpy.runtime.process_state import Call, From, Process, System, TracedCall, failed_call
+from otpy.runtime.process_state import Call, From, Process, System, TracedCall
 from otpy.runtime.spawning import launch
 from otpy.terms.atom import Atom
 from otpy.terms.errors import AlreadyStarted, ProcessExit, RemoteError
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL, NOPROC, NORMAL, is_word
+from otpy.terms.reasons import KILL, NORMAL, is_word
+from otpy.terms.signals import CallSignal
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.beam")
@@ -161,11 +162,18 @@ class Face:
             return
         if type(item) is Over:
             raise ProcessExit(NORMAL)
-        target = self.node.procs.get(self.holder)
-        if target is not None:
+        if isinstance(item, (Call, System)):
+            self._forward_call(item)
+        elif (target := self.node.procs.get(self.holder)) is not None:
             self.node.delivery.pass_on([target], item)
-        elif isinstance(item, (Call, System, TracedCall)):
-            self.node.delivery.emit([failed_call(item.from_, NOPROC, self.holder)])
+
+    def _forward_call(self, call: Call | System) -> None:
+        """Send a call as a signal, which gets an answer even if the holder is ending."""
+        caller = call.from_
+        kind = call.kind if isinstance(call, System) else "call"
+        trace = call.trace.context if isinstance(call, TracedCall) else None
+        signal = CallSignal(caller.pid, self.holder, caller.ref, kind, call.request, trace)
+        self.node.delivery.signal(signal)
 
     def holds_reply(self, from_: Any, value: Any) -> bool:
         return False

@@ -2,6 +2,7 @@
 
 import os
 import signal
+import threading
 
 import pytest
 
@@ -12,6 +13,8 @@ from otpy import (
     GenServer,
     Global,
     NodeError,
+    NoReply,
+    NotHandled,
     NotRegistered,
     NotSendable,
     Ok,
@@ -21,6 +24,7 @@ from otpy import (
     gen_server,
     process,
     supervisor,
+    sys,
 )
 from otpy import node as nodes_
 from otpy.beam import Atom, Beam, global_
@@ -143,6 +147,58 @@ def test_bglob_03_a_name_is_free_when_its_process_or_its_node_ends(epmd, beams, 
         assert holders(beams) == {':"short@127.0.0.1"'}
         short.router.crash()
         until(lambda: holders(beams) == {"nil"})
+
+
+def as_others_see_it(beams):
+    """Return the pid that other nodes find under the name."""
+    return erpc.call(beams[0].name, ":global.whereis_name", SHOP)
+
+
+def test_a_call_to_a_holder_that_has_just_ended_is_known_to_be_unhandled(joined, beams):
+    server, _ = start()
+    face = as_others_see_it(beams)
+    sys.suspend("beam_names")  # so that the name outlives its holder
+    try:
+        gen_server.stop(server)
+        with pytest.raises(NotHandled, match="noproc"):
+            gen_server.call(face, 1, wait=True)
+    finally:
+        sys.resume("beam_names")
+
+
+def test_a_call_to_a_killed_holder_whose_code_still_runs_fails_at_once(joined, beams):
+    is_busy, may_end = threading.Event(), threading.Event()
+
+    def work():
+        is_busy.set()
+        may_end.wait(60)
+
+    holder = process.spawn(work)
+    assert is_busy.wait(60)
+    assert global_.register_name(SHOP, holder)
+    face = as_others_see_it(beams)
+    process.exit(holder, "kill")
+    try:
+        with pytest.raises(NotHandled, match="noproc"):
+            gen_server.call(face, 1, wait=True)
+    finally:
+        may_end.set()
+
+
+def test_a_holder_forgets_a_call_that_it_has_answered_later(joined, beams):
+    class Later(Shop):
+        def handle_call(self, request, from_, state):
+            process.send(process.self_pid(), from_)
+            return NoReply(state)
+
+        def handle_info(self, from_, state):
+            gen_server.reply(from_, "later")
+            return NoReply(state)
+
+    server = gen_server.start(Later, None, name=Via(global_, SHOP))
+    assert answer(beams[0]) == '"later"'
+    sys.get_state(server)  # the callback has returned
+    assert not joined.procs[server].deferred
 
 
 def test_bglob_03_and_08_a_name_survives_the_node_that_registered_it(epmd, beams, joined, tmp_path):
