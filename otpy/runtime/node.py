@@ -463,7 +463,7 @@ class Node:
 
         This happens before its links and monitors are notified.
         """
-        if self.resources.table:
+        if proc.pid in self.resources.table:
             self.resources.owner_died(proc)  # first: a successor to the name may bind the port
         self.procs.pop(proc.pid, None)
         if proc.handled:

@@ -289,11 +289,11 @@ class Parking(LockedProcess):
         self.body_over = True
         resources = self.node.resources
         try:
-            if resources.table:
+            if self.pid in resources.table:
                 resources.body_over(self)
         finally:
             LockedProcess.end(self, reason)
-            if resources.table:
+            if self.pid in resources.table:
                 resources.body_over(self)  # for things that it was given at the last moment
 
 

@@ -257,3 +257,14 @@ def test_a_node_that_stops_closes_what_its_processes_own() -> None:
             process.spawn(body([Thing(log)], blocked, self_pid()), green=green)
             process.receive(str, timeout=5)
     assert eventually(lambda: log == ["thing", "thing"])
+
+
+def test_a_process_that_owns_nothing_ends_without_the_lock_of_the_table(node: Node) -> None:
+    """Thousands of threads that end together would wait in line for it."""
+    process.own(Thing([]))
+    with node.resources._lock:
+        pid, _ = process.spawn_monitor(wait_and_end)
+        proc = node.procs[pid]
+        process.send(pid, "end")
+        assert process.receive(Down, timeout=10).reason == "normal"
+        eventually(lambda: not proc.thread.is_alive())

@@ -3,10 +3,13 @@
 Jobs go to a few workers, each with a connection. A worker takes the waiting jobs of one kind
 as one batch. During an outage one batch tries the database, and the other jobs fail with its error,
 so that their keys can go on.
+
+While all workers are busy, a load or a save takes no lock. Once hundreds of threads wait for one
+lock, each use of it costs several thread switches, and the line never gets shorter.
 """
 
 import threading
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import closing
 from typing import Any, Literal, TypeVar
@@ -48,6 +51,7 @@ class TableQueue:
         self.table = table
         self.concurrency = concurrency
         self.lock = threading.RLock()
+        self.arrivals: deque[tuple[Kind, Job]] = deque()  # jobs that are not yet in ``waiting``
         self.waiting: dict[Kind, OrderedDict[Job, None]] = {kind: OrderedDict() for kind in BATCHES}
         self.workers: dict[Pid, bool] = {}  # True for an idle one
         self.outages: dict[Kind, tuple[StoreError, float]] = {}  # until when new jobs get the error
@@ -63,20 +67,20 @@ class TableQueue:
         """Wait for a job, whose subject is an identity or a ``Write``. Raises ``StoreError``."""
 
         def begin() -> None:
-            with self.lock:
-                is_first = not self.waiting[kind]
-                self.waiting[kind][job] = None
+            needs_worker = self._add(kind, job)
             error, until = self.outages.get(kind, (None, 0.0))
             if error is not None and self.node.clock.now() < until:
                 job.finish(error)
-            elif is_first or kind not in ("tags", "receipts"):  # else a worker is on its way
+            elif needs_worker:
                 self._employ()
 
         try:
             return job.wait(begin)
-        finally:
+        except BaseException:
             with self.lock:
+                self._sort_arrivals()
                 self.waiting[kind].pop(job, None)
+            raise
 
     def close(self) -> None:
         """End the workers, and wait until they have closed their connections."""
@@ -89,6 +93,24 @@ class TableQueue:
             if isinstance(worker, ThreadProcess):  # it is none in a simulation
                 worker.join_body(max(0.0, until - node.clock.now()))
 
+    def _add(self, kind: Kind, job: Job) -> bool:
+        """Queue a job; return whether to look for a worker for it."""
+        if kind in ("tags", "receipts"):
+            with self.lock:
+                self.waiting[kind][job] = None
+                return len(self.waiting[kind]) == 1  # else a worker is on its way
+        self.arrivals.append((kind, job))
+        return any(self.workers.copy().values()) or self._may_add_worker()
+
+    def _sort_arrivals(self) -> None:
+        """Move the new jobs to ``waiting``. The caller holds the lock."""
+        while self.arrivals:
+            kind, job = self.arrivals.popleft()
+            self.waiting[kind][job] = None
+
+    def _may_add_worker(self) -> bool:
+        return len(self.workers) < min(self.table.connections, self.concurrency)
+
     def _employ(self) -> None:
         """Wake an idle worker, or start another one if the limit allows that."""
         with self.lock:
@@ -96,7 +118,7 @@ class TableQueue:
             if pid is not None:
                 self.workers[pid] = False
                 self.node.delivery.put_message(pid, "work")
-            elif len(self.workers) < min(self.table.connections, self.concurrency):
+            elif self._may_add_worker():
                 worker = self.node.make("thread", self._work, (self.table.again(),))
                 worker.start()
                 self.workers[worker.pid] = False
@@ -109,15 +131,17 @@ class TableQueue:
             with closing(table):
                 while True:
                     for kind in BATCHES:
-                        if self.waiting[kind] and (jobs := self._take(kind)):
+                        if (self.arrivals or self.waiting[kind]) and (jobs := self._take(kind)):
                             self._run(table, kind, jobs)
                     with self.lock:
-                        if any(self.waiting[kind] for kind in BATCHES):
+                        # Set before the check, so that ``_add`` sees it or its job is seen here.
+                        self.workers[me] = True
+                        if self.arrivals or any(self.waiting.values()):
+                            self.workers[me] = False
                             continue
                         if self.server not in self.node.procs:
                             del self.workers[me]
                             return
-                        self.workers[me] = True
                     process.receive()
         finally:
             with self.lock:
@@ -128,6 +152,7 @@ class TableQueue:
         jobs = dict[object, Job]()
         size = 0
         with self.lock:
+            self._sort_arrivals()
             while waiting and len(jobs) < BATCHES[kind]:
                 job = next(iter(waiting))
                 write = job.subject if kind == "write" else None
@@ -157,6 +182,7 @@ class TableQueue:
             if results is None and kind != "query" and not isinstance(failure, StoreRefused):
                 self.outages[kind] = failure, self.node.clock.now() + FAILURE_TIME
                 with self.lock:
+                    self._sort_arrivals()
                     jobs += self.waiting[kind]
                     self.waiting[kind].clear()
             for job, result in zip(jobs, results or [failure] * len(jobs), strict=True):
