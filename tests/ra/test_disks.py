@@ -30,7 +30,8 @@ def disks(cluster, tmp_path):  # noqa: F811
 @pytest.mark.usefixtures("no_repeats")
 def test_rbet_06_and_rlog_09_on_full_disks_queries_work_and_writing_resumes(disks):
     disks.add(5)
-    eventually(lambda: disks.run("a", ra.key_metrics, "counter")["last_written_index"] == 2)
+    # The commit index is written later. If that write failed, the leader would refuse the command.
+    eventually(lambda: disks.stores["a"].members["counter"].commit == 2)
     for store in disks.stores.values():
         store.full = True
     with pytest.raises(ra.MaybeDone):
