@@ -4,8 +4,8 @@ Jobs go to a few workers, each with a connection. A worker takes the waiting job
 as one batch. During an outage one batch tries the database, and the other jobs fail with its error,
 so that their keys can go on.
 
-While all workers are busy, a load or a save takes no lock. Once hundreds of threads wait for one
-lock, each use of it costs several thread switches, and the line never gets shorter.
+While all workers are busy, a load or a save is queued without the lock. That avoids a lock convoy
+when thousands of keys with threads save at once.
 """
 
 import threading
@@ -76,9 +76,9 @@ class TableQueue:
 
         try:
             return job.wait(begin)
-        except BaseException:
+        except BaseException:  # a job that has failed or was cancelled may still be queued
             with self.lock:
-                self._sort_arrivals()
+                self._drain_arrivals()
                 self.waiting[kind].pop(job, None)
             raise
 
@@ -100,9 +100,10 @@ class TableQueue:
                 self.waiting[kind][job] = None
                 return len(self.waiting[kind]) == 1  # else a worker is on its way
         self.arrivals.append((kind, job))
-        return any(self.workers.copy().values()) or self._may_add_worker()
+        has_idle_worker = any(self.workers.copy().values())
+        return has_idle_worker or self._may_add_worker()
 
-    def _sort_arrivals(self) -> None:
+    def _drain_arrivals(self) -> None:
         """Move the new jobs to ``waiting``. The caller holds the lock."""
         while self.arrivals:
             kind, job = self.arrivals.popleft()
@@ -134,7 +135,8 @@ class TableQueue:
                         if (self.arrivals or self.waiting[kind]) and (jobs := self._take(kind)):
                             self._run(table, kind, jobs)
                     with self.lock:
-                        # Set before the check, so that ``_add`` sees it or its job is seen here.
+                        # The worker marks itself idle before it checks for jobs. So either it sees
+                        # a new job, or ``_add`` sees an idle worker.
                         self.workers[me] = True
                         if self.arrivals or any(self.waiting.values()):
                             self.workers[me] = False
@@ -152,7 +154,7 @@ class TableQueue:
         jobs = dict[object, Job]()
         size = 0
         with self.lock:
-            self._sort_arrivals()
+            self._drain_arrivals()
             while waiting and len(jobs) < BATCHES[kind]:
                 job = next(iter(waiting))
                 write = job.subject if kind == "write" else None
@@ -182,7 +184,7 @@ class TableQueue:
             if results is None and kind != "query" and not isinstance(failure, StoreRefused):
                 self.outages[kind] = failure, self.node.clock.now() + FAILURE_TIME
                 with self.lock:
-                    self._sort_arrivals()
+                    self._drain_arrivals()
                     jobs += self.waiting[kind]
                     self.waiting[kind].clear()
             for job, result in zip(jobs, results or [failure] * len(jobs), strict=True):
