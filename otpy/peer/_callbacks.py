@@ -72,14 +72,14 @@ class Callbacks:
             return (STOP,), _reason(result.reason)
         return self._result(result, (Ok,))
 
-    def call(self, talk: Conversation, value: Packed, caller: list[Any], tag: int) -> Result:
+    def call(self, talk: Conversation, value: Packed, caller: list[Any], tag: str) -> Result:
         """Call ``handle_call``."""
         try:
             request = self.child.open(talk, value)
         except DecodeError as error:
             return (UNREADABLE,), pack(str(error))
         assert talk.pid is not None
-        from_ = From(Pid(*caller[1:]), tag, talk.pid)
+        from_ = From(Pid(*caller[1:]), int(tag, 16), talk.pid)
         if type(request) is MethodCall:
             result = self._run(call_method, self, request, from_, self.state)
         else:

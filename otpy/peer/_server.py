@@ -150,7 +150,8 @@ class IsolatedLoop(ForwardingLoop):
         return result
 
     def _handle_call(self, request: Any, from_: From, _state: Any) -> Any:
-        return self._pass_on("call", (from_.pid, from_.tag), request)
+        # The tag is sent as text, because a call from a BEAM node has one of more than 64 bits.
+        return self._pass_on("call", (from_.pid, hex(from_.tag)), request)
 
     def _handle_cast(self, request: Any, _state: Any) -> Any:
         return self._pass_on("message", ("handle_cast",), request)

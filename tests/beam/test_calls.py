@@ -2,7 +2,7 @@
 
 import pytest
 
-from otpy import At, CallExit, gen_server, process
+from otpy import At, CallExit, GenServer, NoReply, Ok, Reply, gen_server, pool, process
 from otpy.beam import Atom
 from tests.beam.counter import HERE, Counter
 from tests.beam.nodes import STEP_TIMEOUT, needs_elixir
@@ -19,6 +19,28 @@ def test_bgs_01_call_and_cast_reach_a_server_of_otpy(elixir, counter):
     assert elixir.run(f"GenServer.call({HERE}, :next)") == "0"
     code = f"for _ <- 1..2000, do: GenServer.cast({HERE}, :more); GenServer.call({HERE}, :next)"
     assert elixir.run(code) == "2001"
+
+
+class Isolated(GenServer, isolated=True):
+    def init(self, arg):
+        return Ok(None)
+
+    def handle_call(self, request, from_, state):
+        if request == "now":
+            return Reply(request, state)
+        process.send(process.self_pid(), from_)
+        return NoReply(state)
+
+    def handle_info(self, from_, state):
+        gen_server.reply(from_, Atom("later"))
+        return NoReply(state)
+
+
+@pytest.mark.parametrize("start", [gen_server.start_link, pool.start_link], ids=["server", "pool"])
+def test_calls_reach_an_isolated_server(elixir, node, start):
+    start(Isolated, None, name="counter")
+    assert elixir.run(f"GenServer.call({HERE}, :now)") == ":now"
+    assert elixir.run(f"GenServer.call({HERE}, :later)") == ":later"
 
 
 def test_bgs_02_calls_reach_a_server_of_elixir(elixir, node):

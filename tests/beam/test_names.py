@@ -154,8 +154,25 @@ def as_others_see_it(beams):
     return erpc.call(beams[0].name, ":global.whereis_name", SHOP)
 
 
-def test_a_call_to_a_holder_that_has_just_ended_is_known_to_be_unhandled(joined, beams):
-    server, _ = start()
+class TrappingShop(Shop, green=False):
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        return Ok(arg)
+
+
+class AsyncShop(Shop, green=False):
+    async def handle_call(self, request, from_, state):
+        return Reply((state, request), state)
+
+
+class IsolatedShop(Shop, green=False, isolated=True):
+    pass
+
+
+@pytest.mark.parametrize("kind", [Shop, TrappingShop, AsyncShop, IsolatedShop])
+def test_a_call_to_a_holder_that_has_just_ended_is_known_to_be_unhandled(joined, beams, kind):
+    server = gen_server.start(kind, Atom("python"), name=Via(global_, SHOP))
+    assert answer(beams[0]) == "{:python, 1}"
     face = as_others_see_it(beams)
     sys.suspend("beam_names")  # so that the name outlives its holder
     try:
