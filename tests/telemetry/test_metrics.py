@@ -237,7 +237,9 @@ def test_met_04_the_series_of_a_peer_end_5_minutes_after_it_has_gone(mesh, monke
     peer = {"peer": b.name}
     assert sample(a, "otpy_peer_busy_total", **peer) == 0
     b.stop()
-    eventually(lambda: sample(a, "otpy_peers") == 0)
+    # A loss is counted just after the peer is removed.
+    eventually(lambda: any(key[0] == "otpy_peer_losses_total" for key in samples(a)))
+    assert sample(a, "otpy_peers") == 0
     lost = {key: value for key, value in samples(a).items() if key[0] == "otpy_peer_losses_total"}
     assert list(lost.values()) == [1]
     now = a.clock.now
