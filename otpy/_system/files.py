@@ -18,7 +18,8 @@ BUSY_PAUSE = 0.01  # seconds
 def when_free(operation: Callable[[], T]) -> T:
     """Call a function that needs a file which another program may have open for a moment.
 
-    Windows neither renames nor deletes a file while a node or a virus scanner reads it.
+    Windows neither renames nor deletes a file while a node or a virus scanner reads it, and does
+    not open one that is being renamed.
     """
     for _ in range(BUSY_ATTEMPTS):
         try:

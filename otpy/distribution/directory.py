@@ -28,7 +28,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import asdict
 
-from otpy._system.files import remove_file, rename_to_new, replace_file
+from otpy._system.files import remove_file, rename_to_new, replace_file, when_free
 from otpy._system.locks import is_locked
 from otpy._system.signals import process_exists
 from otpy._system.users import session_folder, user_id
@@ -248,7 +248,7 @@ class Directory:
 
     def _read(self, file: Path) -> _EntryFile | None:
         with contextlib.suppress(OSError, ValueError, TypeError):
-            text = file.read_text()
+            text = when_free(file.read_text)
             entry = Entry(**json.loads(text))
             return _EntryFile(file, text, entry) if entry.pid > 0 else None
         return None

@@ -170,6 +170,24 @@ def test_of_two_nodes_that_start_at_once_only_one_gets_the_name(tmp_path):
     assert len(list(tmp_path.iterdir())) == 1
 
 
+@pytest.mark.skipif(sys.platform != "win32", reason="only Windows refuses to open such a file")
+def test_a_name_is_taken_while_its_file_is_being_renamed(tmp_path, monkeypatch):
+    table = Directory(tmp_path)
+    table.add(entry("a@127.0.0.1"))
+    read_text = Path.read_text
+
+    def refuse_once(path):
+        if not refused:
+            refused.append(path)
+            raise PermissionError(path)
+        return read_text(path)
+
+    refused = []
+    monkeypatch.setattr(Path, "read_text", refuse_once)
+    assert table.get("a@127.0.0.1") == entry("a@127.0.0.1")
+    assert refused
+
+
 def test_a_node_enters_itself_again_when_its_file_or_the_directory_is_removed(tmp_path):
     table = Directory(tmp_path / "nodes")
     table.add(entry("a@127.0.0.1"))
