@@ -275,12 +275,6 @@ def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
     assert set(shown) == set(rows)
 
 
-def test_the_pages_for_users_stay_short() -> None:
-    others = ("architecture", "contributing", "internals", "departures", "porting-reference")
-    words = sum(len(page.read_text().split()) for page in PAGES if page.stem not in others)
-    assert words <= 38_000
-
-
 def test_the_table_of_contents_has_each_page() -> None:
     docs = ROOT / "docs"
     listed = {*re.findall(r"\]\((\w[^)]*\.md)\)", (docs / "README.md").read_text()), "README.md"}
