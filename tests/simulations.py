@@ -34,14 +34,14 @@ def simulated():
         sim.close()
 
 
-def begin(sim, node, *children, **flags):
+def begin(sim, node, *children, name="tree", **flags):
     """Start a tree without waiting for it; the list gets its pid or the reason of its failure."""
     outcome = []
 
     def run():
         process.flag(trap_exit=True)
         try:
-            outcome.append(supervisor.start_link(list(children), name="tree", **flags))
+            outcome.append(supervisor.start_link(list(children), name=name, **flags))
         except StartError as error:
             outcome.append(error.reason)
         process.sleep(float("inf"))

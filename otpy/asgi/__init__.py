@@ -62,8 +62,8 @@ from otpy.aio import _run, receive, supervisor
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._successors import Successors
 from otpy.asgi._worker_node import Starter, worker_node
+from otpy.behaviours._claims import leave
 from otpy.behaviours._stop_limits import report_awaited
-from otpy.behaviours._withdrawal import withdraw
 from otpy.inspection.overview import why_gave_up
 from otpy.runtime._current import TASK_PROCESS, current_in_task
 from otpy.runtime._default import check_node, default_or_none, set_default_node
@@ -307,28 +307,22 @@ async def _handing_over(
     The signal that stops a server reaches all its workers. Each first finishes its requests, and
     the worker that holds a name may end long before the others.
     """
-    if node.router is None:
-        yield
-        return
-    stops = asyncio.Event()
 
-    async def leave() -> None:
-        await stops.wait()
-        successors.note()
-        async with _run.process(node):
-            await _run.blocking(withdraw, top_supervisor)
+    def begin_to_leave() -> None:
+        leave(node, top_supervisor)
+        if node.router is not None:
+            successors.note()
 
-    node.takeover_pause = TAKEOVER_PAUSE
-    leaving = asyncio.create_task(leave())
+    if node.router is not None:
+        node.takeover_pause = TAKEOVER_PAUSE
     try:
-        with _at_stop_signals(partial(asyncio.get_running_loop().call_soon_threadsafe, stops.set)):
+        loop = asyncio.get_running_loop()
+        with _at_stop_signals(partial(loop.call_soon_threadsafe, begin_to_leave)):
             yield
-        if top_supervisor in node.procs:
-            await successors.joined(budget.left() - budget.seconds * (1 - SUCCESSOR_SHARE))
     finally:
-        stops.set()
-        await asyncio.wait({leaving}, timeout=LEAST_STEP_TIME)
-        leaving.cancel()
+        begin_to_leave()
+    if node.router is not None and top_supervisor in node.procs:
+        await successors.joined(budget.left() - budget.seconds * (1 - SUCCESSOR_SHARE))
 
 
 @contextmanager

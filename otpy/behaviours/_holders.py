@@ -40,15 +40,15 @@ def allowance_of(loop: "BehaviourLoop", usual: float | None) -> Allowance:
     waits_for_name = is_cluster_wide(loop.name) and loop.holds_since is None
     if loop.is_internal or waits_for_name:
         return Allowance()
-    above = list(_above(loop.proc))
-    modules: list[Any] = [getattr(one.server, "module", None) for one in above]
+    parents = list(above(loop.proc))
+    modules: list[Any] = [getattr(one.server, "module", None) for one in parents]
     inherited = [one._otpy_stall_limit for one in modules if getattr(one, "supervises", False)]
     limit = next((one for one in (loop.stall_limit, *inherited) if one is not None), None)
     subject = class_name(module._otpy_callback_class())
     if limit is not None:
         report_after = min(limit, max(usual or STALL_TIME, limit / 2))
         return Allowance(subject, report_after, limit, loop.end_stalled)
-    is_watched = any(map(_is_holder, (loop.proc, *above)))
+    is_watched = any(map(_is_holder, (loop.proc, *parents)))
     return Allowance(subject, usual or (STALL_TIME if is_watched else INFINITE))
 
 
@@ -60,12 +60,15 @@ def _is_holder(proc: Process) -> bool:
     )
 
 
-def _above(proc: Process) -> Iterator[Process]:
+def above(proc: Process) -> Iterator[Process]:
     """Yield the processes that this one is below, the nearest first."""
     node = proc.node
     for _ in range(MAX_DEPTH):
         starter = proc.ancestors[0] if proc.ancestors else None
         pid = starter if isinstance(starter, Pid | None) else node.names.whereis(starter)
-        if pid is None or pid not in (proc.links or ()) or (parent := node.procs.get(pid)) is None:
+        if pid is None or (parent := node.procs.get(pid)) is None:
+            return
+        # A supervisor unlinks the child that it stops.
+        if pid not in (proc.links or ()) and not proc.spared:
             return
         yield (proc := parent)

@@ -4,7 +4,8 @@ If another process holds the cluster-wide name of a supervised child, the child 
 becomes a standby: it has a pid and is linked, but runs ``init`` only after it gets the name.
 
 A standby takes over at once from a holder that crashed. After a graceful end it first waits for the
-``takeover_pause`` of its node, because the standby's own stop may be on its way as well.
+``takeover_pause`` of its node, because the standby's own stop may be on its way as well. In a tree
+that drains or stops it does not take over at all: see ``_claims.py``.
 
 A name of a horde's registry is usually one of many, and whoever starts its process expects
 "already_started". So such a child waits only in a restart, where that failure would end its
@@ -14,6 +15,7 @@ supervisor. The registry notifies nobody, so this standby polls.
 from typing import TYPE_CHECKING, Any
 
 from otpy import process
+from otpy.behaviours._claims import Claim
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
 from otpy.behaviours._holders import is_cluster_wide
@@ -23,12 +25,14 @@ from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.names import not_distributed
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.process_state import Call, Process, is_task
+from otpy.runtime.reports import class_of
 from otpy.terms._doubling import Doubling
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import NotAName
 from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name
 from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
 from otpy.terms.texts import shown
 
@@ -49,6 +53,7 @@ class Standby:
         "_not_before",
         "_pause",
         "_paused_for",
+        "claim",
         "has_predecessor",
         "key",
         "pid",
@@ -65,6 +70,7 @@ class Standby:
         self.pid = proc.pid
         self.restart = restart
         self.ref = proc.node.new_ref(proc.pid.number)
+        self.claim: Claim | None = None  # only if processes may wait for this name
         self.polls = False  # True if it may wait although the service has no monitors
         self.watch: Ref | None = None  # while it polls: its monitor of the holder
         self.has_predecessor = False  # True once it knows that another process has had the name
@@ -98,6 +104,17 @@ class Standby:
         """True if the process may wait as a standby."""
         scope = getattr(self.service, "scope", "node")
         return self.restart not in (None, "temporary") and (scope == "cluster" or self.polls)
+
+    @property
+    def must_decline(self) -> bool:
+        """True if the process must not take its name, because its tree is leaving."""
+        return self.allowed and self.claim is not None and not self.claim.may_lead()
+
+    def note_holder(self) -> None:
+        """Let the claim know if a process of another node has the name."""
+        holder = self.holder
+        if self.claim is not None and holder is not None and not self.claim.node.is_here(holder):
+            self.claim.follows()
 
     @property
     def holder(self) -> Pid | None:
@@ -145,11 +162,22 @@ def begin(loop: "BehaviourLoop") -> Any:
     if hasattr(service, "_otpy_spans_nodes") and loop.parent is not None:
         parent = loop.proc.node.procs.get(loop.parent)
         standby.polls = parent is not None and MUST_START in (parent.dictionary or ())
-    if getattr(service, "scope", "node") == "cluster":
+    is_in_cluster = getattr(service, "scope", "node") == "cluster"
+    if is_in_cluster:
         loop.proc.node.own(Departures).hook(loop.proc.node)
+    if is_in_cluster or standby.polls:
+        standby.claim = _claim(loop, service, key)
+    if standby.must_decline:
+        return _begun(loop, standby, False)
     if is_task(loop.proc) and getattr(service, "waits", True):
         return _begin_async(loop, loop.proc, standby)
     return _begun(loop, standby, standby.register())
+
+
+def _claim(loop: "BehaviourLoop", service: Any, key: Any) -> Claim:
+    name = shown(key)
+    registry = "global" if isinstance(loop.name, Global) else id(service)
+    return Claim(loop.proc, (registry, name), f"name {name}", class_name(class_of(loop.proc)))
 
 
 async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
@@ -168,6 +196,7 @@ def _begun(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     holds = "" if holder is None else f", which {holder!r} holds"
     LOG.info("%r waits for the name %r%s", loop.proc.pid, standby.key, holds)
     standby.has_predecessor = holder is not None
+    standby.note_holder()
     loop.standby = standby
     loop.mark()
     loop.answer_starter(True, loop.proc.pid)
@@ -232,11 +261,22 @@ def _free(loop: "BehaviourLoop", standby: Standby, free: NameFree) -> Any:
 def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
     if standby.restart == "transient" and is_word(why, NORMAL):
         loop.stop(NORMAL, None)
+    if standby.claim is not None and is_shutdown(why):
+        standby.claim.follows()  # the name's last holder has not crashed, so this is no restart
+    if standby.must_decline:
+        return _decline(loop, standby)
     standby.has_predecessor |= not is_word(why, NOPROC)  # the first lease is waited for, too
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
         return _try_async(loop, loop.proc, standby)
     return _tried(loop, standby, standby.register())
+
+
+def _decline(loop: "BehaviourLoop", standby: Standby) -> None:
+    """Leave a free name to the other nodes. With a quorum, the standby has its lease already."""
+    LOG.info("%r does not take over the name %r: it is about to stop", loop.proc.pid, standby.key)
+    if isinstance(loop.name, Global) and loop.name.quorum is not None:
+        standby.service.decline(standby.key, standby.pid)
 
 
 async def _try_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:
@@ -245,6 +285,7 @@ async def _try_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standb
 
 def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
     if not won:
+        standby.note_holder()
         _poll_later(loop, standby)
         return None
     if standby.watch is not None:
@@ -258,6 +299,8 @@ def _tried(loop: "BehaviourLoop", standby: Standby, won: bool) -> Any:
 
 def _lead(loop: "BehaviourLoop", standby: Standby) -> Any:
     """Run ``init`` of a process that has got its name; a cluster-wide one begins a term."""
+    if standby.claim is not None:
+        standby.claim.leads()
     if is_cluster_wide(loop.name):
         loop.proc.term = NameTerm(loop, standby)
         if loop.as_child is not None:

@@ -24,6 +24,7 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy._stores.tables import report_vanished
+from otpy.behaviours._claims import is_leaving
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _questions
@@ -479,7 +480,7 @@ class Scheduler:
         if not (agenda.settles or any(added)):
             return None
         room, load = self.jobs.room(), self.stored.load
-        if self.node.deadline.applies_to(self.pid):  # a job that began now might be cut short
+        if is_leaving(current()):  # a job that began now might be cut short
             room = dict.fromkeys(room, 0)
         return turn.settle(
             agenda.claims, self.terms, room, polls=agenda.polls, step=self.step, load=load

@@ -16,7 +16,7 @@ from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
-from otpy.election._elector import LOG, Elections, Options, Resign
+from otpy.election._elector import LOG, LostTerm, Options, Resign
 from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
@@ -27,12 +27,12 @@ from otpy.terms.errors import BadChildSpec
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
 from otpy.terms.reasons import NORMAL
 from otpy.terms.signals import CallSignal, CastSignal
 from otpy.terms.texts import shown
-from otpy.terms.values import same
+from otpy.terms.values import is_tuple, same, type_of
 
-MAX_KNOWN = 1_000  # elections whose child a node remembers, for a warning
 SAME_NAME = "a child's name= and election= are the same Global; keep one of the two"
 
 
@@ -80,6 +80,17 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
     def election_options(self) -> Options:
         return Options(store_election(self.arg[0]))
 
+    def code(self) -> str:
+        spec: ChildSpec = self.state.spec
+        if not (is_tuple(spec.code) and spec.code):
+            return shown(spec.id)
+        name = class_name(spec.code[0])
+        return name if spec.id is spec.code[0] else f"{shown(spec.id)} ({name})"
+
+    def must_surrender(self, item: Any) -> bool:
+        """Keep the order of the mailbox, which has no work but may have the end of the child."""
+        return type_of(item) is LostTerm and item.elector == self.elector
+
     def resign(self, elector: Pid) -> None:
         """Let the candidate stop its child first, while the lease is still renewed."""
         self.proc.put((Resign(), elector))
@@ -102,7 +113,6 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
         process.flag(trap_exit=True)
         election, spec, self.extra = arg
         self._otpy_reports_as = f"election {shown(election.name)}"
-        _warn_if_shared(election, spec)
         self.loop: Any = current().server
         return Ok(Child(spec.id, spec.restart, spec=spec))
 
@@ -162,23 +172,6 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
                     process.send(elector, request)
             case _:
                 super().handle_info(message, state)
-
-
-def _warn_if_shared(election: Election, spec: ChildSpec) -> None:
-    """Warn of different children with one election, of which only one can run at a time."""
-    known = current().node.own(Elections).children
-    if len(known) > MAX_KNOWN:
-        known.clear()
-    child = shown(spec.id)
-    other, known[repr(election)] = known.get(repr(election), child), child
-    if other != child:
-        LOG.warning(
-            "The children %s and %s have the same election %s, so only one of them runs in the "
-            "cluster. Give each its own election, or give one to a supervisor of both",
-            other,
-            child,
-            shown(election.name),
-        )
 
 
 def _trace(child: Pid) -> Any:

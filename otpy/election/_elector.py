@@ -9,6 +9,7 @@ hangs ends the requester, and the next requester goes on with the same session.
 | ``Answer``                            | the requester                            |
 | ``CheckHolder``                       | the watcher, or a store in this node     |
 | ``Surrendered``, ``Resign``, ``Here`` | the candidate's process                  |
+| ``EndTerm``                           | the same, when it finds its term over    |
 | ``Stalled``                           | the node, when ``stall_limit`` is over   |
 | ``Down``                              | its end; its code has stopped by then    |
 
@@ -19,12 +20,14 @@ The candidate gets ``Follows``, ``Refused``, ``Leads``, ``LostTerm``, ``AreYouHe
 import logging
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, cast
+from typing import Any, ClassVar, cast
 
 from otpy import process, timer
 from otpy.behaviours._children import stop_trees
+from otpy.behaviours._claims import Claim
+from otpy.behaviours._loop import OwnItem
 from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
 from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken, Undecided
@@ -119,17 +122,20 @@ class Refused(FromElector):
 
 
 @dataclass(frozen=True, slots=True)
-class Leads(FromElector):
+class Leads(FromElector, OwnItem):
     """The candidate has been elected."""
 
+    callback: ClassVar[str] = "elected"
     lease: Lease
+    term: Term = field(repr=False)
     is_takeover: bool = False  # True if it knows of an earlier term, its own or another's
 
 
 @dataclass(frozen=True, slots=True)
-class LostTerm(FromElector):
-    """The term is over."""
+class LostTerm(FromElector, OwnItem):
+    """The term is over. A candidate with other messages before this one notices that by itself."""
 
+    callback: ClassVar[str] = "surrendered"
     why: Why
 
 
@@ -161,6 +167,14 @@ class Resign:
 
 
 @dataclass(frozen=True, slots=True)
+class EndTerm:
+    """The candidate surrenders this term, so no renewal may prolong it any more."""
+
+    term: Term
+    why: Why
+
+
+@dataclass(frozen=True, slots=True)
 class Stalled:
     """A callback of the candidate has exceeded ``stall_limit``."""
 
@@ -184,7 +198,6 @@ class Elections:
 
     def __init__(self) -> None:
         self.electors: dict[Pid, Elector] = {}
-        self.children: dict[str, str] = {}  # the latest child with each ``election=``
         self._known = False
 
     def add(self, elector: "Elector") -> None:
@@ -238,10 +251,10 @@ class Elections:
         return [elector.name] if elector is not None and elector.leads else []
 
 
-def start(options: Options) -> Pid:
-    """Start the elector of the current process."""
+def start(options: Options, claim: Claim | None) -> Pid:
+    """Start the elector of the current process. Without a claim it may lead at any time."""
     me = current()
-    elector = Elector(me.pid, options)
+    elector = Elector(me.pid, options, claim)
 
     def attach(proc: Process) -> None:  # called before the elector runs
         elector.pid = proc.pid
@@ -254,12 +267,13 @@ def start(options: Options) -> Pid:
 class Elector:
     """The state of one elector."""
 
-    def __init__(self, leader: Pid, options: Options) -> None:
+    def __init__(self, leader: Pid, options: Options, claim: Claim | None) -> None:
         me = current()
         self.node = me.node
         self.now: Now = me.node.clock.boottime
         self.leader = leader
         self.options = options
+        self.claim = claim
         self.election = options.election
         self.name = self.election.name
         self.candidate = Candidate(self.election.seconds, self.now())
@@ -369,6 +383,9 @@ class Elector:
         what: Request = ask.what
         if not self.options.candidate and ask.what == "acquire":
             what = "holder"
+        elif ask.what == "acquire" and self.claim is not None and not self.claim.may_lead():
+            # It gives up its place in a queue, and the key whenever that falls to it all the same.
+            what = "withdraw" if ask.session is None else "release"
         if ask.what == "release" and ask.session is None:
             self.candidate.released(now)
             return
@@ -413,9 +430,11 @@ class Elector:
             case Surrendered():
                 self.candidate.surrendered(now)
             case Resign():
-                if (term := self.candidate.term) is not None:
-                    self.kept_until = term.until
-                self.notify_candidate(self.candidate.resign(now))
+                self.notify_candidate(self.resign(now))
+            case EndTerm(term, why) if term is self.candidate.term:
+                resigns = why == "resigned"
+                ended = self.resign(now) if resigns else self.candidate.lost(why, now)
+                self.notify_candidate(ended)
             case Here():
                 self.unheard = FOREVER
             case Stalled():
@@ -428,6 +447,12 @@ class Elector:
                     self.failed(StoreError(f"the request ended with {text_of(reason)}"))
             case _:
                 pass
+
+    def resign(self, now: float) -> list[Effect]:
+        """End the term, but keep the key until the candidate has surrendered."""
+        if (term := self.candidate.term) is not None:
+            self.kept_until = term.until
+        return self.candidate.resign(now)
 
     def answer(self, what: str, result: Any, now: float) -> None:
         """Handle the answer to a request."""
@@ -446,7 +471,10 @@ class Elector:
                     self.follows = True
                     LOG.info("%s follows in %r", self.node.name, self.name)
                 taken: Taken[Any] = cast("Any", result)
-                self.has_seen_term |= not (isinstance(taken, Undecided) or self.follows_restart)
+                if not (isinstance(taken, Undecided) or self.follows_restart):
+                    self.has_seen_term = True
+                    if self.claim is not None:
+                        self.claim.follows()
                 self.check_token(taken.token)
                 candidate.refused(taken.again, taken.session, now)
             case "holder", Holder() | None:
@@ -454,6 +482,9 @@ class Elector:
                 # A store may notify of the end of a term, but not of the next leader.
                 vacant = result is None or candidate.ttl == FOREVER
                 candidate.refused(OBSERVER_INTERVAL if vacant else candidate.ttl, None, now)
+            case "withdraw", _:
+                again = OBSERVER_INTERVAL if candidate.ttl == FOREVER else candidate.ttl
+                candidate.refused(again, None, now)
             case "renew", Lost():
                 self.notify_candidate(candidate.lost(result.why, now))
             case "renew", _:
@@ -508,7 +539,7 @@ class Elector:
             match effect:
                 case Elected(term):
                     given = lease or Lease(self.name, term, self.now)
-                    process.send(self.leader, Leads(self.pid, given, self.has_seen_term))
+                    process.send(self.leader, Leads(self.pid, given, term, self.has_seen_term))
                     self.has_seen_term = True
                     self.unheard, self.since = FOREVER, self.now()
                     left = None if term.until == math.inf else term.until - self.now()
@@ -518,6 +549,8 @@ class Elector:
                     LOG.info("%s leads %r%s", self.node.name, self.name, token)
                     self.check_token(term.token)
                 case Ended(term, why):
+                    if self.claim is not None:
+                        self.claim.follows()
                     process.send(self.leader, LostTerm(self.pid, why))
                     self.surrendered(term, why)
                     self.limit_term(why)

@@ -57,6 +57,7 @@ class Term:
 
     token: int | None
     until: float
+    why: Why | None = None  # set when it ends
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +243,7 @@ class Candidate:
     def _end(self, why: Why) -> list[Effect]:
         term, self.term = self.term, None
         assert term is not None
+        term.why = why  # first, for a thread that has seen the new ``until``
         term.until = -FOREVER
         self.state = "leaving"
         self.due = FOREVER  # until ``surrendered``

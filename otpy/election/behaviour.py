@@ -7,15 +7,17 @@ The way to elect is a class option, and the callbacks are the same for all:
         def surrendered(self, state): ...
 """
 
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable
+from dataclasses import fields
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, Unpack, cast, overload
 
 from otpy import process
 from otpy.behaviours._callback_module import ClassOptions
+from otpy.behaviours._claims import Claim
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._handover import decline
-from otpy.behaviours._loop import NOW
+from otpy.behaviours._loop import NOW, Continued, OwnItem
 from otpy.behaviours._name_term import NameTerm
 from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._server_loop import Loop
@@ -23,9 +25,11 @@ from otpy.behaviours.results import UNSET, Next, NoReply, Stop
 from otpy.election import _elector
 from otpy.election._calls import call_leader
 from otpy.election._elector import (
+    LOG,
     AreYouHere,
     ElectedTerm,
     Elections,
+    EndTerm,
     Follows,
     FromElector,
     Here,
@@ -37,6 +41,7 @@ from otpy.election._elector import (
     Stalled,
     Surrendered,
 )
+from otpy.election._machine import Term, Why
 from otpy.election._requests import CheckHolder, look_up
 from otpy.election.names import GlobalElection
 from otpy.election.store import StoreElection
@@ -46,16 +51,17 @@ from otpy.process import Dest
 from otpy.runtime._current import check_may_wait, current, current_for_blocking
 from otpy.runtime._term import outwards
 from otpy.runtime.arguments import check_flag, check_seconds
+from otpy.runtime.mailbox import hold, put_back, queued
 from otpy.runtime.marks import handles_message
 from otpy.runtime.names import where
-from otpy.runtime.process_state import Call, TracedCall
+from otpy.runtime.process_state import Call, System, TracedCall
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import BadArgument, NoProcess, NotRegistered
 from otpy.terms.handover import Proof, proof_of
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global, pid_from_stored
 from otpy.terms.pid import Pid
-from otpy.terms.plain import name_text
+from otpy.terms.plain import class_name, name_text
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown
@@ -70,15 +76,22 @@ SIGNALS = frozenset((Follows, Refused, Leads, LostTerm, AreYouHere))
 
 
 class LeaderLoop(Loop):
-    """The loop of a ``Leader``, which also handles the messages of its elector."""
+    """The loop of a ``Leader``, which also handles the messages of its elector.
 
-    __slots__ = ("elector", "lease", "options")
+    No callback begins between the end of a term and ``surrendered``. The elector's ``LostTerm`` may
+    wait behind many messages, so the loop checks the term itself before each callback.
+    """
+
+    __slots__ = ("claim", "elector", "lease", "options", "resigned", "term")
 
     def __init__(self, module: Any, *rest: Any) -> None:
         super().__init__(module, *rest)
         self.options = self.election_options()  # raises in the caller of the start function
         self.elector: Pid | None = None
         self.lease: Lease | None = None  # the lease of the term that ``elected`` was called for
+        self.term: Term | None = None  # the elector's record of the latest term
+        self.resigned: Term | None = None
+        self.claim: Claim | None = None
 
     def election_options(self) -> Options:
         """Return the options for the elector."""
@@ -87,14 +100,29 @@ class LeaderLoop(Loop):
 
     def resign(self, elector: Pid) -> None:
         """End the term. Any process of the node may call this."""
+        term = self.term
         process.send(elector, Resign())
+        self.resigned = term
+
+    def make_claim(self) -> Claim | None:
+        """Return the claim of this process, or None if it never takes over a leadership."""
+        if not self.options.candidate:
+            return None
+        election = self.options.election
+        subject = f"election {shown(election.name)}"
+        return Claim(self.proc, _identity(election), subject, self.code())
+
+    def code(self) -> str:
+        """Return the name of what runs while this process leads."""
+        return class_name(type_of(self.module))
 
     def answer_starter(self, ok: bool, value: Any) -> None:
         """Answer the starter; after ``init`` only when the first request to the store is over."""
         if not ok or self.standby is not None or self.elector is not None:
             super().answer_starter(ok, value)
             return
-        self.elector = _elector.start(self.options)
+        self.claim = self.make_claim()
+        self.elector = _elector.start(self.options, self.claim)
         self.proc.node.own(Departures).hook(self.proc.node)
         if self.starter is not None:
             self.defer(self.starter)
@@ -103,6 +131,9 @@ class LeaderLoop(Loop):
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         kind = type_of(item)
+        if self.lease is not None and not self.suspended and self.must_surrender(item):
+            self._postpone(item)
+            return self._end_term()
         if kind is tuple and self.elector is not None and self._conflict(item):
             process.send(self.elector, CheckHolder())
             return None
@@ -118,6 +149,24 @@ class LeaderLoop(Loop):
         if self.special and (later := self.divert(item, kind)) is not NOW:
             return later
         return self._elected(item)
+
+    def must_surrender(self, item: Any) -> bool:
+        """Return whether ``surrendered`` comes before an item, because the term is over."""
+        term, lease = self.term, self.lease
+        assert term is not None
+        assert lease is not None
+        return term.why is not None or term is self.resigned or not lease._lasts()
+
+    def _postpone(self, item: Any) -> None:
+        """Make an item the first one in the mailbox."""
+        hold(self.proc, item)
+        put_back(self.proc)
+
+    def _run(self, callback: Callable[[Any, Any], Any], message: Any, item: Any) -> Any:
+        # A chain of ``handle_continue`` does not pass through ``handle``.
+        if type(item) is Continued and self.lease is not None and self.must_surrender(item):
+            return self._postpone(item)
+        return super()._run(callback, message, item)
 
     def begin_ticks(self) -> None:
         """Begin to call ``handle_tick``, but only in a term."""
@@ -150,9 +199,13 @@ class LeaderLoop(Loop):
 
     def _is_for_another(self, tag: int) -> bool:
         """Return whether a call is meant for the leader, and this process does not lead now."""
+        return self._is_for_leader(tag) and not (self.lease and self.lease.valid())
+
+    def _is_for_leader(self, tag: int) -> bool:
+        """Return whether a call goes to the next leader if this process declines it."""
         proof = proof_of(tag)
         by_name = proof == Proof.HOLDER and isinstance(self.options.election, GlobalElection)
-        return (by_name or proof == Proof.LEADER) and not (self.lease and self.lease.valid())
+        return by_name or proof == Proof.LEADER
 
     def _conflict(self, item: tuple[Any, ...]) -> bool:
         """Return whether the message says that this process has lost its global name."""
@@ -163,25 +216,10 @@ class LeaderLoop(Loop):
 
     def _elected(self, item: FromElector) -> Any:
         match item:
-            case Leads(lease=lease):
-                self.holds_since = self.proc.node.clock.now()
-                self.lease = lease
-                name = self.options.election.name
-                self.proc.term = ElectedTerm(self.proc, name, item.elector, lease)
-                if self.as_child is not None:
-                    self.as_child.begins_to_lead(item.is_takeover)
-                self.begin_ticks()
-                return self._run(lambda _, state: self.module.elected(state, lease), item, item)
-            case LostTerm(why=why):
-                if isinstance(term := self.proc.term, ElectedTerm):
-                    term.has_resigned = why == "resigned"
-                try:
-                    result = self._surrender()
-                except BaseException as error:  # noqa: BLE001 - ends this process, with a report
-                    self.crash(error, item)
-                if self.is_async and is_awaitable(result):
-                    return self._awaited(result, item, self._follow)
-                self._follow(result, item)
+            case Leads():
+                return self._begin_term(item)
+            case LostTerm():
+                pass  # ``surrendered`` has run before this item
             case Refused(why=why):
                 self.stop(("election_refused", why), item)
             case AreYouHere():
@@ -189,6 +227,71 @@ class LeaderLoop(Loop):
             case _:
                 self._answered()
         return None
+
+    def _begin_term(self, item: Leads) -> Any:
+        """Call ``elected``, unless the term has ended or the tree has begun to leave meanwhile."""
+        lease = self.lease = item.lease
+        self.term = item.term
+        if self.must_surrender(item) or (self.claim is not None and not self.claim.may_lead()):
+            notice = self._give_up()
+            self.lease = None
+            return self._follow(None, notice)
+        if self.claim is not None:
+            self.claim.leads()
+        self.holds_since = self.proc.node.clock.now()
+        self.proc.term = ElectedTerm(self.proc, self.options.election.name, item.elector, lease)
+        if self.as_child is not None:
+            self.as_child.begins_to_lead(item.is_takeover)
+        self.begin_ticks()
+        return self._run(lambda _, state: self.module.elected(state, lease), item, item)
+
+    def _give_up(self) -> LostTerm:
+        """End the term for the elector, which may not know yet that it is over."""
+        term, lease, elector = self.term, self.lease, self.elector
+        assert term is not None
+        assert lease is not None
+        assert elector is not None
+        unknown: Why = "resigned" if lease._lasts() else "expired"
+        why = term.why or unknown
+        process.send(elector, EndTerm(term, why))
+        return LostTerm(elector, why)
+
+    def _end_term(self) -> Any:
+        """Call ``surrendered``, and become a follower."""
+        notice = self._give_up()
+        if isinstance(term := self.proc.term, ElectedTerm):
+            term.has_resigned = notice.why == "resigned"
+        self._warn_of_backlog()
+        try:
+            result = self._surrender()
+        except BaseException as error:  # noqa: BLE001 - ends this process, with a report
+            self.crash(error, notice)
+        if self.is_async and is_awaitable(result):
+            return self._awaited(result, notice, self._follow)
+        return self._follow(result, notice)
+
+    def _warn_of_backlog(self) -> None:
+        """Say how many messages ``surrendered`` overtakes."""
+        count = 0 if self.is_internal else sum(map(self._is_for_follower, queued(self.proc)))
+        if count:
+            LOG.warning(
+                "%s: the term of %s in %r is over, and %s still waiting in its mailbox. It "
+                "surrenders first, and then handles its mailbox as a follower",
+                self.proc.node.name,
+                self.code(),
+                self.options.election.name,
+                "1 message is" if count == 1 else f"{count} messages are",
+            )
+
+    def _is_for_follower(self, item: Any) -> bool:
+        """Return whether a callback gets an item that is left over from a term."""
+        kind = type_of(item)
+        if issubclass(kind, Call):
+            return not self._is_for_leader(item.from_.tag)
+        if kind is Exit:
+            return self.proc.trap_exit and not self.of_parent(item)
+        is_conflict = kind is tuple and self._conflict(item)
+        return not (is_conflict or issubclass(kind, (FromElector, OwnItem, System)))
 
     def _done(self, result: Any, item: Any) -> Any:
         if type(item) is Leads and self.as_child is not None and type_of(result) is not Stop:
@@ -229,6 +332,8 @@ class LeaderLoop(Loop):
         if isinstance(result, Stop):
             self.stop(result.reason, item)
         proc, term = self.proc, self.proc.term
+        if not (isinstance(term, ElectedTerm) and term.holder is proc):
+            term = None  # it has never led, and may work in the term of another process
         done = partial(proc.node.delivery.put_message, item.elector, Surrendered())
         if term is None or not term.close():
             if term is not None:
@@ -257,6 +362,14 @@ class LeaderLoop(Loop):
         self._keep_state(await surrendered)
         if is_awaitable(last := super().run_terminate(reason)):
             await last
+
+
+def _identity(election: StoreElection) -> Hashable:
+    """Return a value that is equal for two elections with one leader between them."""
+    if isinstance(election, GlobalElection):
+        return "global", shown(election.name)
+    names = [one.name for one in fields(election) if one.compare and one.name != "ttl"]
+    return type(election), *(shown(getattr(election, name)) for name in names)
 
 
 # A class option is also an attribute, unless a subclass uses the name for a value of another type.
@@ -298,6 +411,10 @@ class Leader(GenServer[S], Generic[S]):
     After a graceful stop the next leader is elected when ``surrendered`` and ``terminate`` have
     returned. ``LeaderChanged`` arrives up to half a second after a change. The telemetry events
     ``elected``, ``surrendered`` and ``renewal_failed`` report each step.
+
+    No callback begins between the end of a term and ``surrendered``, however many messages wait.
+    They are handled afterwards, in their order, when the process is a follower; a warning gives
+    their number. If a term ends before its ``elected`` could begin, neither callback is called.
 
     A candidate whose store is down tries again at least every 3 seconds. If an answer is lost, it
     looks up whether it has the key, and gives the key back if its process has ended meanwhile.
@@ -433,9 +550,9 @@ def call(
 def resign(server: Dest | None = None) -> None:
     """End the term of a leader of this node, by default of the current process.
 
-    ``surrendered`` runs next, then another candidate can be elected. A process that does not lead
-    stays as it is. A child with ``election=``, and any process of a term, stands for its leader.
-    Raises ``NoProcess`` for other processes.
+    ``surrendered`` runs next, before any message that waits, and then another candidate can be
+    elected. A process that does not lead stays as it is. A child with ``election=``, and any
+    process of a term, stands for its leader. Raises ``NoProcess`` for other processes.
     """
     me = current()
     pid = me.pid if server is None else where(me, server)

@@ -204,6 +204,10 @@ class LeasedNames:
         """Register the name, or send ``NameFree(ref)`` when the process can take the lease."""
         return self._register(name, pid, ref)
 
+    def decline(self, name: Any, pid: Pid) -> None:
+        """End the candidacy of a standby, and release the lease that it has not taken."""
+        gen_server.cast(SERVER, ("decline", name, pid))
+
     def unregister_name(self, name: Any) -> None:
         """Release the lease."""
         self.names.unregister_name(name)

@@ -9,6 +9,7 @@ half grants leases and receives the messages of other nodes.
 | registers any other name               | a candidacy begins, which asks for the lease            |
 | wins while its registration waits      | announced to all nodes as the holder                    |
 | wins as a standby                      | gets ``NameFree``; announced when it registers again    |
+| declines, as a standby that has won    | the lease ends, and nobody is notified                  |
 | ends, or releases the name             | the lease ends, then all nodes are notified             |
 | cannot renew, or its lease server ends | the same, with the exit reason ``("lease_lost", name)`` |
 | has the name when its node stops       | killed; the lease ends when the process has ended       |

@@ -193,6 +193,9 @@ class LeaseServerState(Candidates):
             case (str("monitor"), name, Pid() as pid, Ref() as ref) if is_hashable(name):
                 self.watch(pid)
                 self.freed(self.holders.monitor(name, pid, ref))
+            case (str("decline"), name, Pid() as pid) if is_hashable(name):
+                if (candidacy := self.candidacies.get((name, pid))) is not None:
+                    self.refuse(candidacy)
             case _:
                 LOG.warning("%s: the lease server does not know the cast %r", self.here, request)
 

@@ -227,6 +227,7 @@ MERGED = {
     "otpy.behaviours._supervisor_change": "otpy.supervisor",
     "otpy.behaviours._system": "otpy.behaviours._sys_protocol",
     "otpy.behaviours._task_waits": "otpy.task",
+    "otpy.behaviours._withdrawal": "otpy.behaviours._claims",
     "otpy.bridges.aio._modules": "otpy.aio",
     "otpy.bridges.aio._nodes": "otpy.aio.node",
     "otpy.bridges.aio._processes": "otpy.aio",

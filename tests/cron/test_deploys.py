@@ -270,3 +270,17 @@ def test_a_punctual_slot_runs_with_any_max_lateness():
     world.start([report("1 0 * * *", job, max_lateness=0.0, jitter=20.0)])
     world.let_pass(MINUTE)
     assert len(job.runs) == 1
+
+
+def test_a_draining_node_finishes_its_job_and_leaves_new_slots_to_the_others():
+    job, world = Ran(seconds=20), World()
+    crontab = [("* * * * *", job)]
+    world.start(crontab, "a@sim")
+    world.until("2026-01-01T00:01:05")
+    world.sim.nodes["a@sim"].readiness.enter("draining")
+    world.until("2026-01-01T00:02:05")
+    assert (len(job.runs), len(job.ended)) == (1, 1)
+    world.start(crontab, "b@sim")
+    world.until("2026-01-01T00:05:30")
+    assert [node for node, *_ in job.runs] == ["a@sim", *4 * ["b@sim"]]
+    assert job.slots == [f"01-01T00:0{minute}:00Z" for minute in range(1, 6)]

@@ -23,7 +23,6 @@ from otpy import (
     StartError,
     Stop,
     Via,
-    dynamic_supervisor,
     gen_server,
     global_,
     process,
@@ -31,7 +30,6 @@ from otpy import (
     supervisor,
     sys,
 )
-from otpy.behaviours._withdrawal import withdraw
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.supervisor import ChildInfo
 from otpy.testing import capture_log, eventually
@@ -315,18 +313,6 @@ def test_a_standby_that_is_stopped_in_its_pause_does_not_take_over() -> None:
     assert it.whereis(B) is None
 
 
-def test_a_standby_that_was_withdrawn_does_not_take_over() -> None:
-    it = Simulated(1)
-    it.sim.call(B, lambda: withdraw(process.whereis("sup")))  # type: ignore[arg-type]
-    assert [row.pid is None for row in it.rows(B).values()].count(True) == 1, "only the standby"
-    it.sim.kill(A)
-    it.sim.wait(lambda: bool(it.logs[C]))
-    it.sim.kill(C)
-    later = it.sim.nodes[B].clock.now() + 1.0
-    it.sim.wait(lambda: it.sim.nodes[B].clock.now() > later)
-    assert it.logs[B] == []
-
-
 def test_a_suspended_standby_does_not_take_over_before_it_resumes() -> None:
     it = Simulated(1)
     standby = it.row(B).pid
@@ -369,49 +355,6 @@ def test_a_child_waits_for_a_name_of_a_users_own_service(node: Node) -> None:
     assert logs[1] == []
     supervisor.stop(first)
     eventually(lambda: logs[1] == [("init", standby.pid)])
-
-
-def test_standbys_of_one_tree_or_of_all_are_withdrawn() -> None:
-    it = Simulated(1)
-
-    def others() -> int:
-        return dynamic_supervisor.count_children("others").active
-
-    def begin() -> None:
-        dynamic_supervisor.start_link(name="others")
-        dynamic_supervisor.start_child("others", (Worker, []))
-        process.sleep(1000.0)
-
-    it.sim.call(B, lambda: process.spawn(begin, green=True))
-    it.sim.let_pass(1.0)
-    it.sim.call(B, lambda: withdraw(process.whereis("sup")))
-    assert it.row(B).pid is None
-    assert it.sim.call(B, others) == 1
-    it.sim.call(B, withdraw)
-    assert it.sim.call(B, others) == 0
-
-
-def test_a_standby_that_ends_meanwhile_does_not_spare_the_others(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    it = Simulated(1)
-    terminate = dynamic_supervisor.terminate_child
-
-    def begin() -> None:
-        dynamic_supervisor.start_link(name="others")
-        for _ in range(2):
-            dynamic_supervisor.start_child("others", (Worker, []))
-        process.sleep(1000.0)
-
-    def just_after_another_process(parent: Pid, pid: Pid) -> None:
-        terminate(parent, pid)
-        terminate(parent, pid)
-
-    it.sim.call(B, lambda: process.spawn(begin, green=True))
-    it.sim.let_pass(1.0)
-    monkeypatch.setattr(dynamic_supervisor, "terminate_child", just_after_another_process)
-    it.sim.call(B, lambda: withdraw(process.whereis("others")))
-    assert it.sim.call(B, lambda: dynamic_supervisor.count_children("others").active) == 0
 
 
 def test_the_log_says_who_waits_for_which_name(caplog: pytest.LogCaptureFixture) -> None:

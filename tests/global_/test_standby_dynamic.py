@@ -14,7 +14,7 @@ from otpy import (
     gen_server,
     process,
 )
-from otpy.behaviours._withdrawal import withdraw
+from otpy.behaviours._claims import leave
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.supervisor import ChildInfo
 
@@ -107,9 +107,9 @@ def test_a_lost_name_is_no_restart_that_counts(seed: int) -> None:
     assert it.row(A).pid != leads
 
 
-def test_a_program_that_will_stop_withdraws_its_standbys() -> None:
+def test_a_standby_of_a_leaving_supervisor_does_not_take_over() -> None:
     it = World(1)
-    for name in (A, B):
-        it.sim.call(name, lambda: withdraw(process.whereis("sup")))  # type: ignore[arg-type]
-    assert it.sim.call(A, dynamic_supervisor.count_children, "sup").active == 1
-    assert it.sim.call(B, dynamic_supervisor.count_children, "sup").active == 0
+    leave(it.sim.nodes[B], it.sim.call(B, process.whereis, "sup"))
+    it.sim.kill(A)
+    it.sim.let_pass(5.0)
+    assert it.leader(B) is None

@@ -14,8 +14,8 @@ PRELOAD = (*NODE, "otpy.tools.run.command", "otpy.tools.run.guardian")
 MODULE = '''
 from otpy import application
 import multiprocessing, os, re, signal, subprocess, sys, threading, time
-from otpy import (Application, GenServer, Global, NoReply, Ok, Reply, Supervisor, gen_server,
-                  node, process, self_pid, supervisor)
+from otpy import (Application, GenServer, Global, Leader, NoReply, Ok, Reply, Supervisor,
+                  gen_server, node, process, self_pid, supervisor)
 
 def tell(*words):
     os.write(1, (" ".join(map(str, words)) + "\\n").encode())
@@ -106,6 +106,20 @@ class Voted(Worker):
     @classmethod
     def start_link(cls, arg):
         return gen_server.start_link(cls, arg, name=Global("voted", quorum=1))
+
+class Chief(Leader, election=Global("chief")):
+    def elected(self, state, lease):
+        tell("begins chief")
+
+class Flusher(Plain, shutdown=20):
+    """Holds up the stop of its tree until a file appears."""
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        return Ok(arg)
+    def terminate(self, reason, arg):
+        tell("flushes")
+        while not os.path.exists("flushed"):
+            time.sleep(0.01)
 
 class Unstoppable(Worker):
     def terminate(self, reason, arg):
@@ -201,6 +215,9 @@ def zombies():
 children = [supervisor.child_spec((Worker, which), id=which) for which in ("first", "second")]
 one = [(Worker, "one")]
 singleton = [(Singleton, "it")]
+chief = [Chief]
+elected = [supervisor.child_spec((Plain, "elected"), election=Global("elected"))]
+flushing = [*one, *chief, *elected, Flusher]
 unstoppable = [(Unstoppable, "it")]
 busy = [(Busy, "it")]
 broken = [(Worker, "first"), (Broken, "it")]

@@ -253,7 +253,7 @@ def test_run_08_a_log_handler_that_hangs_does_not_keep_it_from_stopping(run, tmp
     assert "ends first" in program.text
 
 
-@pytest.mark.parametrize("name", ["one", "App"])
+@pytest.mark.parametrize("name", ["one", "App", "chief", "elected"])
 def test_run_09_and_16_a_draining_program_answers_and_takes_no_leadership(run, name):
     port = free_port()
     leader = run(f"shop:{name}", "--name", "a@127.0.0.1")
@@ -268,6 +268,22 @@ def test_run_09_and_16_a_draining_program_answers_and_takes_no_leadership(run, n
     assert leader.end(signal.SIGTERM) == 0
     assert waiting.end() == 0
     assert "begins" not in waiting.text
+
+
+def test_a_program_takes_no_leadership_while_a_slow_child_stops(run, tmp_path):
+    leader = run("shop:flushing", "--name", "a@127.0.0.1")
+    leader.until("begins elected")
+    stopping = run("shop:flushing", "--name", "b@127.0.0.1", "--shutdown", "30")
+    stopping.until(UP)
+    stopping.tell(signal.SIGTERM)
+    stopping.until("flushes")
+    leader.tell(signal.SIGKILL)
+    stopping.until("does not take over the name")
+    successor = run("shop:flushing", "--name", "c@127.0.0.1")
+    successor.until("begins one", "begins chief", "begins elected")
+    (tmp_path / "flushed").touch()
+    assert stopping.end() == 0
+    assert "begins" not in stopping.text
 
 
 def test_run_10_the_last_line_says_which_child_ended_the_tree(run):

@@ -18,7 +18,6 @@ from otpy import application, process, supervisor
 from otpy._system.forks import require_fork
 from otpy._system.signals import QUIT, USER_1
 from otpy.behaviours._stop_limits import awaited, shown_process
-from otpy.behaviours._withdrawal import withdraw
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
@@ -380,8 +379,6 @@ class Program:
         """Answer requests for a while, without taking leaderships."""
         node.readiness.enter("draining", "signal")
         until = time.monotonic() + self.options.drain
-        with node.attached():
-            withdraw()
         self._note("draining for %g s", self.options.drain)
         while (left := until - time.monotonic()) > 0:
             try:

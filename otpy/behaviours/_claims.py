@@ -1,0 +1,138 @@
+"""The claims of a node's processes to cluster-wide names and elections.
+
+A tree that drains or stops is *leaving*. It takes over no leadership, because the work would soon
+be cut short. Standbys, electors and cron all ask ``is_leaving``. Two kinds of process may still
+lead in such a tree, unless they find that another process does:
+
+- the restart of a leader, because the tree had that leadership already;
+- one that the program has asked for since, as with ``start_child``, because a request waits for it.
+"""
+
+from collections.abc import Hashable
+from typing import Any
+
+from otpy.behaviours._holders import above
+from otpy.runtime._mistakes import warn_once
+from otpy.runtime.node import Node
+from otpy.runtime.process_state import Process
+from otpy.runtime.reports import stands_for_another
+from otpy.terms.pid import Pid
+
+MIN_KEPT_CLAIMS = 1_000  # entries below which those of dead processes are kept
+
+
+def leave(node: Node, top_supervisor: Pid) -> None:
+    """Mark one tree as leaving, although its stop has not begun."""
+    claims = node.own(Claims)
+    claims.leaving = {top_supervisor, *(pid for pid in claims.leaving if pid in node.procs)}
+
+
+def is_leaving(proc: Process) -> bool:
+    """Return whether a process belongs to a node or a tree that drains or stops."""
+    node = proc.node
+    if node.readiness.phase in ("draining", "stopping"):
+        return True
+    return any(_is_to_stop(one) for one in (proc, *above(proc)))
+
+
+def _is_to_stop(proc: Process) -> bool:
+    node = proc.node
+    if proc.spared or node.deadline.applies_to(proc.pid) or proc.pid in node.own(Claims).leaving:
+        return True
+    module: object = getattr(proc.server, "module", None)
+    return stands_for_another(type(module)) and getattr(module, "is_stopping", False)
+
+
+def _is_requested(proc: Process) -> bool:
+    """Return whether a process starts at a request, and not as a part of its tree's (re)start."""
+    loop: Any = proc.server
+    if loop.as_child is None:
+        return True
+    for supervisor in above(proc):
+        child = supervisor.starting_child
+        has_started = getattr(supervisor.server, "starter", None) is None
+        if child is not None and child.starts == 0 and has_started:
+            return True
+    return False
+
+
+class Claim:
+    """The claim of one process, which makes it when it starts.
+
+    ``key`` is equal for all claims to one name or election, and ``subject`` names that in the log.
+    ``code`` names the class that the process runs.
+    """
+
+    __slots__ = ("code", "is_exempt", "key", "node", "pid")
+
+    def __init__(self, proc: Process, key: Hashable, subject: str, code: str) -> None:
+        self.node = proc.node
+        self.pid = proc.pid
+        self.key = key
+        self.code = code
+        claims = self.node.own(Claims)
+        succeeds_leader = claims.take_place_of_leader(self)
+        self.is_exempt = is_leaving(proc) and (succeeds_leader or _is_requested(proc))
+        claims.add(self, subject)
+
+    @property
+    def is_alive(self) -> bool:
+        """True until the end of its process is announced."""
+        return self.pid in self.node.procs
+
+    def may_lead(self) -> bool:
+        """Return whether the process may begin to lead now. Any thread may call this."""
+        proc = self.node.procs.get(self.pid)
+        return self.is_exempt or proc is None or not is_leaving(proc)
+
+    def leads(self) -> None:
+        """Note that the process has got the name, or has been elected."""
+        self.node.own(Claims).leaders[self.key] = self
+
+    def follows(self) -> None:
+        """Note that another process leads, or that the term of this one is over."""
+        self.is_exempt = False
+        leaders = self.node.own(Claims).leaders
+        if leaders.get(self.key) is self:
+            leaders.pop(self.key, None)
+
+
+class Claims:
+    """The claims of one node. Any thread may use it, so loops run over copies of its dicts."""
+
+    def __init__(self) -> None:
+        self.leaving: set[Pid] = set()  # the top supervisors that ``leave`` has marked
+        self.oldest: dict[Hashable, Claim] = {}
+        self.leaders: dict[Hashable, Claim] = {}  # also dead ones, until they restart
+        self._prune_at = MIN_KEPT_CLAIMS
+
+    def take_place_of_leader(self, claim: Claim) -> bool:
+        """Return whether a new claim follows that of a process which has ended as the leader."""
+        leader = self.leaders.get(claim.key)
+        if leader is None or leader.is_alive:
+            return False
+        self.leaders.pop(claim.key, None)
+        return True
+
+    def add(self, claim: Claim, subject: str) -> None:
+        """Enter a new claim, and warn if another class has the same one."""
+        if len(self.oldest) >= self._prune_at:
+            self._prune()
+        rival = self.oldest.setdefault(claim.key, claim)
+        if not rival.is_alive:
+            self.oldest[claim.key] = claim
+        elif rival.code != claim.code:
+            first, second = sorted((rival.code, claim.code))
+            warn_once(
+                claim.node,
+                f"{first} and {second} have the same {subject}, so only one of them runs in the "
+                "cluster, and the other waits for as long as it does. If both should run, give "
+                "each its own name",
+            )
+
+    def _prune(self) -> None:
+        for claims in (self.oldest, self.leaders):
+            for key, claim in claims.copy().items():
+                if not claim.is_alive:
+                    claims.pop(key, None)
+        self._prune_at = max(MIN_KEPT_CLAIMS, 2 * len(self.oldest))
