@@ -43,11 +43,11 @@ from otpy.runtime._current import check_may_wait, current, ends_caller
 from otpy.runtime.arguments import checked_ref
 from otpy.runtime.node import Node
 from otpy.runtime.waiting import scan
-from otpy.terms.errors import BadArgument, CallExit, NotRegistered
+from otpy.terms.errors import BadArgument, CallExit, NotRegistered, with_request
 from otpy.terms.messages import GroupJoin, GroupLeave
 from otpy.terms.names import class_wire_name, local_key
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import NOPROC
+from otpy.terms.reasons import NOPROC, is_word
 from otpy.terms.texts import shown
 
 ScopeName = str | type
@@ -105,7 +105,7 @@ def join(
     check_may_wait("pg.join")
     name = _name(scope)
     request: Any = Join(checked_key(group), _checked_members("join", pids))
-    gen_server.call(name, request, timeout=None)
+    _ask("join", group, name, request)
 
 
 def leave(
@@ -119,7 +119,7 @@ def leave(
     check_may_wait("pg.leave")
     name = _name(scope)
     request: Any = Leave(checked_key(group), _checked_members("leave", pids))
-    left: bool = gen_server.call(name, request, timeout=None)
+    left: bool = _ask("leave", group, name, request)
     return left
 
 
@@ -239,17 +239,38 @@ def _running(what: str, scope: ScopeName) -> Scope:
     node, name = current().node, _name(scope)
     found = node.own(Scopes).find(node, name)
     if found is None:
-        raise CallExit(NOPROC, ("pg", what, (name,)))
+        raise _with_hint(CallExit(NOPROC, ("pg", what, (name,))), name)
     return found
+
+
+def _ask(what: str, group: Any, scope: str, request: Any) -> Any:
+    try:
+        return gen_server.call(scope, request, timeout=None)
+    except CallExit as error:
+        if not is_word(error.reason, NOPROC):
+            raise
+        raise _with_hint(with_request(error, ("pg", what, (group,))), scope) from None
+
+
+def _with_hint(error: CallExit, scope: str) -> CallExit:
+    error._hint = f": {_missing(scope)}"
+    return error
+
+
+def _missing(scope: str) -> str:
+    """Say that a scope does not run, and how to start it."""
+    argument = "" if scope == DEFAULT else shown(scope)
+    return (
+        f"the scope {shown(scope)} does not run on {current().node.name}; put "
+        f"pg.child_spec({argument}) before its members among a supervisor's children"
+    )
 
 
 def _reading(scope: ScopeName) -> tuple[Node, Scope]:
     node, name = current().node, _name(scope)
     found = node.own(Scopes).find(node, name) or starting(node, name)
     if found is None:
-        raise NotRegistered(
-            f"the scope {shown(name)} does not run on {node.name}: pg.start_link first"
-        )
+        raise NotRegistered(_missing(name))
     return node, found
 
 
