@@ -4,6 +4,9 @@
 any other logger. The record is made on the thread that logs. Handlers and filters run there, too,
 unless many processes share that thread: then the thread ``otpy-log`` calls them, in the caller's
 context. That thread belongs to the program, as the handlers do, and to no node.
+
+``dictConfig`` and ``fileConfig`` disable every logger that they do not name, which would hide all
+crashes. otpy's loggers then only become *quiet*: they still log warnings and errors.
 """
 
 import atexit
@@ -11,6 +14,7 @@ import logging
 import sys
 import threading
 from collections.abc import Callable, Mapping
+from functools import cache
 from typing import Any
 
 from otpy._system.forks import register_at_fork
@@ -28,6 +32,7 @@ PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of argument
 STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
+IS_QUIET = "otpy_is_quiet"  # an attribute of a logger: True if it takes only warnings and errors
 LOG_THREAD = HandlerThread("otpy-log")
 
 
@@ -75,20 +80,46 @@ class Shown:
         return self._str
 
 
+@cache
+def _outliving_configs(base: type[logging.Logger]) -> type[logging.Logger]:
+    """Return a class of loggers that ``logging.config`` does not disable, but makes quiet.
+
+    Nothing else tells that module's assignment to ``disabled`` from one that the user has made.
+    """
+
+    def set_attribute(self: logging.Logger, name: str, value: Any) -> None:
+        if name == "disabled":
+            is_config = sys._getframe(1).f_globals.get("__name__") == "logging.config"
+            vars(self)[IS_QUIET] = bool(is_config and value)
+            value = self.disabled if is_config and value else value
+        base.__setattr__(self, name, value)
+
+    return type(base.__name__, (base,), {"__setattr__": set_attribute, IS_QUIET: False})
+
+
+def is_enabled(logger: logging.Logger, level: int) -> bool:
+    """Return whether any logger takes records of that level."""
+    return logger.isEnabledFor(level) and (
+        level >= logging.WARNING or not getattr(logger, IS_QUIET, False)
+    )
+
+
 class Logger:
     """A logger of otpy; its methods are those of ``logging.Logger``."""
 
     __slots__ = ("_logger",)
 
     def __init__(self, name: str) -> None:
-        self._logger = logging.getLogger(name)
+        self._logger = logger = logging.getLogger(name)
+        if not hasattr(logger, IS_QUIET):
+            logger.__class__ = _outliving_configs(type(logger))
 
     def isEnabledFor(self, level: int) -> bool:
         """Return whether records of that level are logged, or have a reader."""
         logger = self._logger
         try:
             HOOKS.restore()
-            return logger.isEnabledFor(level) or HOOKS.reader_of(logger.name, level) is not None
+            return is_enabled(logger, level) or HOOKS.reader_of(logger.name, level) is not None
         except Exception:  # noqa: BLE001 - the class of loggers may be user-defined
             return False
 
