@@ -20,18 +20,19 @@ from otpy import gen_server, process
 from otpy.behaviours._callback_module import SupervisorClass, name_of
 from otpy.behaviours._children import (
     LOG,
+    TRIED_AGAIN,
     ChildCount,
     ChildInfo,
     accepted,
     ask,
     become_supervisor,
     child_info,
-    ended_badly,
     failure_reason,
     note_end,
     note_failed_restart,
     note_surrender,
     report,
+    report_end,
     start,
     start_or_stand_by,
     start_result,
@@ -195,9 +196,8 @@ class Driver(InternalServer[Dynamic]):
                 if child is None:
                     return None
                 note_end(child, reason)
-                if ended_badly(child, reason):
-                    self._report(child, "child_terminated", reason, "terminated")
                 steps = state.exited(pid, reason, monotonic_time(), draw_for(child))
+                report_end(child, pid, reason, steps, self.extra)
                 return self._perform(steps, state, child, pid)
             case (str("$retry"), Pid() as pid):
                 child = state.children.get(pid)
@@ -225,7 +225,8 @@ class Driver(InternalServer[Dynamic]):
                         continue
                     note_failed_restart(child, value)
                     state.failed(child)
-                    self._report(child, "start_error", failure_reason(value), "failed to start")
+                    why = failure_reason(value)
+                    report(child, "start_error", why, "failed to start", self.extra, TRIED_AGAIN)
                     process.send(process.self_pid(), ("$retry", child.pid))
                 case Pause(child):
                     begin_pause(step, child.pid)

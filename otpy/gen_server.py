@@ -20,6 +20,7 @@ from otpy.behaviours._calls import (
     give_up,
     interrupted,
     resolve,
+    time_out,
     timed_out,
     unsent,
 )
@@ -448,9 +449,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
             interrupted(me, pid, tag)
             raise
         if me.reply is None and deadline is not None and node.clock.now() >= deadline:
-            give_up(me, pid, tag)
-            if me.reply is None:
-                raise timed_out(me, pid, server, request, timeout)
+            deadline = time_out(me, pid, tag, server, request, timeout)
     ok, value = me.reply
     me.reply = None
     if ok and type(value) is not Failure:
@@ -474,11 +473,11 @@ def _traced_call(
         deadline = deadline_of(me, timeout) if me.node.delivery.is_limited(pid) else None
         tag = me.ask(pid, "call", request, sending.to(pid), wait, deadline)
         left = timeout if deadline is None else deadline - me.node.clock.now()
-        ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
+        ok, value = await_reply(me, left, lambda: give_up(me, pid, tag), me.node.is_here(pid))
         if ok and type(value) is not Failure:
             return value
         if value is TIMED_OUT:
-            raise timed_out(me, pid, server, request, timeout)
+            raise timed_out(me, pid, tag, server, request, timeout)
         raise call_exit(value, server, request, timeout)
 
 

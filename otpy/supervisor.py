@@ -36,11 +36,17 @@ from typing import TYPE_CHECKING, Any, TypedDict, TypeVar, get_args
 from msgspec.structs import replace
 
 from otpy import gen_server, process
-from otpy.behaviours._callback_module import CodeChangeRefused, SupervisorClass, name_of
+from otpy.behaviours._callback_module import (
+    CodeChangeRefused,
+    SupervisorClass,
+    instance_of,
+    name_of,
+)
 from otpy.behaviours._children import (
     LOG,
     LOST_TERM_PAUSE,
     MANY_CHILDREN,
+    TRIED_AGAIN,
     ChildCount,
     ChildInfo,
     StartCrash,
@@ -54,6 +60,7 @@ from otpy.behaviours._children import (
     note_surrender,
     progress,
     report,
+    report_end,
     start_or_stand_by,
     start_result,
     stop_children,
@@ -196,7 +203,7 @@ def _timed_init(module: type[Any], given: Any) -> Any:
     me.node.stalls.expect(driver._otpy_stall_limit)
     driver._otpy_runs_user_code = True
     try:
-        return module().init(given)
+        return instance_of(module).init(given)
     finally:
         driver._otpy_runs_user_code, me.timing = False, None
 
@@ -313,8 +320,10 @@ class Driver(InternalServer[Restarts]):
             if ok:
                 _began(child, value[0], state)
                 continue
-            report(child, "start_error", value, "failed to start")
-            if child.backoff is None or not child.backoff.at_start or spec.restart == "temporary":
+            may_retry = child.backoff and child.backoff.at_start and spec.restart != "temporary"
+            then = TRIED_AGAIN if may_retry else "the supervisor does not start"
+            report(child, "start_error", value, "failed to start", then=then)
+            if not may_retry:
                 self.terminate(SHUTDOWN, state)
                 return Stop((SHUTDOWN, ("failed_to_start_child", spec.id, value)))
             note_failed_restart(child, value)
@@ -333,9 +342,8 @@ class Driver(InternalServer[Restarts]):
                 if child is None:
                     return None
                 note_end(child, reason)
-                if ended_badly(child, reason):
-                    report(child, "child_terminated", reason, "terminated")
                 steps = state.exited(pid, reason, monotonic_time(), draw_for(child))
+                report_end(child, pid, reason, steps)
                 return self._perform(steps, state, child, pid)
             case (str("$retry"), child_id):
                 child = safe_get(state.children, child_id)
@@ -362,7 +370,7 @@ class Driver(InternalServer[Restarts]):
                     if ok:
                         _began(child, value[0], state)
                         continue
-                    report(child, "start_error", value, "failed to start")
+                    report(child, "start_error", value, "failed to start", then=TRIED_AGAIN)
                     rest = [
                         later.child
                         for later in steps[number + 1 :]

@@ -198,7 +198,7 @@ def test_the_reports_of_a_crash_show_no_secret(logged):
     top = supervisor.start_link([(Worker, SETTINGS)], strategy="one_for_one")
     (child,) = supervisor.which_children(top)
     gen_server.cast(child.pid, ("connect", URL))
-    eventually(lambda: "Start Call" in logged()[0].partition("ConnectionError")[2])
+    eventually(lambda: "restarts now" in logged()[0].partition("ConnectionError")[2])
     supervisor.stop(top)
     assert_hidden(*logged())
 

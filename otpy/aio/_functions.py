@@ -111,15 +111,12 @@ async def call(
         while me.reply is None:
             await me.wait(REPLY, deadline)
             if me.reply is None and deadline is not None and here.clock.now() >= deadline:
-                _calls.give_up(me, dest, tag)
-                break
+                deadline = _calls.time_out(me, dest, tag, server, request, timeout)
     except asyncio.CancelledError:
         _calls.interrupted(me, dest, tag)
         raise
-    reply, me.reply = me.reply, None
-    if reply is None:
-        raise _calls.timed_out(me, dest, server, request, timeout)
-    ok, value = reply
+    ok, value = me.reply
+    me.reply = None
     if ok and type(value) is not Failure:
         return value
     raise call_exit(value, server, request, timeout)

@@ -5,7 +5,7 @@ A subclass owns its namespace. So whatever otpy keeps in these classes for itsel
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, ClassVar, Literal, Unpack, get_args
+from typing import Any, ClassVar, Literal, TypeVar, Unpack, get_args
 
 from otpy.behaviours._coroutines import wraps_coroutine_function
 from otpy.behaviours._methods import Methods, methods_of
@@ -21,6 +21,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 from otpy.terms.values import UNSET, Seconds, all_in_seconds, in_seconds, is_seconds
 
+T = TypeVar("T")
 CHILD_OPTIONS = ("restart", "shutdown", "backoff", "significant", "id")
 OPTIONS = ("name", "hide_state", "max_queue", "overflow", "green", *CHILD_OPTIONS)
 Interrupt = Literal["once", "never"]
@@ -72,7 +73,7 @@ def successor(
             "way round"
         )
         raise CodeChangeRefused(("bad_module", why))
-    new = module()
+    new = instance_of(module)
     vars(new).update(vars(old))
     return new
 
@@ -117,6 +118,19 @@ def checked_stall_limit(cls: type, limit: Any) -> float:
             "timedelta"
         )
     return seconds
+
+
+def instance_of(cls: type[T]) -> T:
+    """Return the object on which a process calls its callbacks."""
+    try:
+        return cls()
+    except TypeError as error:
+        if error.__traceback__ is not None and error.__traceback__.tb_next is not None:
+            raise  # ``__init__`` has run, so it was no missing argument
+        raise TypeError(
+            f"{error}; otpy calls {cls.__name__}() without arguments, and passes the argument of "
+            "the start to init, so take it there: def init(self, arg)"
+        ) from None
 
 
 def name_of(cls: Any, arg: Any, given: Any = None) -> Any:

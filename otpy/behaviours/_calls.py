@@ -4,9 +4,11 @@ from typing import Any, cast
 
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._handover import note_timeout
+from otpy.behaviours._slow_calls import timeout_hint
 from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
+from otpy.runtime._debugger import postponed
 from otpy.runtime._mistakes import name_hint
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.names import where
@@ -20,11 +22,28 @@ from otpy.terms.signals import CancelCallSignal
 
 
 def timed_out(
-    me: Process, dest: Pid | At, server: Any, request: Any, timeout: float | None
+    me: Process, dest: Pid | At, tag: int, server: Any, request: Any, timeout: float | None
 ) -> CallTimeout:
     """Emit ``call_timed_out``; return the error for the caller."""
     note_timeout(me, dest, server, request, timeout)
-    return CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
+    error = CallTimeout("timeout", ("gen_server", "call", (server, request, timeout)))
+    error._hint = timeout_hint(me, dest, tag)
+    return error
+
+
+def time_out(
+    me: Process, dest: Pid | At, tag: int, server: Any, request: Any, timeout: float | None
+) -> float | None:
+    """End a call whose time is over with ``CallTimeout``, unless its reply arrives just now.
+
+    While a debugger has paused the program, return a later deadline for a local call instead.
+    """
+    if me.node.is_here(dest) and (later := postponed(me, timeout)) is not None:
+        return later
+    give_up(me, dest, tag)
+    if me.reply is None:
+        raise timed_out(me, dest, tag, server, request, timeout)
+    return None
 
 
 def interrupted(me: Process, dest: Pid | At, tag: int) -> None:

@@ -6,13 +6,26 @@ from collections.abc import Iterable, Iterator
 from math import inf
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._machines.supervision import Child, Dynamic, Restarts, is_demotion
+from otpy.behaviours._machines.supervision import (
+    Child,
+    Dynamic,
+    Pause,
+    Restarts,
+    Shutdown,
+    StartChild,
+    Step,
+    StopChild,
+    Wait,
+    is_demotion,
+)
 from otpy.behaviours._standby import MUST_START
 from otpy.behaviours._start import await_end
 from otpy.behaviours._stop_limits import StopLimits, report_awaited
-from otpy.behaviours._ticker import UnfinishedTicks
+from otpy.behaviours._ticker import HEALTHY_TICKS, UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
 from otpy.process import Dest
@@ -26,6 +39,7 @@ from otpy.runtime.reports import (
     arguments,
     class_of,
     function_name,
+    headline,
     name_of,
     reason_of,
     shown_reason,
@@ -54,7 +68,7 @@ from otpy.terms.reasons import (
     start_failure,
 )
 from otpy.terms.secrets import HIDDEN_STATE
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, unwound
 from otpy.terms.values import is_tuple
 
 # Reports of a supervisor about its children, worded as in Elixir (logger ``otpy.supervisor``).
@@ -67,24 +81,63 @@ CHILDREN_AT_ONCE = 100  # children that are handled before other processes may r
 LOST_TERM_PAUSE = 0.1  # seconds for which a slow child delays the next one after a lost term
 AWAITED_CANDIDATE = "$awaited_candidate"  # a supervisor's dictionary key; see ``election.once``
 STOPPED_MEANWHILE = "supervisor_stopped"  # the reason if a supervisor is stopped during a start
+TRIED_AGAIN = "is tried again"
 BACKOFF_HINT = "Give the child backoff=True to restart it after growing pauses instead"
 
 
-def report(child: Child, label: str, reason: Any, what: str, extra: tuple[Any, ...] = ()) -> None:
+def report(
+    child: Child, label: str, reason: Any, what: str, extra: tuple[Any, ...] = (), then: str = ""
+) -> None:
     """Log an error: a failed start, the end of a child, a bad shutdown, or too many restarts.
 
-    ``extra`` are the arguments that the supervisor puts before the child's own.
+    ``extra`` are the arguments that the supervisor puts before the child's own. A crash has its own
+    report with the traceback, so this adds only one line, which says what happens ``then``.
     """
     if not LOG.isEnabledFor(logging.ERROR) or is_word(reason, STOPPED_MEANWHILE):
         return
     failed = start_failure(reason) if label == "start_error" else None
     facts, trace = {"label": label, "reason": reason}, ""
+    if _is_crash(reason, label):
+        outcome = f"{what}, and {then}" if then else what
+        _log(logging.ERROR, child, facts, f"{outcome}: {headline(reason_text(reason))}", extra)
+        return
     if is_tuple(reason) and len(reason) == 2 and is_word(reason[0], "EXIT"):
         reason = reason[1]  # the start function raised, which nobody else has reported
         trace = reason.traceback_text if type(reason) is Crash else ""
     why = failed or (shown(reason) if type(reason) is str else shown_reason(reason))
     hint = [BACKOFF_HINT] if label == "shutdown" and child.backoff is None else []
     _log(logging.ERROR, child, facts, what, extra, f"** (exit) {why}", *hint, trace=trace)
+
+
+def _is_crash(reason: Any, label: str) -> bool:
+    """Return whether a reason is that of an exception, or of a callback's bad result."""
+    cause, calls = unwound(reason)
+    is_bad_result = is_tuple(cause) and len(cause) == 2 and is_word(cause[0], "bad_return_value")
+    return bool(calls) or type(cause) is Crash or (is_bad_result and label != "start_error")
+
+
+def report_end(
+    child: Child, pid: Pid, reason: Any, steps: Iterable[Step], extra: tuple[Any, ...] = ()
+) -> None:
+    """Log the end of a child's process, if that is an error, and what its supervisor does next."""
+    if ended_badly(child, reason) and LOG.isEnabledFor(logging.ERROR):
+        as_it_ran = replace(child, pid=pid, restarting=False)
+        then = _next_step(child, list(steps))
+        report(as_it_ran, "child_terminated", reason, "terminated", extra, then)
+
+
+def _next_step(child: Child, steps: list[Step]) -> str:
+    others = " with its siblings" if any(isinstance(one, StopChild) for one in steps) else ""
+    for step in steps:
+        if isinstance(step, Shutdown):
+            return "the supervisor shuts down"
+        if isinstance(step, Pause) and step.child is child:
+            return f"restarts{others} in {max(0.0, step.until - process.monotonic_time()):.1f} s"
+        if isinstance(step, Wait) and step.child is child:
+            return "restarts when the pause of a sibling is over"
+        if isinstance(step, StartChild) and step.child is child:
+            return f"restarts{others} now"
+    return "is not restarted"
 
 
 def progress(child: Child) -> None:
@@ -111,10 +164,12 @@ def _log(
         given = HIDDEN_STATE if hides_arguments((spec.start, extra)) else arguments((*extra, *args))
         start = f"{function_name(function)}({given})"
         pid: Any = ("restarting", child.pid) if child.pid and child.restarting else child.pid
-        lines = [f"Child {shown(child.id)} of Supervisor {_shown_name(me)} {what}", *more]
-        if pid is not None:
-            lines.append(f"Pid: {pid!r}")
-        lines.append(f"Start Call: {start}")
+        name = function_name(child.id) if isinstance(child.id, type) else shown(child.id)
+        lines = [f"Child {name} of Supervisor {_shown_name(me)} {what}", *more]
+        if more or level < logging.ERROR or LOG.isEnabledFor(logging.DEBUG):
+            if pid is not None:
+                lines.append(f"Pid: {pid!r}")
+            lines.append(f"Start Call: {start}")
         shutdown = (
             "infinity" if spec.shutdown_timeout is None else spec.shutdown or spec.shutdown_timeout
         )
@@ -208,10 +263,11 @@ def note_end(child: Child, reason: Any) -> None:
     node = me.node
     if child.spec.backoff is True and child.pid is not None:
         tick = node.own(UnfinishedTicks).ticks.pop(child.pid, None)
-        child.tick_backoff = (
-            tick.backoff if tick and tick.is_first and child.ended_in_tick else None
-        )
+        fails_again = tick is not None and not tick.returned and child.ended_in_tick
+        child.tick_backoff = tick.backoff if tick and fails_again else None
         child.ended_in_tick = tick is not None
+        if tick is not None and tick.returned >= HEALTHY_TICKS:
+            child.failures = child.crashes = 0
     graceful = is_shutdown(reason)
     if graceful:
         child.crashes = 0

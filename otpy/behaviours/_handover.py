@@ -11,6 +11,7 @@ from typing import Any
 from otpy.behaviours._departure import Departures
 from otpy.behaviours._methods import request_name
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._debugger import seconds_left
 from otpy.runtime._mistakes import name_hint
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.delivery import answer
@@ -78,7 +79,8 @@ def call_waiting(
     check_timeout(timeout)
     me = current()
     now = me.node.clock.now
-    deadline = INFINITE if timeout is None else (now() if began is None else began) + timeout
+    began = now() if began is None else began
+    limit = INFINITE if timeout is None else timeout
     pause = PAUSES.first
     while True:
         try:
@@ -88,7 +90,7 @@ def call_waiting(
             connected = _is_connected(me, dest)
             if has_successors and not connected:
                 raise NotHandled(("nodedown", dest.node))
-            left = None if timeout is None else max(0.0, deadline - now())
+            left = None if timeout is None else seconds_left(me.node, began, timeout)
             # A pid gets only one attempt, so make a plain call, which waits for the connection.
             return call_once(me, attempt, dest, request, left, proof if connected else 0)
         except NotHandled as error:
@@ -97,9 +99,9 @@ def call_waiting(
             why = error.reason
         except MaybeHandled as error:
             raise with_request(error, called) from error.__cause__
-        sleep_until(me, now, min(deadline, now() + pause))
+        sleep_until(me, now, now() + min(pause, seconds_left(me.node, began, limit)))
         pause = PAUSES.after(pause)
-        if now() >= deadline:
+        if not seconds_left(me.node, began, limit):
             raise _timed_out(me, called, timeout, why)
 
 

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._stalls import STALL_TIME, Allowance
 from otpy.runtime.process_state import Process
+from otpy.runtime.reports import stands_for_another
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
-from otpy.terms.values import INFINITE
+from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
@@ -48,8 +49,17 @@ def allowance_of(loop: "BehaviourLoop", usual: float | None) -> Allowance:
     if limit is not None:
         report_after = min(limit, max(usual or STALL_TIME, limit / 2))
         return Allowance(subject, report_after, limit, loop.end_stalled)
-    is_watched = any(map(_is_holder, (loop.proc, *parents)))
-    return Allowance(subject, usual or (STALL_TIME if is_watched else INFINITE))
+    if usual or any(map(_is_holder, (loop.proc, *parents))):
+        return Allowance(subject, usual or STALL_TIME)
+    if loop.starter is not None and _has_own_init(module):
+        return Allowance(subject, STALL_TIME, is_problem=False)
+    return Allowance(subject)
+
+
+def _has_own_init(module: Any) -> bool:
+    """Return False for a subclass that has inherited the ``init`` of a server such as ``Cron``."""
+    owner = next((base for base in type_of(module).__mro__ if "init" in vars(base)), None)
+    return module._otpy_runs_user_code or not stands_for_another(owner)
 
 
 def _is_holder(proc: Process) -> bool:

@@ -13,6 +13,7 @@ Rules:
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
+from traceback import clear_frames, walk_tb
 from types import CoroutineType
 from typing import Any, ClassVar, NoReturn
 
@@ -25,10 +26,13 @@ from otpy.behaviours._lost_lease import LostLease
 from otpy.behaviours._machines.supervision import Child, is_demotion
 from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._sys_protocol import Debug
+from otpy.behaviours.results import NoReply, Reply, Stop
 from otpy.runtime._current import is_cancelled
 from otpy.runtime._stalls import Allowance
 from otpy.runtime._term import has_lost_lease
 from otpy.runtime.delivery import answer
+from otpy.runtime.frames import is_frame_of_loop
+from otpy.runtime.interrupt import callback_of
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import hold, put_back
 from otpy.runtime.process_state import (
@@ -48,6 +52,7 @@ from otpy.runtime.reports import (
     Reporting,
     called,
     details,
+    exception_line,
     facts,
     note_crash,
     reason_of,
@@ -61,7 +66,7 @@ from otpy.terms.errors import CallExit, ProcessExit
 from otpy.terms.messages import Exit, TypedEvent
 from otpy.terms.names import Global
 from otpy.terms.pid import Pid
-from otpy.terms.plain import name_text
+from otpy.terms.plain import class_name, name_text
 from otpy.terms.reasons import (
     KILLED,
     NOPROC,
@@ -122,8 +127,6 @@ def report_termination(
 
 def _clear_locals(error: BaseException | None) -> None:
     """Remove the variables from the frames of a traceback, where error trackers would read them."""
-    from traceback import clear_frames
-
     if error is not None and error.__traceback__ is not None:
         error.__traceback__ = error.__traceback__.tb_next  # the loop's own frame still runs
     left, seen = [error], set[int]()
@@ -141,9 +144,7 @@ def _log_termination(
     proc = loop.proc
     why, last = status["reason"], status["message"]
     client = _client(item)
-    lines = [f"{loop.title} {called(proc)} terminating", f"** {shown_reason(why)}"]
-    if is_tuple(why) and len(why) == 2 and is_word(why[0], "bad_return_value"):
-        lines.append(expected(loop, item, why[1]))
+    lines = _first_lines(loop, why, error, item)
     if item is not None:
         by = f" (from {client!r})" if client is not None else ""
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
@@ -171,6 +172,31 @@ def _log_termination(
         lines += details(report)
     info = (type(error), error, error.__traceback__) if error is not None else None
     log.error("\n".join(lines), exc_info=info, extra=with_report(report))
+
+
+def _first_lines(
+    loop: "BehaviourLoop", why: Any, error: BaseException | None, item: Any
+) -> list[str]:
+    """Say which code has failed, and how. Log viewers group records by their first line."""
+    title = f"{loop.title} {called(loop.proc)} terminating"
+    cls = loop.module._otpy_callback_class()
+    code = f"{class_name(cls)}.{_failed_callback(loop, cls, error, item)}"
+    if raised := exception_line(why, error):
+        return [f"{code} raised {raised}; {title}"]  # the traceback follows
+    reason = f"** {shown_reason(why)}"
+    if is_tuple(why) and len(why) == 2 and is_word(why[0], "bad_return_value"):
+        return [f"{code} returned a bad value; {title}", reason, expected(loop, item, why[1])]
+    return [f"{class_name(cls)} has stopped abnormally; {title}", reason]
+
+
+def _failed_callback(
+    loop: "BehaviourLoop", cls: type, error: BaseException | None, item: Any
+) -> str:
+    """Return the name of the callback that has failed, which may be one that runs at the end."""
+    frames = [] if error is None else [frame for frame, _ in walk_tb(error.__traceback__)]
+    own = [frame for frame in reversed(frames) if not is_frame_of_loop(frame)]
+    usual = callback_for(item) or ("init" if loop.starter is not None else "terminate")
+    return callback_of(own, cls, None) or usual
 
 
 def _client(item: Any) -> Pid | None:
@@ -207,10 +233,13 @@ def expected(loop: "BehaviourLoop", item: Any, result: Any) -> str:
     if isinstance(item, Call) and result is None:
         return f"{name} returned None, so no case matches this request or a return is missing"
     if isinstance(item, Call):
-        results = f"Reply, {loop.results} or Stop"
+        results, example = f"Reply, {loop.results} or Stop", "Reply(reply, new_state)"
     else:
-        results = f"{loop.results}, Stop without a reply, or None"
-    return f"{name} may return {results}; a timeout= is seconds of at least 0, or None"
+        results, example = f"{loop.results}, Stop without a reply, or None", "NoReply(new_state)"
+    text = f"{name} may return {results}; a timeout= is seconds of at least 0, or None"
+    if isinstance(result, (NoReply, Reply, Stop)):
+        return text
+    return f"{text}. To change the state, change it in place or return {example}"
 
 
 def _message(item: Any) -> Any:

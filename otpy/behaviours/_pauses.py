@@ -29,10 +29,14 @@ def begin_pause(pause: Pause, key: Any) -> None:
     process.send_after(me.pid, ("$resume", key), pause.until, abs=True)
     seconds = max(0.0, pause.until - node.clock.now())
     name, failures = _name(child), child.failures
-    LOG.info("Child %s starts again in %.1f s", name, seconds)
-    if failures < PROBLEM_FAILURES and not child.is_in_takeover:
-        return
+    LOG.debug("Child %s starts again in %.1f s", name, seconds)
     problem = _problem(child)
+    if failures < PROBLEM_FAILURES and not child.is_in_takeover:
+        if child.has_problem:  # a new run of failures has begun before ``check`` was due
+            problem.clear(f"Child {name} has recovered between its failures")
+            child.has_problem = False
+        return
+    child.has_problem = True
     cause = child.start_failure or (child.ends[-1][1] if child.ends else "unknown")
     outcome = f"and is tried again after growing pauses: {cause}"
     if child.is_in_takeover:

@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from otpy import process
 from otpy.behaviours import isolation
-from otpy.behaviours._callback_module import CallbackModule, name_of
+from otpy.behaviours._callback_module import CallbackModule, instance_of, name_of
 from otpy.behaviours._causes import taken_cause
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import UNSET, Ignore
 from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._debugger import postponed
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.limits import LimitOptions, limit_own
 from otpy.runtime.logger import logger
@@ -52,15 +53,18 @@ L = TypeVar("L", bound=BehaviourLoop)
 
 
 def await_reply(
-    me: Process, timeout: float | None, give_up: Callable[[], None]
+    me: Process, timeout: float | None, give_up: Callable[[], None], is_local: bool = False
 ) -> tuple[bool, Any]:
     """Wait for the answer to the current request and return it.
 
-    If ``timeout`` passes, call ``give_up()`` and return ``(False, TIMED_OUT)``.
+    If ``timeout`` passes, call ``give_up()`` and return ``(False, TIMED_OUT)``. With ``is_local``
+    the timeout waits for a debugger.
     """
     deadline = None if timeout is None else me.node.clock.now() + timeout
     while me.reply is None:
         if deadline is not None and me.node.clock.now() >= deadline:
+            if is_local and (deadline := postponed(me, timeout)) is not None:
+                continue
             with me.owned:
                 me.call_tag = 0
             if me.reply is None:
@@ -103,7 +107,7 @@ def start_and_wait(
             return start_and_wait(me, how, loop, module, arg, name, timeout, limit)
     proc, ref = begin_start(me, how, loop, module, arg, name, limit, timeout)
     try:
-        ok, value = await_reply(me, timeout, lambda: None)
+        ok, value = await_reply(me, timeout, lambda: None, is_local=True)
     except BaseException:  # such as KeyboardInterrupt
         call_off(me, how, proc.pid, ref)
         raise
@@ -177,7 +181,7 @@ def begin_start(
     made: BehaviourLoop
     try:
         if module._otpy_isolation is None or me.node.simulated:
-            arguments = (module(), arg, parent, starter, None if local else name)
+            arguments = (instance_of(module), arg, parent, starter, None if local else name)
             made = (maker and maker(*arguments)) or loop(*arguments)
             kind = "async" if made.is_async else kind
         else:
@@ -331,7 +335,7 @@ def entered_server(
 def entered(me: Process, loop: type[L], module: type[CallbackModule], name: Any) -> L:
     """Check the name and return the loop that ``me`` enters; it has no state yet."""
     _check_name(me, name)
-    made = loop(module(), None, _parent(me), None, name)
+    made = loop(instance_of(module), None, _parent(me), None, name)
     made.proc = me
     me.server = made
     made.begin_work()

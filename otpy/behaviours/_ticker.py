@@ -14,6 +14,9 @@ from otpy.terms.values import INFINITE, in_seconds, is_seconds
 
 PAUSE_SHARE = 0.1  # the first pause before a restart, as a share of the interval
 LONGEST_FIRST_PAUSE = 60.0  # seconds
+# Ticks that must return before the next crash begins a new run of failures. One would prove little,
+# because every restart begins with a tick.
+HEALTHY_TICKS = 3
 STALL_INTERVALS = 10  # intervals after which a tick is a problem
 LONGEST_STALL_TIME = 3600.0  # seconds after which any tick is one
 MIN_KEPT_TICKS = 1_000  # entries below which ``UnfinishedTicks`` is not pruned
@@ -25,7 +28,7 @@ class Tick(NamedTuple):
     """A tick that has begun."""
 
     interval: float
-    is_first: bool  # True if no tick of its process has succeeded
+    returned: int  # the earlier ticks of its process, which have all succeeded
 
     @property
     def backoff(self) -> Backoff | None:
@@ -82,14 +85,14 @@ def warn_of_missing_interval(proc: Process, cls: type) -> None:
 class Ticker(OwnItem):
     """The ticks of one server, or of one term of a leader. It is its own timer's message."""
 
-    __slots__ = ("due", "is_first", "is_running", "proc")
+    __slots__ = ("due", "is_running", "proc", "returned")
     callback = "handle_tick"
 
     def __init__(self, proc: Process) -> None:
         self.proc = proc
         self.due = proc.node.clock.now()
         self.is_running = False  # True during a tick
-        self.is_first = True  # until a tick has succeeded
+        self.returned = 0  # ticks
         proc.put(self)
 
     def __repr__(self) -> str:
@@ -98,12 +101,12 @@ class Ticker(OwnItem):
     def begin(self, interval: float) -> None:
         """Note that a tick begins."""
         self.is_running = True
-        self.proc.node.own(UnfinishedTicks).add(self.proc, Tick(interval, self.is_first))
+        self.proc.node.own(UnfinishedTicks).add(self.proc, Tick(interval, self.returned))
 
     def arm(self, interval: float) -> None:
         """Set the timer to the first tick that lies in the future."""
         node = self.proc.node
-        self.is_first = self.is_first and not self.is_running
+        self.returned += self.is_running
         self.is_running = False
         node.own(UnfinishedTicks).ticks.pop(self.proc.pid, None)
         missed = max(0.0, node.clock.now() - self.due) // interval

@@ -252,8 +252,8 @@ def new_request(
     """Check the arguments of a function that must look for the process of its key."""
     check_timeout(timeout)
     called = "horde", function, (horde, child, *arguments, timeout)
-    deadline = None if timeout is None else began + timeout
-    return KeyRequest(me.node, checked_key(me, horde, child), plain_child(child), called, deadline)
+    key = checked_key(me, horde, child)
+    return KeyRequest(me.node, key, plain_child(child), called, began, timeout)
 
 
 def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:

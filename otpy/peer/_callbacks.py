@@ -7,6 +7,7 @@ argument of ``continue_``, which stay here.
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy.behaviours._callback_module import instance_of
 from otpy.behaviours._methods import MethodCall, call_method, cast_method
 from otpy.behaviours.results import IGNORE, UNSET, NoReply, Ok, Reply, Stop
 from otpy.distribution.codec import DecodeError
@@ -66,7 +67,7 @@ class Callbacks:
             kind, arg = self.child.open(talk, value)
         except DecodeError as error:
             raise ProcessExit(("not_importable", str(error))) from None
-        self.module = kind()
+        self.module = instance_of(kind)
         result = self._run(self.module.init, arg)
         if isinstance(result, Stop):
             return (STOP,), _reason(result.reason)

@@ -1,5 +1,7 @@
 """Callbacks that run far too long: the problem ``callback_stalled``, and ``stall_limit``.
 
+A slow ``init`` of any other process gets one warning, because it may be slow for good reasons.
+
 The executors read no clock for this. They set ``Process.is_busy`` while a behaviour works, and
 clear ``Process.timing`` before each callback. The node checks its processes every second, and
 gives each busy one a ``Timing``. If that is still there at a later check, the same callback still
@@ -13,11 +15,12 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
+from otpy.runtime._debugger import is_prompt_open, was_paused_within
 from otpy.runtime.frames import frames_now, user_places
 from otpy.runtime.interrupt import callback_of
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import Process
+from otpy.runtime.process_state import Process, is_task
 from otpy.runtime.reports import class_of, name_of
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.pid import Pid
@@ -33,6 +36,12 @@ CHECK_INTERVAL = 1.0  # seconds, unless a short ``stall_limit`` needs more check
 SHORTEST_INTERVAL = 0.05  # seconds
 INTERVAL_PER_PROCESS = 1e-5  # seconds; so the checks take about 1% of the time at most
 MAX_ASKED = 2_000  # behaviours that one check asks for their allowance
+INIT_ADVICE = (
+    "Its starter waits for it, and so do the later children of its supervisor. Put a loop into "
+    "handle_tick with every=, and slow preparations into handle_continue"
+)
+
+Overdue = dict[str, list[tuple[Process, "Timing"]]]  # callbacks by the name of their class
 
 
 class Allowance(NamedTuple):
@@ -45,6 +54,7 @@ class Allowance(NamedTuple):
     report_after: float = INFINITE
     limit: float = INFINITE
     end: Callable[[float], str | None] = lambda _: None
+    is_problem: bool = True  # False for an ``init`` that only gets a warning
 
 
 class Timing:
@@ -120,6 +130,7 @@ class Stalls:
         try:
             if (busy := self._busy()) or self._problems:
                 self._time(busy, passed)
+                self._warn_of_inits(self._overdue(busy, is_problem=False))
                 self._report(self._overdue(busy))
         except Exception:  # the scheduler must go on
             LOG.exception("%s: a check for stalled callbacks failed", self._node.name)
@@ -136,29 +147,44 @@ class Stalls:
                 timing.is_seen = True
                 continue
             timing.seconds += passed
+            if _holds_event_loop(proc):
+                is_prompt_open(self._node)  # the timeouts on that loop cannot look for themselves
             if isinstance(proc, ThreadProcess) and (child := proc.os_process) is not None:
                 timing.isolated_stack = child.poll_stack()
             if timing.allowance is None and timing.seconds >= self._shortest and asked < MAX_ASKED:
                 asked += 1
                 timing.allowance = getattr(proc.server, "allowance", Allowance)()
 
-    def _overdue(self, busy: list[Process]) -> dict[str, list[tuple[Process, Timing]]]:
-        """Return the callbacks that are a problem, by the name of their class."""
-        found: dict[str, list[tuple[Process, Timing]]] = {}
+    def _overdue(self, busy: list[Process], is_problem: bool = True) -> Overdue:
+        """Return the callbacks that are a problem, or else those that get a warning."""
+        found: Overdue = {}
         for proc in busy:
             timing = proc.timing
-            if timing and timing.allowance and timing.seconds >= timing.allowance.report_after:
-                found.setdefault(timing.allowance.subject, []).append((proc, timing))
+            allowance = timing and timing.allowance
+            if not (timing and allowance) or allowance.is_problem != is_problem:
+                continue
+            if timing.seconds >= allowance.report_after and not self._is_excused(timing, allowance):
+                found.setdefault(allowance.subject, []).append((proc, timing))
         return found
 
-    def _report(self, overdue: dict[str, list[tuple[Process, Timing]]]) -> None:
+    def _is_excused(self, timing: Timing, allowance: Allowance) -> bool:
+        """Return whether a report waits for a debugger. ``stall_limit`` does not."""
+        if timing.seconds >= allowance.limit or allowance.subject in self._problems:
+            return False
+        return was_paused_within(self._node, allowance.report_after)
+
+    def _warn_of_inits(self, overdue: Overdue) -> None:
+        for subject, slow in overdue.items():
+            LOG.warning("%s. %s", _summary(subject, slow), INIT_ADVICE)
+            for _, timing in slow:
+                timing.allowance = Allowance()
+
+    def _report(self, overdue: Overdue) -> None:
         for subject in [one for one in self._problems if one not in overdue]:
             self._problems.pop(subject).clear(f"No callback of {subject} is stalled any more")
         for subject, stalled in overdue.items():
             # The stack is read before a limit ends the process.
-            text = _described(subject, *max(stalled, key=lambda one: one[1].seconds))
-            if len(stalled) > 1:
-                text += f". {len(stalled) - 1} more processes of this class are stalled"
+            text = _summary(subject, stalled)
             outcomes = [outcome for one in stalled if (outcome := _enforce(*one))]
             if outcomes:
                 more = f" (and {len(outcomes) - 1} more)" if outcomes[1:] else ""
@@ -181,10 +207,25 @@ def _enforce(proc: Process, timing: Timing) -> str | None:
     return f"{pid_text(proc.pid)} exceeds stall_limit={allowance.limit:g} and {outcome}"
 
 
+def _holds_event_loop(proc: Process) -> bool:
+    task = proc.task if is_task(proc) else None
+    return task is not None and getattr(task.get_coro(), "cr_running", False)
+
+
+def _summary(subject: str, stalled: list[tuple[Process, Timing]]) -> str:
+    """Describe the callback of a class that has run longest, and count the others."""
+    text = _described(subject, *max(stalled, key=lambda one: one[1].seconds))
+    if len(stalled) > 1:
+        text += f". {len(stalled) - 1} more processes of this class are stalled"
+    return text
+
+
 def _described(subject: str, proc: Process, timing: Timing) -> str:
     """Return a sentence that says which callback of which process is stalled, and where."""
     frames, kind = frames_now(proc), class_of(proc)
-    callback = callback_of(frames, kind if isinstance(kind, type) else None, None) or "A callback"
+    callback = callback_of(frames, kind if isinstance(kind, type) else None, None)
+    is_init = timing.allowance is not None and not timing.allowance.is_problem
+    callback = callback or ("init" if is_init else "A callback")
     who = ", ".join(filter(None, (name_text(name_of(proc)), pid_text(proc.pid))))
     text = f"{callback} of {subject} ({who}) has not returned for {timing.seconds:.1f} s"
     stack = user_places(frames) if timing.isolated_stack is None else timing.isolated_stack

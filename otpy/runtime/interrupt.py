@@ -93,12 +93,12 @@ _RESUME = opcode.opmap.get("RESUME", -1)
 
 def frames_of(thread: threading.Thread | None) -> list[FrameType]:
     """Return the Python frames of a thread, the innermost first; none if the thread has ended."""
-    return [] if thread is None else callers_of(_top_frames().get(thread.ident or 0))
+    return [] if thread is None else callers_of(top_frames().get(thread.ident or 0))
 
 
 def all_stacks() -> Iterator[list[FrameType]]:
     """Yield the frames of each thread, the innermost first."""
-    return map(callers_of, _top_frames().values())
+    return map(callers_of, top_frames().values())
 
 
 def frames_within(outer: FrameType) -> list[FrameType]:
@@ -109,7 +109,7 @@ def frames_within(outer: FrameType) -> list[FrameType]:
     return []
 
 
-def _top_frames() -> dict[int, FrameType]:
+def top_frames() -> dict[int, FrameType]:
     """Return the innermost frame of each thread.
 
     The young garbage is collected first (``() * n`` is ``()``); ``callers_of`` says why.

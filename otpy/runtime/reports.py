@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 LOG = logger("otpy.process")
 MAX_NEIGHBOURS = 15  # as in OTP
 MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
+MAX_HEADLINE = 200  # characters of an exception's text in the first line of a report
 MAX_PICKLED_BYTES = 65_536  # bytes of a value that is pickled with its report
 MAX_EVENT_TEXT = 500  # characters of a string in a telemetry event
 STOP_WAIT = 0.5  # seconds after an ``attached`` block in which a stop of the node belongs to it
@@ -191,6 +192,26 @@ def shown_reason(reason: Any) -> str:
     return f"{cause if type(cause) is Crash else f'(stop) {shown(cause, MAX_TEXT)}'}{calls}"
 
 
+def exception_line(reason: Any, error: BaseException | None = None) -> str | None:
+    """Return the exception that has ended a process, as the last line of a traceback has it.
+
+    The result is one short line. It is None if the process has ended without raising anything.
+    """
+    if isinstance(error, CallExit):
+        kind, text = class_name(type(error)), text_of(error, MAX_TEXT)
+    elif error is not None and type(reason) is Crash:
+        kind, text = reason.type, reason.message
+    else:
+        return None
+    return f"{kind}: {headline(text)}" if text else kind
+
+
+def headline(text: str) -> str:
+    """Return the beginning of a text, as one short line."""
+    line = text.strip().partition("\n")[0]
+    return line if len(line) <= MAX_HEADLINE else f"{line[:MAX_HEADLINE]}..."
+
+
 def facts(proc: "Process") -> dict[str, Any]:
     """Return what OTP's crash reports say about a process; called by that process."""
     with proc.owned:
@@ -264,9 +285,8 @@ def report_crash(proc: "Process", error: BaseException) -> None:
                 "crash_reason": error,
             }
             lines = [
-                f"Process {called(proc)} raised an exception",
-                f"** {shown_reason(report['error'])}",
-                f"    Initial Call: {report['initial_call']}",
+                f"Process {called(proc)} raised an exception in {report['initial_call']}: "
+                f"{exception_line(report['error'], error)}",
                 f"    Ancestors: {shown(list(proc.ancestors))}",
             ]
             if LOG.isEnabledFor(logging.DEBUG):

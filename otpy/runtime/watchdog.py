@@ -12,6 +12,7 @@ itself. One thread of the node checks each scheduler's ``turn``, which changes w
   rules of ``interrupt.py`` that make this safe, and exits with ``("green_limit", seconds)``. If it
   catches the exception, it is interrupted again as long as it holds the scheduler. C code that does
   not return cannot be ended; an error in the log says so.
+- If a thread is at the prompt of a debugger when one of these times is over, both begin again.
 
 While all schedulers sleep, the watchdog sleeps, too. The first scheduler to wake up wakes it.
 """
@@ -22,6 +23,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy.runtime._debugger import is_prompt_open
 from otpy.runtime.interrupt import (
     INTERRUPT_INTERVAL,
     callback_of,
@@ -197,7 +199,10 @@ class Watchdog:
             watch.begin(turn, now)
             return CHECK_INTERVAL if moved or not sched.sleeping else 0.0
         watch.held += min(passed, 2 * CHECK_INTERVAL)
-        if watch.held > HELD_REPORT_DELAY and watch.named is None:
+        is_to_name = watch.held > HELD_REPORT_DELAY and watch.named is None
+        if (is_to_name or watch.held > watch.limit) and is_prompt_open(self.node):
+            watch.held = 0.0
+        elif is_to_name:
             self._name(watch, proc, now)
         if watch.held <= watch.limit or watch.named is None:
             return CHECK_INTERVAL

@@ -30,6 +30,7 @@ from otpy.behaviours.isolation import marked
 from otpy.behaviours.results import Done, Exited
 from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._debugger import postponed
 from otpy.runtime.arguments import check_function, check_timeout
 from otpy.runtime.limits import Overflow, limit_options
 from otpy.runtime.process_state import Process
@@ -136,7 +137,7 @@ def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.await_"))
     request = ("task", "await_", (task, timeout))
-    got = _receive([task.ref], timeout)
+    got = _receive_or_postpone([task.ref], timeout, timeout, [task])
     if got is NOTHING:
         _forget(task.ref)
         raise CallTimeout("timeout", request)
@@ -164,7 +165,7 @@ def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[
     try:
         while waiting:
             left = None if deadline is None else max(0.0, deadline - now())
-            got = _receive(waiting, left)
+            got = _receive_or_postpone(waiting, left, timeout, given)
             if got is NOTHING:
                 raise CallTimeout("timeout", request)
             if isinstance(got, Down):
@@ -372,6 +373,19 @@ def _receive(refs: Container[Ref], timeout: float | None) -> Any:
             return process.receive(where=_of_any(refs), timeout=timeout)
     except ReceiveTimeout:
         return NOTHING
+
+
+def _receive_or_postpone(
+    refs: Container[Ref], left: float | None, timeout: float | None, tasks: list[Task[Any]]
+) -> Any:
+    """Do as ``_receive``, but let the timeout for tasks of this node wait for a debugger."""
+    while (got := _receive(refs, left)) is NOTHING:
+        me = current()
+        is_local = all(one.pid is None or me.node.is_here(one.pid) for one in tasks)
+        if not is_local or (deadline := postponed(me, timeout)) is None:
+            break
+        left = max(0.0, deadline - me.node.clock.now())
+    return got
 
 
 def _of(ref: Ref) -> Callable[[Any], bool]:

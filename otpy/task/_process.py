@@ -23,6 +23,7 @@ from otpy.runtime.reports import (
     Reporting,
     details,
     ends_as_asked,
+    exception_line,
     facts,
     function_name,
     reason_of,
@@ -266,12 +267,12 @@ class Body:
 def _report(me: Process, body: Body, reason: Any, error: BaseException) -> None:
     with Reporting(me.pid):
         function = function_name(body.__wrapped__)
-        lines = [
-            f"Task {me.name or me.pid!r} started from {body.starter!r} terminating",
-            f"** {shown_reason(reason)}",
-            f"Function: {function}",
-            f"    Args: {shown(list(body.args), MAX_TEXT)}",
-        ]
+        title = f"Task {me.name or me.pid!r} started from {body.starter!r} terminating"
+        if raised := exception_line(reason, error):
+            lines = [f"{function} raised {raised}; {title}"]
+        else:
+            lines = [title, f"** {shown_reason(reason)}"]
+        lines += [f"Function: {function}", f"    Args: {shown(list(body.args), MAX_TEXT)}"]
         report = {
             "label": "task_terminate",
             **facts(me),
@@ -284,7 +285,7 @@ def _report(me: Process, body: Body, reason: Any, error: BaseException) -> None:
         }
         if LOG.isEnabledFor(logging.DEBUG):
             lines += details(report)
-        info = (type(error), error, error.__traceback__) if isinstance(reason, Crash) else None
+        info = (type(error), error, error.__traceback__) if raised else None
         LOG.error("\n".join(lines), exc_info=info, extra=with_report(report))
 
 

@@ -191,7 +191,7 @@ class CallExit(OtpyError):
     with ``exit_reason``.
     """
 
-    _hint = ""  # ends the text, if the caller seems to have used the wrong kind of name
+    _hint = ""  # ends the text, if the cause or a likely mistake is known
 
     def __init__(self, reason: Any, request: tuple[Any, ...] = ()) -> None:
         super().__init__(reason, request)
@@ -256,7 +256,9 @@ class MaybeHandledTimeout(MaybeHandled, CallTimeout):
 def maybe_handled(error: CallExit) -> MaybeHandled:
     """Return the error for a failed call that has no proof that it was not handled."""
     kind = MaybeHandledTimeout if isinstance(error, CallTimeout) else MaybeHandled
-    return kind(error.reason, error.request)
+    doubt = kind(error.reason, error.request)
+    doubt._hint = error._hint
+    return doubt
 
 
 def with_request(error: CallExit, request: tuple[Any, ...]) -> CallExit:

@@ -121,7 +121,8 @@ def test_statem_30_the_report_of_a_crash_tells_all(node: Node, capture_reports: 
         gen_statem.call(pid, breaks, 5)
     report = capture_reports.reports[0]
     text = capture_reports.texts[0]
-    assert text.startswith("State machine 'door' terminating\n** (RuntimeError) oops")
+    first_line = "Machine.handle_event raised RuntimeError: oops; State machine 'door' terminating"
+    assert text.splitlines()[0].endswith(first_line)
     assert f"Last message (from {self_pid()!r})" in text
     assert "State: 'a'\nData: 7" in text
     assert f"Client {self_pid()!r} is alive" in text

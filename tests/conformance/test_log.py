@@ -47,7 +47,8 @@ def test_log_01_a_crash_in_a_call_names_message_state_and_client(
     with pytest.raises(CallExit):
         ask(pid, lambda _, __: crashing(0))
     text = capture_reports.texts[0]
-    assert text.startswith("GenServer 'Crasher' terminating\n** (RuntimeError) oops")
+    first_line = "Server.handle_call raised RuntimeError: oops; GenServer 'Crasher' terminating"
+    assert text.splitlines()[0].endswith(first_line)
     assert f"Last message (from {self_pid()!r})" in text
     assert "State: {'s': 1}" in text
     assert f"Client {self_pid()!r} is alive" in text
@@ -79,7 +80,7 @@ def test_log_06_a_bare_process_tells_what_it_raised(node: Node, capture_reports:
     pid, _ = process.spawn_monitor(crashing, 0)
     process.receive(Down, timeout=5)
     assert capture_reports.texts[0].startswith(
-        f"Process {pid!r} raised an exception\n** (RuntimeError) oops"
+        f"Process {pid!r} raised an exception in {crashing.__module__}.crashing: RuntimeError: oops"
     )
 
 
@@ -161,8 +162,8 @@ def test_log_10_debug_adds_the_facts_to_the_text(
                 process.spawn_monitor(crashing, 0, green=run.green)
                 process.receive(Down, timeout=5)
         plain, full = capture_reports.texts
-        more = full.splitlines()[4:]
-        assert len(plain.splitlines()) == 4
+        more = full.splitlines()[2:]
+        assert len(plain.splitlines()) == 2
         assert more == [
             "    Message Queue Length: 0",
             "    Messages: []",

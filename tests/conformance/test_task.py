@@ -340,9 +340,10 @@ def test_log_05_a_failed_task_tells_who_started_it_and_what_it_ran(
     run(body)
     me, first, second = pids[-3:]
     raised, exited = capture_reports.texts[-2:]
+    function = f"{raises.__module__}.raises"
     assert raised == (
-        f"Task {first!r} started from {me!r} terminating\n** (RuntimeError) oops\n"
-        f"Function: {__name__.replace('test_task', 'tasks')}.raises\n    Args: ['why']"
+        f"{function} raised RuntimeError: oops; Task {first!r} started from {me!r} terminating\n"
+        f"Function: {function}\n    Args: ['why']"
     )
     assert exited.startswith(f"Task {second!r} started from {me!r} terminating\n** (stop) 'why'\n")
     report = capture_reports.reports[-2]

@@ -97,7 +97,7 @@ def test_a_failure_that_also_ends_a_caller_is_told_in_one_line(node: Node) -> No
         f"(KeyError) 'sku' {passed_on} in gen_server.call({asks!r}, 'sku', 5.0)"
     )
     assert reason_text(failed.value.reason) == f"KeyError: 'sku' {passed_on}"
-    assert f"** (KeyError) 'sku' {passed_on}\n" in log.text
+    assert f"Asks.handle_call raised CallExit: (KeyError) 'sku' {passed_on}; " in log.text
 
 
 def test_the_start_of_a_child_names_its_own_class(node: Node) -> None:

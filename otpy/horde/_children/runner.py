@@ -281,7 +281,9 @@ class Runner(InternalServer[Running]):
     def _note_exit(self, state: Running, reason: Any) -> None:
         note_end(state.child, reason)
         if ended_badly(state.child, reason):
-            report(state.child, "child_terminated", reason, "terminated")
+            restarts = state.local.wants_restart(reason)
+            then = "the horde restarts it" if restarts else "is not restarted"
+            report(state.child, "child_terminated", reason, "terminated", then=then)
         state.child.pid = None
 
     def _failed(self, state: Running, reason: Any, ran: float | None) -> Any:

@@ -238,7 +238,8 @@ class KeyHost:
         child = _as_child(local)
         note_end(child, reason)
         if ended_badly(child, reason):
-            report(child, "child_terminated", reason, "terminated")
+            then = "starts at its next request"
+            report(child, "child_terminated", reason, "terminated", then=then)
         self.finished(local)
 
     def finished(self, local: LocalKey) -> None:

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._callback_module import CallbackModule, instance_of
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._start import LOOP_MAKER
 from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
@@ -105,7 +105,8 @@ def start_directly(server: Process, found: Horde, local: LocalKey) -> Pid:
     """
     horde, (cls, key) = local.spec.start[1]
     nobody = From(server.pid, next(server.node.numbers), server.pid)
-    loop = _loop(found, local, _take_hand_off(local), cls(), key, server.pid, nobody, None)
+    handed_over = _take_hand_off(local)
+    loop = _loop(found, local, handed_over, instance_of(cls), key, server.pid, nobody, None)
     kind, function = ("async", loop.module.init) if loop.is_async else (cls._otpy_kind, None)
     own_term, server.term = server.term, TermPerChild(server, horde)
     try:

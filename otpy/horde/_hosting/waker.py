@@ -204,7 +204,7 @@ class Waker:
         child = self.horde.storage.names.child_of(due)
         has_run = self._runs(due)
         called = "horde", "call", (name, child, None)
-        pid = KeyRequest(self.node, (name, due.identity), child, called, None).find("alarm")
+        pid = KeyRequest(self.node, (name, due.identity), child, called, 0.0, None).find("alarm")
         # The clock may have jumped, or the other side of a split may have set the alarm.
         if pid is not None and has_run:
             process.send(pid, Displaced(0, None))

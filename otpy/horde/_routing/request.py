@@ -11,6 +11,7 @@ from otpy.horde._routing._machines.routes import Key, Target
 from otpy.horde._routing._machines.search import ABSENT, CRASHED, NO_ANSWER, STARTING, Search, Start
 from otpy.horde._routing.router import cause, router
 from otpy.horde._routing.targets import Targets
+from otpy.runtime._debugger import seconds_left
 from otpy.runtime.node import Node
 from otpy.terms.errors import (
     AlreadyStarted,
@@ -47,20 +48,22 @@ class KeyRequest:
         key: Key,
         child: KeyedChild,
         called: tuple[Any, ...],
-        deadline: float | None,
+        began: float,
+        timeout: float | None,
     ) -> None:
         self.node = node
         self.key = key
         self.child = child
         self.called = called
-        self.deadline = deadline
+        self.began = began
+        self.timeout = timeout
         self.targets = node.own(Targets)
         self.attempts = 0  # processes that were found, and did not handle it
         router(node)  # a stopping node waits only for the casts of a router that ran before
 
     def left(self) -> float | None:
         """Return the seconds until the timeout."""
-        return None if self.deadline is None else max(0.0, self.deadline - self.node.clock.now())
+        return None if self.timeout is None else seconds_left(self.node, self.began, self.timeout)
 
     def stop(self, reason: Any, start: Start) -> None:
         """Stop the process, or its successor if it moves meanwhile."""

@@ -97,7 +97,7 @@ class Telling:
             # An earlier attempt may have changed the arguments in a receiver on this node.
             request = decode_exact(self.task.work)[2]
             once = self.once._replace(request=request, previous=None, given_up=given_up)
-            search = KeyRequest(node, key, self.child, called, node.clock.now() + (left or 0.0))
+            search = KeyRequest(node, key, self.child, called, node.clock.now(), left or 0.0)
 
             def find() -> Pid | None:
                 if search.attempts == 0 and (pid := self._known()) is not None:
