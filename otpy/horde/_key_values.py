@@ -31,7 +31,7 @@ MAX_TEXT = 200  # characters of a key in messages
 
 
 class Posted(DataClass, Notice, frozen=True):
-    """A router's encoded cast, or without a ``body`` its greeting."""
+    """A router's encoded cast, its reminder, or without a ``body`` its greeting."""
 
     router: Pid
     target: int

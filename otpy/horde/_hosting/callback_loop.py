@@ -3,9 +3,12 @@
 from typing import Any
 
 from otpy.horde._hosting._machines.life import Ending
+from otpy.horde._hosting.held_reply import still_waits
+from otpy.horde._hosting.loop import Step
 from otpy.horde._hosting.overload import Overload
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._key_values import Displaced, Posted
+from otpy.horde._routing._machines.routes import REMINDER
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.store import Maybe, Refused, Superseded
 from otpy.runtime.marks import handles_message
@@ -30,6 +33,11 @@ class CallbackKeyLoop(SavedKeyLoop):
     def handle(self, item: Any) -> Any:
         life = self.life
         kind = type_of(item)
+        if kind is Posted and item.previous == REMINDER:
+            return SavedKeyLoop.handle(self, Step(self._caller_waits))
+        if life.rejection is not None and issubclass(kind, Call):
+            if still_waits(self.proc, item.from_):
+                self._caller_waits()
         if life.must_check_row and issubclass(kind, (Call, Posted)) and not self.suspended:
             self._hold(item)  # for the next process, if this one is outdated
             return self._then(self._check_row(None), self._resume_requests)
@@ -38,6 +46,10 @@ class CallbackKeyLoop(SavedKeyLoop):
             if life.saves == "each" and issubclass(kind, Call) and self.overload.sheds(item):
                 return None
         return SavedKeyLoop.handle(self, item)
+
+    def _caller_waits(self) -> None:
+        if self.life.caller_waits(self.now()):
+            self._save_in(0.0)  # the constraint may hold by now
 
     def _save_recorded(self, live: Maybe, at_once: bool) -> None:
         SavedKeyLoop._save_recorded(self, live, at_once)

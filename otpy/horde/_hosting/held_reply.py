@@ -1,13 +1,15 @@
 """A reply that waits for a save. It may be part of the state, so later messages need a copy."""
 
+from collections.abc import Iterable
 from copy import deepcopy
 from typing import Any
 
 from otpy.behaviours._later_replies import answer_later
 from otpy.distribution.codec import encode
-from otpy.runtime.process_state import From, Process
+from otpy.runtime.mailbox import queued
+from otpy.runtime.process_state import Call, From, Process
 from otpy.terms.errors import NotSendable
-from otpy.terms.values import is_hashable
+from otpy.terms.values import is_hashable, type_of
 
 IMMUTABLE = (type(None), bool, int, float, str, bytes)
 
@@ -67,3 +69,21 @@ class HeldFailure(HeldReply):
 
     def send(self, me: Process) -> None:
         answer_later(me, self.from_, False, self.value())
+
+
+def has_waiting_caller(me: Process, replies: Iterable[HeldReply]) -> bool:
+    """Return whether a caller waits for one of these replies, or for another call to ``me``."""
+    callers = [reply.from_ for reply in replies if reply.is_wanted(me)]
+    callers += [item.from_ for item in queued(me) if issubclass(type_of(item), Call)]
+    if me.handling is not None:
+        callers.append(me.handling)
+    return any(still_waits(me, from_) for from_ in callers)
+
+
+def still_waits(me: Process, from_: From) -> bool:
+    """Return whether the sender of an unanswered call has neither given up nor been lost."""
+    node = me.node
+    if node.is_here(from_.pid):
+        caller = node.procs.get(from_.pid)
+        return caller is not None and caller.awaits(from_.tag)
+    return from_.pid.node in node.connections.peers and from_.ref not in (me.cancelled or ())

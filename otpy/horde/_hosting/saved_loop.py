@@ -37,6 +37,7 @@ from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import ONE_CLUSTER, CallExit, StoreError, StoreRefused
 from otpy.terms.pid import Ref
 from otpy.terms.reasons import SHUTDOWN, is_word
+from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
 from otpy.terms.values import type_of
 
@@ -45,7 +46,16 @@ SUPERSEDED = (SHUTDOWN, "superseded")  # the same, and the process had changes o
 LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to move, repeats its save
 LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
 FIRST_REQUEST_TIME = 1.0  # seconds for which ``max_running_keys`` spares a process without one
-REFUSAL_HINT = "If this state can never be saved, raise otpy.StoreRefused"
+MAX_CAUSE = 1_000  # characters of a rejected save's error in the log, so that the hint has room
+REFUSAL_HINT = (
+    "The save is repeated. Only if this state can never be saved, raise otpy.StoreRefused in "
+    "save_state: the key then loses all changes that are not saved yet, from that one on, and "
+    "starts again from its saved state"
+)
+VIOLATION_HINT = (
+    "The save is repeated. If it has failed for a second and a caller waits, the key loses this "
+    "change and the unsaved ones after it, as it does for otpy.StoreRefused"
+)
 
 
 class SavedKeyLoop(KeyLoop):
@@ -386,8 +396,12 @@ class SavedKeyLoop(KeyLoop):
 
     def _report(self, error: Exception) -> str:
         text = f"the store fails for {self.local.title}: {error}"
-        hint = f". {REFUSAL_HINT}" if isinstance(error, Rejected) else ""
-        self._problem().report(text + hint, logging.ERROR, exc_info=error.__cause__)
+        line = text
+        if isinstance(error, Rejected):
+            may_be_refusal = error.is_violation and self.life.saves != "interval"
+            cause = " ".join(redacted(text).split())[:MAX_CAUSE]  # a driver's text has many lines
+            line = f"{cause}. {VIOLATION_HINT if may_be_refusal else REFUSAL_HINT}"
+        self._problem().report(line, logging.ERROR, exc_info=error.__cause__)
         return text
 
     # The end.

@@ -10,7 +10,7 @@ from typing import Any
 from otpy.behaviours._later_replies import answer_later
 from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._hosting._machines.life import SavedLife
-from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._hosting.held_reply import HeldReply, has_waiting_caller
 from otpy.horde._key_values import HAND_OFF, KeyedChild, described
 from otpy.horde._storage._machines.gate import Snapshot, Waiters
 from otpy.horde._storage.shared import Storage
@@ -103,8 +103,7 @@ class Saving:
         try:
             self.store.save(snapshot, live)
         except Rejected as error:
-            me = current()
-            if life.rejected(storage.now(), others_saved_at, lambda reply: reply.is_wanted(me)):
+            if self._gives_up(error, others_saved_at):
                 raise Refused(f"{error}, again and again") from error.__cause__
             raise
         except StoreError as error:
@@ -125,6 +124,15 @@ class Saving:
         storage.saved_at = storage.now()
         if not self.store.is_table:
             storage.callback_saved_at = storage.saved_at
+
+    def _gives_up(self, error: Rejected, others_saved_at: float) -> bool:
+        """Note a rejected save; return whether its change is dropped."""
+        life = self.life
+        me = current()
+        now = self.storage.now()
+        if life.rejected(now, others_saved_at, lambda x: x.is_wanted(me), error.is_violation):
+            return True
+        return life.is_refusal(now, lambda: has_waiting_caller(me, life.gate.waiters()))
 
     def _pass_on_doubt(self) -> None:
         why, self.store.doubt = self.store.doubt, None

@@ -13,9 +13,10 @@ from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
-from otpy.horde._key_values import TAKEN, Posted, described
+from otpy.horde._key_values import TAKEN, Posted, described, has_callbacks
 from otpy.horde._routing._machines.routes import (
     NO_LIMIT,
+    REMINDER,
     Answer,
     Dropped,
     Effects,
@@ -23,6 +24,7 @@ from otpy.horde._routing._machines.routes import (
     Locate,
     Lost,
     Post,
+    Remind,
     Route,
     Routes,
     Unwatch,
@@ -227,6 +229,9 @@ class Router(InternalServer[State]):
             match effect:
                 case Post(target, number, previous, body):
                     process.send(target.pid, Posted(me.pid, target.number, number, previous, body))
+                case Remind(route, target):
+                    if has_callbacks(route.child[0]):  # no other key has a use for it
+                        process.send(target.pid, Posted(me.pid, target.number, 0, REMINDER, b""))
                 case Answer(route, caller, value):
                     if value is route.target and value is not None:
                         state.targets.remember(route.key, route.child, value.pid)

@@ -16,6 +16,7 @@ from otpy.horde._storage.job import Job
 from otpy.terms.errors import OtpyError, StoreError
 
 GIVEN_UP = "the store has not answered in the time that the process had to stop"
+DATA_ERRORS = ("IntegrityError", "DataError")  # PEP 249 gives each driver classes with these names
 Maybe = tuple[Any] | tuple[()]  # a state or none; None itself is a state
 
 
@@ -25,6 +26,11 @@ class Refused(OtpyError):
 
 class Rejected(StoreError):
     """A save has failed although the store can be read. That may or may not pass."""
+
+    @property
+    def is_violation(self) -> bool:
+        """True if the database's driver has objected to the data, as for a violated constraint."""
+        return any(one.__name__ in DATA_ERRORS for one in type(self.__cause__).__mro__)
 
 
 class Superseded(OtpyError):

@@ -8,7 +8,7 @@ from collections import Counter
 from dataclasses import dataclass
 from random import Random
 
-from otpy.horde._hosting._machines.life import PATIENCE, Attempt
+from otpy.horde._hosting._machines.life import PATIENCE, VIOLATION_TIME, Attempt
 from otpy.horde._storage._machines.gate import Alarm
 
 STEPS = 250  # at most one change in each, so a byte can number them
@@ -66,6 +66,7 @@ class Key:
             self.let_pass: 6,
             self.change_store: 2,
             self.time_out: 1,
+            self.wait_behind: 1,
             self.crash: 0.5,
             self.stop: 0.5,
             self.kill: 0.3,
@@ -105,7 +106,8 @@ class Key:
         self.waiting = []
         self.callers = {}  # by change; None for a cast or an answered one
         self.attempts = []
-        self.rejected_since = None
+        self.rejected_since = self.violated_since = None
+        self.has_had_caller = False  # since a violation has lasted long enough
         self.is_unchecked = reason == "recovery"
         life.started()
 
@@ -215,11 +217,11 @@ class Key:
         while life.gate.unsaved:
             snapshot = life.next_save()
             if self.store == "away":
-                self.rejected_since = None
+                self.rejected_since = self.violated_since = None
                 life.failed()
                 return
             self.check_row()
-            if self.store == "rejecting":
+            if self.store in ("rejecting", "violated"):
                 self.reject()
                 return
             if self.refusing & {*snapshot.data}:
@@ -239,7 +241,7 @@ class Key:
         self.row = self.known_row = Row(snapshot.data, snapshot.alarm)
         self.has_had_row = True
         self.is_unchecked = False
-        self.rejected_since = None
+        self.rejected_since = self.violated_since = None
         self.release(self.life.saved(snapshot))
 
     def refuse(self, snapshot):
@@ -256,12 +258,37 @@ class Key:
         is_long = bool(others) and others[-1] - others[0] >= PATIENCE
         callers = [self.callers[one] for one in self.unsaved_changes()]
         have_left = all(one is not None and not one.is_wanted for one in callers)
-        if self.life.rejected(self.now, self.others_saved_at[-1], lambda one: one.is_wanted):
+        is_violation = self.store == "violated"
+        saved_at = self.others_saved_at[-1]
+        if self.life.rejected(self.now, saved_at, lambda one: one.is_wanted, is_violation):
             assert is_long or have_left, "rule 7"
             self.seen["dropped after five minutes" if is_long else "dropped after timeouts"] += 1
             raise Ended
         if self.saves == "each":  # no alarm and no shared snapshot can be the reason
             assert not have_left or any(one.is_wanted for one in self.waiting), "rule 7"
+        self.check_violation(is_violation)
+
+    def check_violation(self, is_violation):
+        if not is_violation:
+            self.violated_since = None
+        elif self.violated_since is None:
+            self.violated_since = self.now
+            self.has_had_caller = False
+        has_caller = any(one.is_wanted for one in self.waiting)
+        is_refusal = self.has_violation_lasted() and (has_caller or self.has_had_caller)
+        assert self.life.is_refusal(self.now, lambda: has_caller) == is_refusal, "rule 11"
+        if is_refusal:
+            self.seen["refused violations"] += 1
+            raise Ended
+
+    def has_violation_lasted(self):
+        since = self.violated_since
+        return self.saves != "interval" and since is not None and self.now >= since + VIOLATION_TIME
+
+    def wait_behind(self):
+        """A router reminds the key of a caller."""
+        self.life.caller_waits(self.now)
+        self.has_had_caller |= self.has_violation_lasted()
 
     def check_row(self):
         if self.row is not self.known_row:
@@ -314,7 +341,7 @@ class Key:
             self.others_saved_at.append(self.now)
 
     def change_store(self):
-        self.store = self.random.choice(["up", "up", "away", "rejecting"])
+        self.store = self.random.choice(["up", "up", "up", "away", "rejecting", "violated"])
 
     def time_out(self):
         for reply in self.waiting:

@@ -30,7 +30,7 @@ def search(numbers, make=SavedLife):
 
 def test_the_rules_hold():
     seen = search(QUICK_SEEDS)
-    assert len(seen) == 8
+    assert len(seen) == 9
     assert min(seen.values()) >= 10, seen
 
 
@@ -108,18 +108,18 @@ class DropsCasts(SavedLife):
 
 
 class IgnoresCallers(SavedLife):
-    def rejected(self, now, others_saved_at, is_waiting):
-        return super().rejected(now, others_saved_at, lambda _: False)
+    def rejected(self, now, others_saved_at, is_waiting, is_violation):
+        return super().rejected(now, others_saved_at, lambda _: False, is_violation)
 
 
 class IgnoresOtherKeys(SavedLife):
-    def rejected(self, now, others_saved_at, is_waiting):
-        return super().rejected(now, now, is_waiting)
+    def rejected(self, now, others_saved_at, *more):
+        return super().rejected(now, now, *more)
 
 
 class NeverGivesUp(SavedLife):
-    def rejected(self, now, others_saved_at, is_waiting):
-        return super().rejected(now, -inf, lambda _: True)
+    def rejected(self, now, others_saved_at, is_waiting, is_violation):
+        return super().rejected(now, -inf, lambda _: True, is_violation)
 
 
 class StaysDown(SavedLife):
@@ -137,6 +137,21 @@ class OnlyCountsMessages(SavedLife):
         return super().needs_check(self.covered[-1] if self.covered else message, *arguments)
 
 
+class RefusesAtOnce(SavedLife):
+    def is_refusal(self, now, has_caller):
+        return super().is_refusal(now + 1, has_caller)
+
+
+class RefusesWithoutACaller(SavedLife):
+    def is_refusal(self, now, has_caller):
+        return super().is_refusal(now, lambda: True)
+
+
+class OverlooksReminders(SavedLife):
+    def caller_waits(self, now):
+        return False
+
+
 MISTAKES = {
     1: [CreatesForAnAlarm, RecoversADeletedKey],
     2: [AnswersReadsAtOnce, AnswersAllAfterOneSave, AnswersBackwards],
@@ -148,6 +163,7 @@ MISTAKES = {
     8: [StaysDown],
     9: [TrustsARecoveredState],
     10: [OnlyCountsMessages],
+    11: [RefusesAtOnce, RefusesWithoutACaller, OverlooksReminders],
 }
 
 

@@ -7,12 +7,14 @@ from otpy.horde._routing._machines.routes import (
     MAX_IDLE_ROUTES,
     NO_LIMIT,
     PAUSES,
+    REMINDER_INTERVAL,
     SILENCE_TIMEOUT,
     Answer,
     Dropped,
     Locate,
     Lost,
     Post,
+    Remind,
     Routes,
     Unwatch,
 )
@@ -67,6 +69,18 @@ def posted(effects):
 
 def counted(kind, effects):
     return [one.count for one in effects if isinstance(one, kind)]
+
+
+def test_a_silent_process_is_reminded_of_a_caller_only_while_that_waits():
+    router = connected()
+    router.cast(b"1")
+    assert router.tick(1.0) == []
+    router.find()
+    reminder = Remind(router.route, router.route.target)
+    assert router.tick(0.0) == [reminder]
+    assert router.tick(REMINDER_INTERVAL / 2) == []
+    assert router.tick(REMINDER_INTERVAL / 2) == [reminder]
+    assert router.tick(REMINDER_INTERVAL, wanted=False) == []
 
 
 def test_a_caller_waits_for_the_casts_before_it_and_for_no_later_one():

@@ -35,6 +35,9 @@
    before its first request, because another one may have gone on with the key.
 10. With the table, a message is handled only after a check of the row that began after its arrival,
     or that the horde's options still count. A save for which its reply must wait is a check, too.
+11. A *violation* is an error with which the database's driver objects to the data. It is a refusal
+    once it has lasted ``VIOLATION_TIME`` and a caller waits for that save or behind it. Until then,
+    and always with a ``save_interval``, rule 7 applies, because a foreign key may hold later.
 """
 
 from collections.abc import Callable, Iterable
@@ -80,6 +83,7 @@ BATCH_TIME = 0.1  # seconds after which no further message joins those that shar
 SAVE_PAUSES = Doubling(0.1, 2.0)  # seconds between a failed save and the next attempt
 ALARM_PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of two attempts of an alarm
 PATIENCE = 300.0  # seconds
+VIOLATION_TIME = 1.0  # seconds for which a violation is retried although a caller waits
 MAX_SNAPSHOTS = 200
 MAX_SNAPSHOT_BYTES = 2**24
 
@@ -152,6 +156,8 @@ class Rejection:
 
     since: float
     others_saved_since: float = inf
+    refusal_from: float = inf  # while each attempt is a violation: when that has lasted long enough
+    has_caller: bool = False  # True if a caller is known to have waited since ``refusal_from``
 
 
 class SavedLife(Life):
@@ -376,7 +382,11 @@ class SavedLife(Life):
         self.rejection = None
 
     def rejected(
-        self, now: float, others_saved_at: float, is_waiting: Callable[[Any], bool]
+        self,
+        now: float,
+        others_saved_at: float,
+        is_waiting: Callable[[Any], bool],
+        is_violation: bool,
     ) -> bool:
         """Note that a save has failed while the store can be read; return whether to give up.
 
@@ -386,11 +396,33 @@ class SavedLife(Life):
         self.failed()
         self.rejection = rejection
         self.saves_oldest_first |= self.saves == "shared"
+        if is_violation and self.saves != "interval":
+            rejection.refusal_from = min(rejection.refusal_from, now + VIOLATION_TIME)
+        else:
+            rejection.refusal_from = inf
+            rejection.has_caller = False
+        if now < rejection.refusal_from:
+            self.pause = min(self.pause, rejection.refusal_from - now)
         if others_saved_at > rejection.since:
             rejection.others_saved_since = min(rejection.others_saved_since, others_saved_at)
         if others_saved_at >= rejection.others_saved_since + PATIENCE:
             return True
         return self.are_all_awaited and not any(map(is_waiting, self.gate.waiters()))
+
+    def caller_waits(self, now: float) -> bool:
+        """Note that a caller waits at present; return whether the next attempt is the last one."""
+        rejection = self.rejection
+        if rejection is None or now < rejection.refusal_from:
+            return False
+        rejection.has_caller = True
+        return True
+
+    def is_refusal(self, now: float, has_caller: Callable[[], bool]) -> bool:
+        """Return whether the save that was just ``rejected`` counts as refused, by rule 11."""
+        rejection = self.rejection
+        if rejection is None or now < rejection.refusal_from:
+            return False
+        return rejection.has_caller or has_caller()
 
     @property
     def are_all_awaited(self) -> bool:

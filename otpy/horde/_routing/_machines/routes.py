@@ -14,6 +14,8 @@ and the process answers a *greeting*. Rules:
 5. With the limit "drop_oldest", only a cast that has not been sent can be dropped. So few are sent
    ahead. ``targets.py`` applies the other limits before a cast gets here.
 6. A deletion learns that the key fails, and does not wait behind casts that it will never take.
+7. A process cannot see the callers that wait here. While it is silent, it gets *reminders* of them,
+   because they decide whether it goes on repeating a save that the database objects to.
 """
 
 from collections import OrderedDict, deque
@@ -37,6 +39,9 @@ SENT_SHARE = 0.1  # the share of ``max_queue`` that may be on its way with "drop
 PAUSES = Doubling(0.05, 2.0)  # seconds between two attempts to locate a process
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
 CAST_TIMEOUT = 300.0  # seconds for which a cast waits for its key to have a process
+REMINDER_INTERVAL = 0.25  # seconds of silence before a reminder, and between two of them
+# A reminder is a cast with this predecessor. No cast has that number, so otpy 0.5 ignores it.
+REMINDER = -1
 START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)  # by priority
 
 
@@ -79,6 +84,7 @@ class Route:
     ready: bool = False  # the target has answered the latest greeting
     previous: int = 0  # the cast that the target will have taken before the next one
     heard: float = 0.0  # when it answered last, or was sent something while it owed no answer
+    reminded: float = 0.0  # when it was sent the latest reminder
     queued: deque[QueuedCast] = field(default_factory=deque[QueuedCast])
     sent: deque[QueuedCast] = field(default_factory=deque[QueuedCast])
     waiters: list[Waiter] = field(default_factory=list[Waiter])
@@ -139,6 +145,14 @@ class Post:
 
 
 @dataclass(slots=True)
+class Remind:
+    """Let a process know that a caller waits behind the casts that it has not taken."""
+
+    route: Route
+    target: Target
+
+
+@dataclass(slots=True)
 class Answer:
     """Answer a caller: with a ``Target``, with None if there is no process, or with a failure."""
 
@@ -165,7 +179,7 @@ class Lost:
     ends: Pid | None = None
 
 
-Effect = Locate | Watch | Unwatch | Post | Answer | Dropped | Lost
+Effect = Locate | Watch | Unwatch | Post | Remind | Answer | Dropped | Lost
 Effects = list[Effect]
 
 
@@ -342,6 +356,9 @@ class Routes:
                 effects += self._expire(route, now)
             elif now - route.heard > SILENCE_TIMEOUT:
                 effects += self._greet(route, now)
+            elif route.waiters and now - max(route.heard, route.reminded) >= REMINDER_INTERVAL:
+                route.reminded = now
+                effects.append(Remind(route, route.target))
             effects += self._advance(route, now)
         return effects
 
