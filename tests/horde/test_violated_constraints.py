@@ -229,7 +229,9 @@ def test_a_caller_that_waits_for_the_last_save_counts_too(shop, caplog, how):
         error = s.outcome(s.begin(A, ("last", BAD)))
     else:
         s.cast(A, BAD)
-        error = pytest.raises(CallExit, s.sim.call, A, horde.stop, "carts", (Order, "ann")).value
+        with pytest.raises(CallExit) as raised:
+            s.sim.call(A, horde.stop, "carts", (Order, "ann"))
+        error = raised.value
     assert "IntegrityError" in str(error)
     assert len(losses(caplog)) == 1
     assert s.call(A, "items", timeout=0.5) == [1]

@@ -55,7 +55,7 @@ from otpy.terms.backoff import Backoff, backoff_of
 from otpy.terms.errors import CallExit, CallTimeout, ReceiveTimeout
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import local_key
-from otpy.terms.pid import Pid
+from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL, NORMAL
 from otpy.terms.texts import shown
@@ -68,6 +68,7 @@ MAX_QUIET_CHECKS = 7  # checks of a name, in about a second; then the wait count
 VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
 ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
 AGAIN = ("$again",)
+HURRY = ("$hurry",)  # ends the pause after a failure
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +94,7 @@ class Running:
     pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
     checks: int = 0  # checks of a name that it waits for
     watched: Pid | None = None  # the holder of that name
+    pause_timer: Ref | None = None  # of the pause after the latest failure
     recent: deque[float] = field(default_factory=deque[float])
 
     @property
@@ -152,6 +154,10 @@ class Runner(InternalServer[Running]):
         match message:
             case (str("$again"),):
                 return self._again(state) if state.child.pid is None else None
+            case (str("$hurry"),):
+                timer = state.pause_timer
+                is_pausing = timer is not None and process.cancel_timer(timer) is not None
+                return self._again(state) if is_pausing else None
             case (str("$offer"),):
                 state.report("may_move", self._may_move(state))
                 return None
@@ -306,7 +312,7 @@ class Runner(InternalServer[Running]):
         until = child.pause(now, ran or 0.0, node.entropy.random()).until
         child.restarting = False  # only supervisors with a strategy need it
         state.report("waits", reason_text(reason))
-        process.send_after(process.self_pid(), AGAIN, until, abs=True)
+        state.pause_timer = process.send_after(process.self_pid(), AGAIN, until, abs=True)
         return None
 
     # Moving.

@@ -10,11 +10,14 @@ from typing import Any
 from otpy import gen_server, process
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._children._machines.entries import Entry
+from otpy.horde._children.runner import HURRY
 from otpy.horde._children.starting import add_child, add_encoded
+from otpy.horde._hosting._machines.failed_starts import FailedStarts
 from otpy.horde._hosting._machines.life import Reason
 from otpy.horde._hosting.askers import ENDED, Asker, failed_start
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.host import KeyHost
+from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.start import encoded_spec, key_spec
 from otpy.horde._key_values import IGNORED
 from otpy.horde._routing._machines.search import (
@@ -80,18 +83,32 @@ class Answers:
         children = self.horde.children
         if identity not in self.askers:
             return STARTING
+        local = self.host.local_keys.get(identity)
+        if local is not None and local.failed_starts is not None:
+            self._hurry(local, local.failed_starts)
         if children.is_listed(identity):
             return self._check_entry(identity, children.entries[identity][1])
         if any(one.has_seen_failure for one in self.askers[identity]):
             # The key was stopped in its pause. A caller that has given up must not start it again.
             self.askers.answer(identity, ("pending", STARTING), lambda one: one.has_seen_failure)
             return self.check(identity)
-        local = self.host.local_keys.get(identity)
         if local is None:
             return self._check_shard(identity)
         if local.started_as in self.node.procs and not local.is_dismissed:
             self.askers.found(identity, local.started_as)
         return STARTING
+
+    def _hurry(self, local: LocalKey, failed: FailedStarts) -> None:
+        """Start a failing key without a pause, if its callers are to get the outcome."""
+        has_request = any(one.has_request for one in self.askers[local.identity])
+        if has_request and failed.requested(self.node.clock.now()) and local.runner is not None:
+            process.send(local.runner, HURRY)
+
+    def still_fails(self, local: LocalKey) -> None:
+        """Handle a failed start that the key's runner will repeat."""
+        failed = local.failed_starts
+        if failed is not None and failed.fails_callers:
+            self.askers.answer(local.identity, failed_start(failed.reason), lambda x: x.has_request)
 
     def _check_entry(self, identity: bytes, entry: Entry) -> str:
         if entry.facts.failure is not None:
@@ -106,6 +123,10 @@ class Answers:
             self.askers.found(identity, entry.pid)
             return "its process has ended, and is not back yet"
         if entry.facts.failure is not None:
+            if entry.owner != self.horde.pid and entry.hand_off is None:
+                # Only the key's own node knows for how long it has failed, and can start it now.
+                ask_owner = "ask", entry.owner, [*self.horde.directory.servers]
+                self.askers.answer(identity, ask_owner, lambda one: one.has_request)
             for one in self.askers.get(identity, ()):
                 one.has_seen_failure = one.start != "deletion"
             return f"its process fails on {entry.owner.node}: {entry.facts.failure}"

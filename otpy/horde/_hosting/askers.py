@@ -27,6 +27,11 @@ class Asker:
     has_seen_failure: bool = False
     has_had_start: bool = False  # a second start for it must wait for the router's pause
 
+    @property
+    def has_request(self) -> bool:
+        """True if it asks for a call or a cast, and not for an alarm, a stop or a deletion."""
+        return self.start is True
+
 
 class Askers(dict[bytes, list[Asker]]):
     """The askers of one server by their keys."""

@@ -35,9 +35,8 @@ class CallbackKeyLoop(SavedKeyLoop):
         kind = type_of(item)
         if kind is Posted and item.previous == REMINDER:
             return SavedKeyLoop.handle(self, Step(self._caller_waits))
-        if life.rejection is not None and issubclass(kind, Call):
-            if still_waits(self.proc, item.from_):
-                self._caller_waits()
+        if life.rejection and issubclass(kind, Call) and still_waits(self.proc, item.from_):
+            self._caller_waits()
         if life.must_check_row and issubclass(kind, (Call, Posted)) and not self.suspended:
             self._hold(item)  # for the next process, if this one is outdated
             return self._then(self._check_row(None), self._resume_requests)

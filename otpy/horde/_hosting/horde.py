@@ -69,7 +69,8 @@ class Horde(Member):
         )
         self.barred: set[str] = set()  # nodes whose servers have, or may have, another database
         self.runner = Runner(me.node, me.pid, key_options.max_running_tasks)
-        self.newly_stored: deque[bytes] = deque()  # keys that have saved their first row
+        # The keys that have saved their first row, or whose ``has_timer`` has changed.
+        self.changed_keys: deque[bytes] = deque()
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
         self.watched_requests: dict[type, int] = {}  # see ``attributes.py``
         self.task_replies_lock = threading.RLock()

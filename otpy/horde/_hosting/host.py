@@ -113,6 +113,8 @@ class KeyHost:
             born=born,
             reason=reason,
             starts_on_thread=of_class.starts_on_thread,
+            idle_timeout=self.horde.key_options.idle_timeout,
+            has_timer=identity in self.rows.timed and identity in self.rows.active,
             has_had_row=self.rows.active.get(identity, False),
         )
         self.keys[identity] = local
@@ -148,6 +150,7 @@ class KeyHost:
     def started(self, local: LocalKey, pid: Pid) -> bool:
         """Handle the start of a key; return whether other nodes must learn of it."""
         local.started_as = pid
+        local.failed_starts = None
         if local.runner is None:
             move = self.server.moves.all.get(local.key)
             if move is None or not move.killed:  # else the hand-off moves on
@@ -158,7 +161,8 @@ class KeyHost:
         self.eviction.check()
         if local.names:
             self.enter(local)  # an entry keeps its names reserved while it moves
-        return local.identity not in self.keys or self.update_row(local)
+        is_news = local.identity not in self.keys or self.update_row(local)
+        return self.update_timer_row(local) or is_news
 
     def update_row(self, local: LocalKey) -> bool:
         """Say in the map whether a key outlives this node; return whether that is a change."""
@@ -166,13 +170,23 @@ class KeyHost:
             return self.rows.set_active(local.identity, local.has_had_row)
         return self.rows.clear_active(local.identity)
 
+    def update_timer_row(self, local: LocalKey) -> bool:
+        """Say in the map whether a timer keeps a key running; return whether that is a change."""
+        identity = local.identity
+        if local.has_timer and (identity in self.rows.active or identity not in self.keys):
+            return self.rows.set_timed(identity)
+        return self.rows.clear_timed(identity)
+
     def tick(self) -> None:
         """Do what is due once a second."""
         self.eviction.tick()
-        while self.horde.newly_stored:
-            local = self.keys.get(self.horde.newly_stored.popleft())
-            if local is not None and local.identity in self.rows.active:
+        while self.horde.changed_keys:
+            local = self.local_keys.get(self.horde.changed_keys.popleft())
+            if local is None or local.is_dismissed:
+                continue
+            if local.identity in self.keys and local.identity in self.rows.active:
                 self.update_row(local)
+            self.update_timer_row(local)
 
     def _start_failed(self, local: LocalKey, exit_reason: Any) -> None:
         """Handle a key without a runner that has ended before the end of its ``init``."""
@@ -248,6 +262,7 @@ class KeyHost:
         self.server.forget(local.key)
         if not local.is_dismissed:  # else the key goes on elsewhere
             self.rows.clear_active(local.identity)
+            self.rows.clear_timed(local.identity)
 
     def not_started(self, local: LocalKey, error: Any) -> None:
         """Forget a key that did not start, and tell its askers."""
@@ -295,6 +310,7 @@ class KeyHost:
         """Put a key that has stopped for a move into a parcel, unless it needs an entry."""
         if self.horde.needs_entries:
             self.enter(local)
+        self.update_timer_row(local)
         if local.identity not in self.keys:
             if not self._may_drop_entry(move):
                 return False

@@ -4,15 +4,21 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from otpy.horde._children.local_child import AfterFailure, LocalChild
+from otpy.horde._hosting._machines.failed_starts import FailedStarts
 from otpy.horde._hosting._machines.life import Life, Reason
 from otpy.horde._hosting.saving import LOG, Saving
 from otpy.horde._key_values import LOAD_FAILED, UNREADABLE, KeyedChild, described
 from otpy.runtime._current import current
 from otpy.terms.pid import Pid
+from otpy.terms.plain import reason_text
 from otpy.terms.reasons import is_word
 from otpy.terms.values import is_tuple
 
 MAX_SUPERSEDED = 3  # restarts in a row; a ``save_state`` may return False forever
+GIVEN_UP = (
+    "%s is no longer restarted, because its init has kept failing until its idle_timeout: %s. "
+    "Its ticks and timers do not run until a request, an alarm or a saved task starts it again"
+)
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
@@ -22,6 +28,8 @@ class LocalKey(LocalChild):
     identity: bytes
     reason: Reason  # of its next start
     starts_on_thread: bool
+    idle_timeout: float | None
+    has_timer: bool  # True if a timer kept it running when a process last checked, on any node
     has_had_row: bool = False  # in the horde's table
     life: Life | None = field(default=None, repr=False)
     saving: Saving | None = field(default=None, repr=False)
@@ -29,6 +37,7 @@ class LocalKey(LocalChild):
     has_refused_start: bool = False  # True if its latest ``init`` has returned ``Stop``
     winner: Pid | None = None  # the process on another node for which it is dismissed
     superseded: int = 0  # processes that have lost their changes since the last save
+    failed_starts: FailedStarts | None = None  # while the rules of that machine apply
 
     @property
     def child(self) -> KeyedChild:
@@ -77,7 +86,25 @@ class LocalKey(LocalChild):
         is_unwanted = self.has_refused_start and self.spec.restart == "temporary"
         if self.is_absent or (self.data is None and (is_unwanted or is_word(word, UNREADABLE))):
             return "finish"  # the next request gets a new key, or the error
+        if self._has_failed_until_idle(reason):
+            return "finish"
         return "retry" if is_word(word, LOAD_FAILED) else "report"  # loads report themselves
+
+    def _has_failed_until_idle(self, reason: Any) -> bool:
+        """Note a failed start; return whether it was the last one, and log that."""
+        has_store_failed = self.life is not None and self.life.phase == "loading"
+        if has_store_failed or self.data is not None or self.started_as is not None:
+            self.failed_starts = None
+            return False
+        now = current().node.clock.now()
+        failed = self.failed_starts or FailedStarts(now, now)
+        failed.failed(now, reason)
+        self.failed_starts = failed
+        if self.has_timer or not failed.is_idle(now, self.idle_timeout):
+            return False
+        self.start_error = reason
+        LOG.error(GIVEN_UP, self.title, reason_text(reason))
+        return True
 
     def report_left_behind(self) -> None:
         if self.saving is None:

@@ -27,7 +27,7 @@ from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._key_values import DELETED, HAND_OFF, IGNORED, TAKEN, Displaced, Posted, key_text
 from otpy.runtime._mistakes import warn_once
-from otpy.runtime.mailbox import hold, queue_length
+from otpy.runtime.mailbox import hold, queue_length, unread
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, Cast
@@ -129,10 +129,14 @@ class KeyLoop(ChildLoop):
             check_first_state(self.horde, self.module, given.state)
             if self.state is given.state:
                 self.watch = AttributeWatch.of(self.horde, self.module, self.child[1], self.state)
-        if (timeout := self.horde.key_options.idle_timeout) is not None:
-            self.arm(timeout, self._stop_if_idle)
+        timeout = self.horde.key_options.idle_timeout
         rest = partial(Loop.init_done, self, Ok(self.state, given.timeout, given.continue_))
-        return self._then(self._waiting(self._begin), rest)
+        if timeout is None:
+            return self._then(self._waiting(self._begin), rest)
+        self.arm(timeout, self._stop_if_idle)
+        # The report of the start carries this, so that it is known even if the node is lost next.
+        self.local.has_timer |= given.timeout is not None or self._has_timer()
+        return self._then(self._then(self._waiting(self._begin), rest), self._note_timers)
 
     def _begin(self) -> None:
         """Do what must be done with the first state before the start has succeeded."""
@@ -183,7 +187,9 @@ class KeyLoop(ChildLoop):
         if kind is Exit and self.of_parent(item):  # the server may have been killed
             return Loop.handle(self, Exit(item.pid, SHUTDOWN))
         if kind is not Posted and not issubclass(kind, (Call, Cast)):
-            return Loop.handle(self, item)
+            outcome = Loop.handle(self, item)  # a poller has set its next timer after this
+            has_timeout = self.horde.key_options.idle_timeout is not None
+            return self._then(outcome, self._note_timers) if has_timeout else outcome
         self.last_request = self.now()
         if not self.life.takes_requests(self.last_request) and self._can_wait(item):
             return self._hold(item)
@@ -248,6 +254,7 @@ class KeyLoop(ChildLoop):
     def _stop_if_idle(self) -> Any:
         timeout = self.horde.key_options.idle_timeout
         assert timeout is not None
+        self._note_timers()
         left = self.last_request + timeout - self.now()
         # Any message restarts the ``timeout=`` of a result, so the next check comes after that.
         self.arm((left if left > 0 else timeout) + (self.idle_timeout or 0), self._stop_if_idle)
@@ -263,6 +270,15 @@ class KeyLoop(ChildLoop):
 
     def _has_timer(self) -> bool:
         return self.idle_timeout is not None or self.proc.node.timers.has_pending(self.proc.pid)
+
+    def _note_timers(self) -> None:
+        """Let the key's next node know whether a timer keeps the key running."""
+        local = self.local
+        # A timer that has just fired is in the mailbox, and its handler may set the next one.
+        has_timer = self._has_timer() or (local.has_timer and unread(self.proc) > 0)
+        if has_timer != local.has_timer:
+            local.has_timer = has_timer
+            self.horde.changed_keys.append(local.identity)
 
     def _has_work(self) -> bool:
         """Return whether the process has a message, owes a reply, or waits for a timer."""
@@ -310,6 +326,8 @@ class KeyLoop(ChildLoop):
     def run_terminate(self, reason: Any) -> Any:
         if self.proc.term is not None and (reason is IDLE or same(reason, DELETED)):
             self.proc.term.is_done = True
+        if self.life.is_moving and self.horde.key_options.idle_timeout is not None:
+            self._note_timers()
         terminate = partial(Loop.run_terminate, self, reason)
         return self._then(self._waiting(partial(self._finish, reason)), terminate)
 

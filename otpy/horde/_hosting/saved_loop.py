@@ -187,7 +187,7 @@ class SavedKeyLoop(KeyLoop):
     def _note_row(self) -> None:
         if not self.local.has_had_row and self._has_row():
             self.local.has_had_row = True
-            self.horde.newly_stored.append(self.local.identity)
+            self.horde.changed_keys.append(self.local.identity)
 
     # Messages.
 

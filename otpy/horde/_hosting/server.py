@@ -149,6 +149,8 @@ class KeySupervision(Supervision):
         local = self.local_keys.get(report.local.key)
         if local is not None and report.outcome in ("waits", "contests", "paused", "gave_up"):
             self.host.enter(local)  # so that all nodes list it as failing
+        if local is not None and report.outcome == "waits":
+            self.answers.still_fails(local)
         if local is None or local.identity not in self.horde.keys or report.outcome == "may_move":
             super()._reported(report)
             return
@@ -181,6 +183,7 @@ class KeySupervision(Supervision):
         if self.row_checks is not None:
             self.row_checks.tick()
         self.shards.contest()
+        self.shards.sweep_timer_rows()
         self.host.tick()
         self.horde.runner.tick()
         self.waker.start()  # again, if it was killed
@@ -239,6 +242,8 @@ class KeySupervision(Supervision):
             handed_over=child.handed_over,
             reason="request" if entry.is_new else "recovery" if entry.was_lost else "move",
             starts_on_thread=self.host.class_of(child.spec.start[1][1]).starts_on_thread,
+            idle_timeout=self.horde.key_options.idle_timeout,
+            has_timer=not entry.is_new and key in self.horde.rows.timed,
         )
 
     def start_runner(self, local: LocalChild, has_run: bool, ended: tuple[Any, ...] = ()) -> None:

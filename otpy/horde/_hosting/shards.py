@@ -7,7 +7,7 @@ from otpy import process
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.supervisor import Gone
 from otpy.horde._children.reports import LOG
-from otpy.horde._hosting._machines.key_rows import ACTIVE, Moved
+from otpy.horde._hosting._machines.key_rows import ACTIVE, TIMED, Moved
 from otpy.horde._hosting.duplicates import Contest, Copies, contests, drop_losers, own_copies
 from otpy.horde._hosting.host import KeyHost
 from otpy.horde._key_values import is_identity
@@ -20,6 +20,7 @@ from otpy.terms.values import is_tuple
 
 TAG = "shards"  # begins each message; then come its sender and its body
 MOVES_AT_ONCE = 1_000  # keys that are moved in a second by an active redistribution
+SWEPT_AT_ONCE = 200  # rows of timed keys that are checked in a second
 RETURN_TIME = 30.0  # seconds in which the parcels of a node that was gone have been taken
 
 
@@ -71,6 +72,10 @@ class Shards:
                 is_running = own is not None and own.started_as and not own.is_dismissed
                 if own and is_running and key[1] not in self.rows.active:
                     self.host.update_row(own)
+            elif is_tuple(key) and key[0] == TIMED:
+                own = self.host.local_keys.get(key[1])
+                if own is not None and own.has_timer and key[1] not in self.rows.timed:
+                    self.horde.changed_keys.append(key[1])
             elif is_tuple(key) and key[0] == GONE:
                 now = self.node.clock.now()
                 self.returning = {x: until for x, until in self.returning.items() if until > now}
@@ -82,6 +87,12 @@ class Shards:
         # The keys of a parcel look missing until ``advance`` has taken it.
         self.directory.ready &= ~self.rows.parcel_shards
         return others
+
+    def sweep_timer_rows(self) -> None:
+        """Remove the rows of timed keys that have ended, for example on a node of otpy 0.5."""
+        for identity in self.rows.next_timed(SWEPT_AT_ONCE):
+            if identity not in self.rows.active and self.may_add(identity):
+                self.rows.clear_timed(identity)
 
     def note_exit(self, pid: Pid, reason: object) -> None:
         """Remember a graceful stop, because a map that lags behind may never show it."""

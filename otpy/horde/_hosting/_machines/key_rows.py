@@ -4,10 +4,14 @@
   the shard takes them and deletes the row. Until then, the parcel outlives any single node.
 - An *active* key is one that the owner of its shard starts again if its node is lost. Its row also
   says whether the key is in the horde's table, so that a key that was just deleted does not return.
+- A *timed* key is one that a timer of its own keeps running past its ``idle_timeout``. Its next
+  node needs that for ``failed_starts.py``. A key with an entry has this row, too. It is a row of
+  its own because otpy 0.5 passes unknown rows on, but would misread a new value in an active row.
 """
 
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -18,7 +22,8 @@ from otpy.terms.values import is_tuple
 
 PARCEL = "parcel"  # begins the key of a row whose value is a shard and the encoded keys
 ACTIVE = "active"  # begins the key of a row that ends with the identity of an active key
-STORED = "stored"  # the value of such a row for a key that is in the table; otherwise it is True
+TIMED = "timed"  # the same for a timed key
+STORED = "stored"  # the value of an active row for a key that is in the table; otherwise it is True
 
 
 class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -44,6 +49,7 @@ class KeyRows:
         self.parcel_counts = Counter[int]()  # by shard
         self.parcel_shards = 0  # one bit for each shard that has a parcel
         self.active: dict[bytes, bool] = {}  # True for a key that is in the table
+        self.timed = OrderedDict[bytes, None]()  # in the order of ``next_timed``
         self.packing: dict[int, list[Moved]] = {}  # by shard, until ``write``
         self.packed_bytes = 0
 
@@ -51,8 +57,13 @@ class KeyRows:
         """Read rows again that changes of other nodes have named; return the other keys."""
         others: list[Key] = []
         for key in keys:
-            if not is_tuple(key) or key[0] not in (PARCEL, ACTIVE):
+            if not is_tuple(key) or key[0] not in (PARCEL, ACTIVE, TIMED):
                 others.append(key)
+            elif key[0] == TIMED:
+                if self.map.versions(key):
+                    self.timed[key[1]] = None
+                else:
+                    self.timed.pop(key[1], None)
             elif not (versions := self.map.versions(key)):
                 self._forget_parcel(key)
                 self.active.pop(key[1], None)
@@ -76,6 +87,29 @@ class KeyRows:
             return False
         self.map.delete((ACTIVE, identity))
         return True
+
+    def set_timed(self, identity: bytes) -> bool:
+        """Add the row of a timed key; return whether that has changed the map."""
+        if identity in self.timed:
+            return False
+        self.timed[identity] = None
+        self.map.put((TIMED, identity), True)
+        return True
+
+    def clear_timed(self, identity: bytes) -> bool:
+        """Remove the row of a timed key; return whether it had one."""
+        if identity not in self.timed:
+            return False
+        del self.timed[identity]
+        self.map.delete((TIMED, identity))
+        return True
+
+    def next_timed(self, count: int) -> list[bytes]:
+        """Return some timed keys. Repeated calls go through all of them in turn."""
+        batch = list(islice(self.timed, count))
+        for identity in batch:
+            self.timed.move_to_end(identity)
+        return batch
 
     def pack(self, moved: Moved) -> None:
         """Add a key to the next parcel of its shard."""

@@ -1,0 +1,45 @@
+"""The failed starts of a key that has moved here, or whose node was lost.
+
+Such a key is started again and again, because its ``init`` may only be waiting for the end of an
+outage. These rules apply until its first start here, unless it has a hand-off to lose:
+
+1. Callers wait until the starts have kept failing for ``CALLERS_PATIENCE``.
+2. From then on a caller gets a start without a pause, and its error if that fails, just as for a
+   key that was not running. So no caller gets the error of an outage that is over.
+3. The starts end when the key has had no request for its ``idle_timeout``, because a running key
+   would have stopped by then. That does not hold for a key that a timer kept running.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+CALLERS_PATIENCE = 5.0  # seconds
+
+
+@dataclass(slots=True)
+class FailedStarts:
+    """The failures in a row of one key."""
+
+    since: float
+    used_at: float  # when a request last waited for the key
+    reason: Any = None  # of the latest failure
+    fails_callers: bool = False  # True if the callers that wait get that reason
+    is_hurried: bool = False  # True once the next start was asked for without a pause
+
+    def failed(self, now: float, reason: Any) -> None:
+        """Note a failed start."""
+        self.reason = reason
+        self.fails_callers = now >= self.since + CALLERS_PATIENCE
+        self.is_hurried = False
+
+    def requested(self, now: float) -> bool:
+        """Note that a request waits; return whether the pause before the next start must end."""
+        self.used_at = now
+        if self.is_hurried or now < self.since + CALLERS_PATIENCE:
+            return False
+        self.is_hurried = True
+        return True
+
+    def is_idle(self, now: float, idle_timeout: float | None) -> bool:
+        """Return whether a running key without a timer would have stopped by now."""
+        return idle_timeout is not None and now >= self.used_at + idle_timeout
