@@ -56,6 +56,9 @@ MAX_SLICED_DEPTH = 24  # deeper containers are packed item by item, which needs 
 MAX_NATIVE_LENGTH = 1 << 15  # items and characters of all that one slice holds
 MAX_DEFAULT_BYTES = 200  # a longer default is not recorded in a shape
 MAX_COPIES = 16  # copies of an attribute within three others; a mesh has countless paths to it
+UNKNOWN_TYPE_ADVICE = (
+    "send plain values or data classes, or give its conversions to otpy.register_type"
+)
 _SMALL = 2**63
 _LENGTHY = (str, bytes)
 _SHORT = (bool, float, type(None))
@@ -632,7 +635,7 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
 def _unsendable(kind: type) -> Unfit:
     return Unfit(
         f"a {kind.__module__}.{kind.__qualname__} cannot be sent to another node or OS process; "
-        "send plain values or data classes, or give its conversions to otpy.register_type"
+        f"{UNKNOWN_TYPE_ADVICE}"
     )
 
 

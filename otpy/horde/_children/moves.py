@@ -33,10 +33,12 @@ from otpy.distribution.codec import encode_stored
 from otpy.horde._children.local_child import LocalChild, callback, is_standby
 from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, Reports
+from otpy.horde._unsendable import explained
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.process_state import Leave
 from otpy.runtime.reports import reason_of, shown_reason
 from otpy.terms.awaitables import is_coroutine
+from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, Response
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, SHUTDOWN
@@ -330,7 +332,11 @@ def _collect(suspended: deque[Move]) -> None:
             if ends_caller(error):
                 raise
             text = f"the hand-off of {move.local.pid!r} is lost, and its successor starts anew"
-            current().node.deadline.report_loss(LOG, f"{text}: {shown_reason(reason_of(error))}")
+            if isinstance(error, NotSendable):
+                why = explained(error)
+            else:
+                why = shown_reason(reason_of(error))
+            current().node.deadline.report_loss(LOG, f"{text}: {why}")
         _stop(move)
 
 

@@ -26,6 +26,7 @@ from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._key_values import DELETED, HAND_OFF, IGNORED, TAKEN, Displaced, Posted, key_text
+from otpy.horde._unsendable import explained
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.mailbox import hold, queue_length, unread
 from otpy.runtime.marks import handles_message
@@ -343,7 +344,7 @@ class KeyLoop(ChildLoop):
         try:
             self.handed_off = encode_stored((HAND_OFF, self.kept_state(), None))
         except NotSendable as error:
-            LOG.error(state_warnings.CANNOT_MOVE, self.local.title, "loses its state", error)
+            LOG.error("%s loses its state in a move: %s", self.local.title, explained(error))
 
     def _terminate_failed(self, error: BaseException) -> tuple[Any, BaseException]:
         failure = Loop._terminate_failed(self, error)

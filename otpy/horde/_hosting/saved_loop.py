@@ -10,7 +10,7 @@ A request method with ``read_only=True`` needs no snapshot of its own.
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, NoReturn
 
 from otpy import process
 from otpy.behaviours._callback_module import CallbackModule
@@ -20,7 +20,7 @@ from otpy.behaviours.results import UNSET, NoReply, Reply
 from otpy.distribution.codec import decode_exact
 from otpy.horde._hosting import state_warnings
 from otpy.horde._hosting._machines.life import Ending, SavedLife
-from otpy.horde._hosting.held_reply import HeldReply
+from otpy.horde._hosting.held_reply import HeldFailure, HeldReply
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop, Step
@@ -33,6 +33,7 @@ from otpy.runtime.mailbox import put_back, unread
 from otpy.runtime.marks import handles_message
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import From
+from otpy.runtime.reports import reason_of
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import ONE_CLUSTER, CallExit, StoreError, StoreRefused
 from otpy.terms.pid import Ref
@@ -158,13 +159,20 @@ class SavedKeyLoop(KeyLoop):
             else:
                 life.gate.saved_digest = self._digest_of_row(loaded, kept)
         except Refused as error:
-            self._init_failed(StoreRefused(f"{self.local.title} cannot be saved: {error}"))
+            self._refuse_first_state(error)
         except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
             self._init_failed(error)
         if type(kept) is not type(self.state) and not self.init_reads_state:
             state_warnings.warn_of_unread_part(self.horde, self.child[0])
         self.is_blank |= life.reason == "recovery"
         self.local.has_had_row = self._has_row()
+
+    def _refuse_first_state(self, error: Refused) -> NoReturn:
+        text = f"{self.local.title} cannot be saved"
+        if error.advice is not None:
+            LOG.error("%s: %s", text, error.with_advice)
+            self.local.start_error = reason_of(StoreRefused(f"{text}: {error.with_advice}"))
+        self._init_failed(StoreRefused(f"{text}: {error}"))
 
     def _digest_of_row(self, loaded: Loaded | None, kept: Any) -> bytes | None:
         """Return the digest of the state that needs no saving, given the one after ``init``.
@@ -373,16 +381,27 @@ class SavedKeyLoop(KeyLoop):
         try:
             work(*arguments)
         except (Refused, Superseded) as error:
-            self.stop(self._lose(error), None, error=error.__cause__)
+            reason = self._lose(error)
+            if isinstance(error, Refused) and error.advice is not None:
+                # The callers get the advice. The reports of this end would repeat it in the log.
+                self._fail_replies(reason)
+                reason = "not_saved", f"{self.local.title}: {error}"
+            self.stop(reason, None, error=error.__cause__)
         except Exception as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, None)
+
+    def _fail_replies(self, reason: Any) -> None:
+        """Fail the calls that have no snapshot, after the earlier ones have their replies."""
+        life = self.life
+        replies, life.replies = life.replies, []
+        self._release(life.gate.enter([HeldFailure(one.from_, reason) for one in replies]))
 
     def _lose(self, error: Exception) -> Any:
         """Report changes that cannot be saved; return the reason that their callers get."""
         if self.life.pause:
             self._problem().clear()
         if not isinstance(error, Superseded):
-            why = text_of(error)
+            why = error.with_advice if isinstance(error, Refused) else text_of(error)
             self.local.report_loss(f"ends, and loses a state that cannot be saved: {why}")
             return "not_saved", f"{self.local.title}: {why}"
         if not self.life.drop_changes():

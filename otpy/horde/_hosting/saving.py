@@ -11,6 +11,7 @@ from otpy.behaviours._later_replies import answer_later
 from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._hosting._machines.life import SavedLife
 from otpy.horde._hosting.held_reply import HeldReply, has_waiting_caller
+from otpy.horde._hosting.shared_attributes import SharedAttributes
 from otpy.horde._key_values import HAND_OFF, KeyedChild, described
 from otpy.horde._storage._machines.gate import Snapshot, Waiters
 from otpy.horde._storage.shared import Storage
@@ -28,16 +29,32 @@ Release = Callable[[Waiters], None]  # gets the waiters that have passed the gat
 class Saving:
     """The saves of one process, which calls the methods unless they say otherwise."""
 
-    __slots__ = ("child", "doubt", "horde", "life", "since", "storage", "store")
+    __slots__ = (
+        "child",
+        "doubt",
+        "horde",
+        "life",
+        "shared_attributes",
+        "since",
+        "storage",
+        "store",
+    )
 
     def __init__(
-        self, horde: str, child: KeyedChild, life: SavedLife, store: Store, storage: Storage
+        self,
+        horde: str,
+        child: KeyedChild,
+        life: SavedLife,
+        store: Store,
+        storage: Storage,
+        shared_attributes: SharedAttributes,
     ) -> None:
         self.horde = horde
         self.child = child
         self.life = life
         self.store = store
         self.storage = storage
+        self.shared_attributes = shared_attributes
         self.since: float | None = None  # when the save began that is under way
         self.doubt: Any = None  # why callers cannot be told that the latest snapshot is saved
 
@@ -61,6 +78,7 @@ class Saving:
         """Take a snapshot; return the replies that need not wait. Raises ``Refused``."""
         self.doubt = None
         data = self.store.encoded(state)
+        self.shared_attributes.check(state, data)
         if self.life.saves == "each" and self.life.is_out_of_room(data):
             warn_once(
                 current().node,

@@ -20,6 +20,7 @@ from otpy.horde._hosting.horde import Horde, find
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.saving import Saving
+from otpy.horde._hosting.shared_attributes import SharedAttributes
 from otpy.horde._key_values import KeyedChild, has_callbacks
 from otpy.runtime._current import current
 from otpy.runtime._term import TermPerChild
@@ -166,7 +167,8 @@ def _loop(horde: Horde, local: LocalKey, hand_off: tuple[Any, ...], *arguments: 
     options = horde.key_options
     saves: Saves = "shared" if store.is_table or options.share_saves else "each"
     local.life = SavedLife(local.reason, saves if options.save_interval is None else "interval")
-    local.saving = Saving(horde.name, local.child, local.life, store, horde.storage)
+    shared = horde.node.own(SharedAttributes)
+    local.saving = Saving(horde.name, local.child, local.life, store, horde.storage, shared)
     if knowledge := hand_off[1:]:
         local.saving.resume(knowledge)
     loop = DurableLoop if store.is_table else CallbackKeyLoop

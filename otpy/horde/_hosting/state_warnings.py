@@ -6,12 +6,12 @@ from otpy.distribution.codec import encode_stored
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
+from otpy.horde._unsendable import explained
 from otpy.runtime._mistakes import warn_once
 from otpy.terms.errors import NotSendable
 from otpy.terms.plain import class_name
 
 CHECKED_STATES = 20  # the first states of a class on a node, which are encoded as a test
-CANNOT_MOVE = "%s %s in a move: %s; define hand_off(state) to return the part that can be sent"
 
 
 def is_checked(horde: Horde, cls: type) -> bool:
@@ -28,7 +28,7 @@ def check_movable(horde: Horde, local: LocalKey, state: Any) -> None:
     except NotSendable as error:
         horde.checked_states[cls] = CHECKED_STATES
         what = "state" if local.saving is None else "unsaved changes"
-        LOG.warning(CANNOT_MOVE, local.title, f"would lose its {what}", error)
+        LOG.warning("%s would lose its %s in a move: %s", local.title, what, explained(error))
 
 
 def check_taken_over(horde: Horde, cls: type, given: Any, returned: Any) -> None:

@@ -21,7 +21,19 @@ Maybe = tuple[Any] | tuple[()]  # a state or none; None itself is a state
 
 
 class Refused(OtpyError):
-    """The store works, but cannot hold this state or cannot read this row."""
+    """The store works, but cannot hold this state or cannot read this row.
+
+    ``advice`` is not part of the text, which several reports of one failure repeat.
+    """
+
+    def __init__(self, cause: str, advice: str | None = None) -> None:
+        super().__init__(cause)
+        self.advice = advice
+
+    @property
+    def with_advice(self) -> str:
+        """The text for the caller, and for one line of the log."""
+        return str(self) if self.advice is None else f"{self}. {self.advice}"
 
 
 class Rejected(StoreError):

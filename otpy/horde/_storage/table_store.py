@@ -19,6 +19,7 @@ from otpy.horde._storage.row_checks import RowChecks
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.store import Known, Loaded, Maybe, Refused, Resumed, Store, Superseded
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write
+from otpy.horde._unsendable import cause_and_advice
 from otpy.terms.errors import NotSendable, StoreError
 
 
@@ -64,7 +65,7 @@ class TableStore(Store):
         try:
             data = encode_stored(state)
         except NotSendable as error:
-            raise Refused(f"{error}; define hand_off(state) to return the part to save") from None
+            raise Refused(*cause_and_advice(error)) from None
         if len(data) > MAX_STATE:
             raise Refused(f"the state has {len(data):,} bytes, and the limit is {MAX_STATE:,}")
         return data

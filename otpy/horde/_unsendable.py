@@ -1,0 +1,22 @@
+"""What to say about a state that cannot be saved or handed over, because it cannot be sent."""
+
+from otpy.distribution.codec.packing import UNKNOWN_TYPE_ADVICE
+from otpy.terms.errors import NotSendable
+
+ON_SELF = (
+    "Keep an object such as a client or a connection on self, as in self.client, and not in the "
+    "state. Attributes of self are not saved or moved, so create it in init, which runs at each "
+    "start. If the object holds data to keep, give its conversions to otpy.register_type"
+)
+IN_PART = "hand_off(state) can return just the part to keep; the rest is then lost at each restart"
+
+
+def cause_and_advice(error: NotSendable) -> tuple[str, str]:
+    """Return why a state cannot be sent, without the advice for a message, and what to do."""
+    cause = str(error).removesuffix(f"; {UNKNOWN_TYPE_ADVICE}")
+    return cause, IN_PART if cause == str(error) else f"{ON_SELF}. Or {IN_PART}"
+
+
+def explained(error: NotSendable) -> str:
+    """Return the cause and the advice as one text."""
+    return ". ".join(cause_and_advice(error))
