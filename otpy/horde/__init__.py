@@ -13,7 +13,12 @@ The running keys of a node that stops or is lost start again on other nodes, wit
 stopped node start in the background, at about 1,000 a second. After all nodes were down, only a
 request or an alarm starts a key, even one with ``every=``.
 
-If ``init`` raises in such a start, the key is tried again after pauses, and its requests wait.
+If ``init`` fails in such a start, the key is tried again after pauses, and its requests wait. Once
+it has kept failing for five seconds, each call ends the pause, even that of the class's own
+``backoff=``, and raises ``StartError`` if the start fails again. The attempts end with the first
+failure after the key has had no request for its ``idle_timeout``, unless a timer of its own kept it
+running. Neither rule applies to a key that has a handed-over state to lose. In a cluster with otpy
+0.5, callers may still wait until their timeouts if they or the key are on such a node.
 
 If a node stops while the database is down, its unsaved changes move to another node, and their
 callers get ``MaybeHandled``. The last node keeps trying to save until its deadline, and then logs
@@ -65,6 +70,10 @@ Limits of ``load_state`` and ``save_state``:
 - otpy gives such a change up only if ``load_state`` works, because otherwise the database may just
   be down. It gives up a call when the caller has timed out. It gives up a cast or an answered
   change after five minutes in which the node has saved other keys.
+- Without a ``save_interval``, it also gives a change up when ``save_state`` has kept raising an
+  ``IntegrityError`` or ``DataError`` for a second, and a caller waits for that save or behind it.
+  These are any classes with such a name, and their subclasses. With ``share_saves=True``, the later
+  changes of the same batch are lost with it.
 - Callbacks that wait for other keys can deadlock if you have given a ``store_concurrency``, or if
   they reach a key through its pid or through another process.
 - Unsaved changes can move to another node only if the state can be sent.

@@ -5,7 +5,7 @@ outage. These rules apply until its first start here, unless it has a hand-off t
 
 1. Callers wait until the starts have kept failing for ``CALLERS_PATIENCE``.
 2. From then on a caller gets a start without a pause, and its error if that fails, just as for a
-   key that was not running. So no caller gets the error of an outage that is over.
+   key that was not running. The error of the previous start may be out of date.
 3. The starts end when the key has had no request for its ``idle_timeout``, because a running key
    would have stopped by then. That does not hold for a key that a timer kept running.
 """
