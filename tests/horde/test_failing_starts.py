@@ -137,7 +137,7 @@ def test_a_key_with_a_hand_off_keeps_its_callers_waiting_and_is_not_given_up(sho
     assert s.call(others[0], "items") == [1]
 
 
-def test_an_outage_of_the_store_is_no_failure_of_init(shop):
+def test_an_outage_of_the_store_is_no_failure_of_init(shop, caplog):
     s = shop(SavedSession, idle_timeout=IDLE, **ENTRIES)
     s.call(A, 1)
     home, other, _ = s.places()
@@ -147,7 +147,7 @@ def test_an_outage_of_the_store_is_no_failure_of_init(shop):
     begun = s.begin(other, "items")
     s.sim.let_pass(8)
     Store.is_away = False
-    assert s.outcome(begun) == [1]
+    assert (s.outcome(begun), last_words(caplog)) == ([1], [])
 
 
 class Transient(Session, restart="transient"):
@@ -283,6 +283,36 @@ def test_a_key_that_a_timer_holds_outlasts_an_outage(shop, how, options, cls, ag
     s.call(A, 1)
     s.sim.let_pass(age)
     leave(s, how)
+    assert polls_after_an_outage(s)
+
+
+class SlowPoller(Poller):
+    def init(self, key):
+        return Ok(super().init(key).state, continue_=None)
+
+    def handle_continue(self, _, items):
+        process.sleep(3.0)
+
+
+def test_a_timer_of_init_is_known_before_handle_continue_has_returned(shop):
+    s = shop(SlowPoller, idle_timeout=IDLE)
+    s.outcome(s.begin(A, 1, timeout=0.5))
+    Users.are_away = True
+    s.sim.kill(processes(s.sim)[0][1])
+    assert polls_after_an_outage(s)
+
+
+def test_a_timer_is_known_again_after_the_other_side_of_a_split_has_stopped_the_key(shop):
+    s = shop(Poller, idle_timeout=IDLE)
+    home, *others = s.places()
+    s.sim.partition([home], others)
+    s.sim.wait(lambda: len(processes(s.sim)) == 2)
+    s.sim.let_pass(1)
+    s.sim.call(others[0], horde.stop, "carts", (Poller, "ann"))
+    s.sim.heal()
+    s.sim.wait(s.sim.meshed)
+    s.sim.let_pass(5)
+    leave(s, "loss")
     assert polls_after_an_outage(s)
 
 

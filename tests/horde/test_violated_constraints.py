@@ -90,9 +90,21 @@ def test_a_caller_that_has_given_up_within_the_second_costs_no_cast(shop, caller
     assert s.call(caller, "items") == casts
 
 
+def test_a_call_from_another_node_counts_only_while_its_caller_waits(shop):
+    s = shop(Order, hosts="a")
+    s.call(B, 1)
+    s.cast(A, BAD)
+    s.sim.let_pass(0.1)
+    assert isinstance(s.outcome(s.begin(B, "items", timeout=0.5)), CallTimeout)
+    s.sim.let_pass(20)
+    assert s.problems() == ["horde_store"]
+    assert s.call(B, "items", timeout=0.5) == [1]
+
+
 @pytest.mark.parametrize("end", ["process", "node"])
 def test_a_caller_that_has_ended_costs_no_cast(shop, end):
     s = shop(Order, hosts="a")
+    s.call(B, "items")  # so that its next call goes straight to the process
     s.cast(A, BAD)
     s.sim.let_pass(0.2)
     node = A if end == "process" else B
