@@ -16,15 +16,33 @@ from otpy.horde._storage.job import Job
 from otpy.terms.errors import OtpyError, StoreError
 
 GIVEN_UP = "the store has not answered in the time that the process had to stop"
+DATA_ERRORS = ("IntegrityError", "DataError")  # PEP 249 gives each driver classes with these names
 Maybe = tuple[Any] | tuple[()]  # a state or none; None itself is a state
 
 
 class Refused(OtpyError):
-    """The store works, but cannot hold this state or cannot read this row."""
+    """The store works, but cannot hold this state or cannot read this row.
+
+    ``advice`` is not part of the text, which several reports of one failure repeat.
+    """
+
+    def __init__(self, cause: str, advice: str | None = None) -> None:
+        super().__init__(cause)
+        self.advice = advice
+
+    @property
+    def with_advice(self) -> str:
+        """The text for the caller, and for one line of the log."""
+        return str(self) if self.advice is None else f"{self}. {self.advice}"
 
 
 class Rejected(StoreError):
     """A save has failed although the store can be read. That may or may not pass."""
+
+    @property
+    def is_violation(self) -> bool:
+        """True if the database's driver has objected to the data, as for a violated constraint."""
+        return any(one.__name__ in DATA_ERRORS for one in type(self.__cause__).__mro__)
 
 
 class Superseded(OtpyError):
