@@ -44,6 +44,7 @@ def report_vanished(table: str) -> None:
         f"{me.node.name}: the table {table} was dropped or emptied while in use; it held "
         f"{TABLES[table]}. The likely cause is a migration: Alembic's autogenerate drops all of "
         "otpy's tables unless env.py has include_name=otpy.alembic_filter. Restore them from a "
-        "backup if you need their rows. This problem lasts until the node restarts"
+        "backup if you need their rows; that undoes what was written since the backup, so work may "
+        "be repeated. This problem lasts until the node restarts"
     )
     Problem(me.node, LOG, "table_vanished", table, outlives=True).report(text, ERROR)

@@ -44,8 +44,9 @@ class MethodCall(msgspec.Struct, Request[Any], frozen=True):
 
     # ``CallExit`` adds this to its text if an exception has ended the server.
     _otpy_crash_hint = (
-        ": the server has crashed (declare an expected exception with "
-        "@gen_server.request(raises=...))"
+        ": the server has crashed. If the exception is expected, raise it before the method "
+        "changes the state, and only then declare it with @gen_server.request(raises=...): changes "
+        "that were made before a declared exception are kept, and saved"
     )
 
     def __repr__(self) -> str:

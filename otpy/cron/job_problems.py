@@ -158,8 +158,8 @@ class JobProblems:
         for queue, claim in oldest.items():
             self.problem(QUEUE_FULL, queue).report(
                 f"{self.node.name}: slots wait because the queue {queue} is full and none of its "
-                f"jobs ends; the oldest is {claim.id}. Give the jobs a timeout, or raise the limit "
-                "in queues="
+                f"jobs ends; the oldest is {claim.id}. Raise the limit in queues=, or give the "
+                "jobs a timeout, which ends a job midway"
             )
         self.queues_move(self.full - oldest.keys())
         self.full.update(oldest)

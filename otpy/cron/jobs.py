@@ -482,7 +482,7 @@ class Jobs:
         else:
             text = f"still runs, as {job.pid!r}, and keeps later slots of its entry from running"
             if job.planned.entry.timeout is None:
-                text += ". If it hangs, give the entry a timeout"
+                text += ". If it hangs, give the entry a timeout, which ends a job midway"
             self.problems.hangs(claim, text)
 
     def seconds_until_next_slot(self, job: Running) -> float | None:

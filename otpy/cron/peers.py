@@ -58,8 +58,9 @@ class Peers:
         self.problem.report(
             f"{self.node.name}: {other} also has the cron entry {entry!r}, but uses another "
             "ledger, so each slot runs on both nodes. Give all nodes the same one, such as "
-            '{"ledger": "postgresql://..."}. If a job is meant to run on each node, put the '
-            "node's name into that of the entry",
+            '{"ledger": "postgresql://..."}; the stored entries and the history of a ledger that '
+            "you give up are left behind. If a job is meant to run on each node, put the node's "
+            "name into that of the entry",
             after=JOIN_TIME,
         )
 

@@ -28,7 +28,10 @@ from otpy.terms.errors import StoreError
 LOG = logger("otpy.cron")
 LOCK_PAUSE = 0.005  # seconds between two attempts to get the lock, at first
 ATTEMPTS_WITHOUT_LOCK = 4  # attempts of ``overwriting``
-FULL = "it has reached maxmemory (OOM); raise that, or lower the option keep of Cron"
+FULL = (
+    "it has reached maxmemory (OOM); raise that, or lower the option keep of Cron, which deletes "
+    "the history of older runs"
+)
 LOST = f"the transaction has lost its lock: it took over {LOCK_TIME:g} s, or the server lost data"
 
 

@@ -309,6 +309,7 @@ def _schedules(text: str) -> dict[str, str]:
     except (ValueError, TypeError):
         raise StoreRefused(
             "a crontab in the ledger is damaged; running nodes write theirs again after: "
-            "DELETE FROM otpy_cron_entry WHERE change = 0"
+            "DELETE FROM otpy_cron_entry WHERE change = 0. That deletes the recorded crontabs of "
+            "all nodes, but no entry and no run"
         ) from None
     return found

@@ -87,8 +87,9 @@ class SqliteDatabase(SqliteFile, Database):
             ((finding,), *_) = made.rows("PRAGMA integrity_check(otpy_cron_slot)")
         if finding != "ok":
             LOG.warning(
-                "%s is damaged (%s), so cron may repeat or miss a slot; restore the file, or "
-                "rebuild it with the command .recover of sqlite3",
+                "%s is damaged (%s), so cron may repeat or miss a slot; rebuild it with the "
+                "command .recover of sqlite3. If you restore an older copy instead, slots since "
+                "then may run again, and newer stored entries are lost",
                 self.path,
                 finding,
             )

@@ -172,7 +172,8 @@ class StoredEntries:
                 self._unreadable.add(row.name)
                 Problem(self.node, LOG, UNREADABLE, row.name).report(
                     f"{self.node.name}: the stored entry {row.name!r} does not run, because "
-                    f"{error}. Replace it with cron.add, or call cron.remove({row.name!r})",
+                    f"{error}. Replace it with cron.add. To delete it for good, call "
+                    f"cron.remove({row.name!r})",
                     ERROR,
                 )
             return None
@@ -251,5 +252,6 @@ def no_such_job(name: str, job: str, declared: Collection[str]) -> str:
     return (
         f"the stored entry {name!r} waits, because no running node has its job {job!r}"
         + (f" (did you mean {near[0]!r}?)" if near else "")
-        + f'. Declare the job in the option "jobs" of Cron, or call cron.remove({name!r})'
+        + '. Declare the job in the option "jobs" of Cron. To delete the entry for good, '
+        + f"call cron.remove({name!r})"
     )

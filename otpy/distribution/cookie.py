@@ -27,6 +27,7 @@ COOKIE_VARIABLES = ("OTPY_COOKIE", "OTPY_COOKIE_FILE")
 MIN_LENGTH = 20  # characters
 MARK = "\ufeff"  # the byte-order mark that editors put before a text
 _CURVE, _GOSSIP = b"otpy curve key 1", b"otpy gossip key 1"
+OR_REMOVE = "or remove it: a new one is made, which nodes with the old cookie refuse"
 
 
 def secret_key(cookie: str) -> bytes:
@@ -130,9 +131,9 @@ def _text(path: Path, data: bytes) -> str:
     try:
         text = data.decode("utf-16" if wide else "utf-8").strip()
     except UnicodeDecodeError:
-        raise NodeError(f"{path} is not UTF-8 text; save it so, or remove it") from None
+        raise NodeError(f"{path} is not UTF-8 text; save it so, {OR_REMOVE}") from None
     if not plain(text):
-        raise NodeError(f"{path} is empty; write a cookie into it, or remove it: a new one is made")
+        raise NodeError(f"{path} is empty; write a cookie into it, {OR_REMOVE}")
     return text
 
 

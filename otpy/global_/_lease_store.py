@@ -248,7 +248,8 @@ class LeaseStore:
     def _bad(self, file: str, what: str) -> NodeError:
         return NodeError(
             f"state_dir of {self.node}: {self.folder}/{file} {what}; expected what this node wrote."
-            " If it is lost, remove the node from the quorums before it starts without it"
+            " If it is lost, remove the node from the quorums before it starts without it, or "
+            "fencing tokens may go back"
         )
 
 

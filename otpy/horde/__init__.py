@@ -17,8 +17,7 @@ If ``init`` fails in such a start, the key is tried again after pauses, and its 
 it has kept failing for five seconds, each call ends the pause, even that of the class's own
 ``backoff=``, and raises ``StartError`` if the start fails again. The attempts end with the first
 failure after the key has had no request for its ``idle_timeout``, unless a timer of its own kept it
-running. Neither rule applies to a key that has a handed-over state to lose. In a cluster with otpy
-0.5, callers may still wait until their timeouts if they or the key are on such a node.
+running. Neither rule applies to a key that has a handed-over state to lose.
 
 If a node stops while the database is down, its unsaved changes move to another node, and their
 callers get ``MaybeHandled``. The last node keeps trying to save until its deadline, and then logs

@@ -109,5 +109,6 @@ def _decoded(names: RowNames, cls: type, pages: Iterator[Rows]) -> Iterator[list
     if unreadable:
         raise StoreRefused(
             f"horde.stored_states has left out {unreadable:,} of the keys of {class_name(cls)}, "
-            f"including {', '.join(causes)}. Deploy code that can read them, or use horde.delete"
+            f"including {', '.join(causes)}. Deploy code that can read them. If you use "
+            "horde.delete instead, their states, alarms and tasks are lost for good"
         )

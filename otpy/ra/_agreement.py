@@ -300,7 +300,8 @@ class Agreement:
                 index,
                 f"apply raised {raised.error}, and an earlier leader may have answered the command "
                 "with success. Start a member with the release that this leader had. If that "
-                "release raises on the command too, you can declare it failed instead: "
+                "release raises on the command too, you can declare it failed instead, which loses "
+                "the command even if its caller was told that it succeeded: "
                 f"ra.fail_command({self.applying.cluster!r}, {index})",
             )
         elif expects_news:

@@ -529,7 +529,8 @@ class Applying:
         if raised.rebuilt and seconds > SLOW_COMMAND:
             text = (
                 "%s: a command failed with %s, and rebuilding the state took %.1f s. If apply "
-                "never raises after a change, set raises_before_changes = True in %s to skip that"
+                "never raises after a change, set raises_before_changes = True in %s to skip that. "
+                "If it does raise after one, the members' states may then come to differ"
             )
             LOG.warning(text, self.cluster, raised.error, seconds, self.origin.machine.__qualname__)
 

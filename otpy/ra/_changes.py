@@ -186,7 +186,8 @@ def no_majority(silent: tuple[str, ...]) -> NotDone:
     return NotDone(
         "no_majority",
         f"the other members would be no majority, because there is no answer from "
-        f"{', '.join(silent)}. Start or remove those first, or give force=True",
+        f"{', '.join(silent)}. Start or remove those first. With force=True the cluster answers "
+        "nothing until a majority of the remaining members is back",
     )
 
 
@@ -195,6 +196,6 @@ def why_not_created(node: str, cluster: str, answer: Any) -> str:
     if answer != "exists":
         return f"{node}: {answer}"
     return (
-        f"exists: {node} has data of {cluster!r}; ra.restart_server starts that member, and "
-        "ra.force_delete_server deletes it"
+        f"exists: {node} has data of {cluster!r}; ra.restart_server starts that member. "
+        "ra.force_delete_server deletes it for good, with any commands that only this member has"
     )

@@ -180,7 +180,8 @@ class SqliteStore(Store):
             if not consent.exists():
                 raise DamagedData(
                     f"{error}. {self._how_to_go_on(node)}. If this is the last copy of the data, "
-                    f"create the file {consent} to go on with what is left"
+                    f"create the file {consent} to go on with what is left, which may lack "
+                    "commands that were answered"
                 ) from None
             LOG.error("%s; going on with what is left, because of %s", error, consent)
             self._progress.path.unlink(missing_ok=True)

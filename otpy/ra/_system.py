@@ -446,7 +446,8 @@ class SystemState:
         if kept := self.disk.store.kept_aside():
             self.aside.report(
                 "a Raft cluster was shrunk or restored without this node, whose data may have "
-                f"answered commands that the cluster lacks. Check and move away {', '.join(kept)}"
+                f"answered commands that the cluster lacks. Check and move away {', '.join(kept)}; "
+                "keep what you move, because it is the only copy of those commands"
             )
             process.send_after(current().pid, "check_aside", ASIDE_INTERVAL)
         else:
@@ -507,7 +508,8 @@ class SystemState:
                 self.report_stopped(
                     cluster,
                     f"has stopped, because {other} runs a member with the same identity. Each node "
-                    f"needs a folder of its own; call ra.force_delete_server({cluster!r}) here",
+                    "needs a folder of its own. If this node has the copy, call "
+                    f"ra.force_delete_server({cluster!r}) here, which deletes its data for good",
                 )
                 return
             case _:

@@ -295,6 +295,8 @@ def test_an_unreadable_row_imports_nothing_and_holds_up_no_other(old, new, why):
     world.let_pass(35.0)
     assert {slot.partition("@")[0] for _, slot, _, _ in job.runs} == {"good"}
     assert why in world.problems()["cron_entry_unreadable"]
+    advice = "Replace it with cron.add. To delete it for good, call cron.remove('bad')"
+    assert advice in world.problems()["cron_entry_unreadable"]
     assert world.ask("get", "bad").health == "unreadable"
     assert "this" not in sys.modules
     world.ask("add", "bad", "job", every=10)

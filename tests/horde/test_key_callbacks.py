@@ -84,7 +84,7 @@ def test_an_overloaded_key_goes_on_answering(shop, caplog, caller, pause):
     third_second = begun[int(2 / pause) : int(3 / pause)]
     assert sum(isinstance(s.outcome(one), list) for one in third_second) > 25  # of 50 saves
     assert len(SAVED) == len({*SAVED})
-    assert caplog.text.count("share_saves=True") == 1
+    assert caplog.text.count("share_saves=True. save_state then no longer sees each change") == 1
 
 
 def test_a_call_that_times_out_in_a_short_queue_is_still_handled(shop):

@@ -518,7 +518,7 @@ def test_a_table_that_vanishes_is_not_created_again(db, table):
     with pytest.raises(StoreError, match="otpy_keys"):
         table.load([of("a")])
     for one in (table, other):
-        with pytest.raises(StoreRefused, match=r"otpy_keys.*vanished"):
+        with pytest.raises(StoreRefused, match=r"otpy_keys.*vanished.*lose their states"):
             one.write([put("b")])
 
 

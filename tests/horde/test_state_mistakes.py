@@ -46,7 +46,7 @@ class Contents:
 class Several:
     count: int = 0
     prices = defaultdict(int)
-    seen = set()
+    _seen = set()
 
 
 class Tagged:
@@ -65,7 +65,7 @@ class ContentsOfAnother:
     items: list = field(default_factory=list)
     known: ClassVar[dict] = {}
     LIMITS = [1, 2]
-    _bookkeeping = {}
+    __bookkeeping__ = {}
     sizes = (1, 2)
 
 
@@ -126,10 +126,10 @@ STATES = {
 }
 NAMED = {
     "plain": ["Contents.items"],
-    "several": ["Several.prices", "Several.seen"],
+    "several": ["Several._seen", "Several.prices"],
     "inherited": ["Inheriting.tags"],
     "nested": ["Contents.items"],
-    "many": ["Several.prices", "Several.seen"],
+    "many": ["Several._seen", "Several.prices"],
     "shared": ["Contents.items"],
     "libraries": ["Defined.items", "Struct.items", "ValidatedContents.items"],
     "correct": [],

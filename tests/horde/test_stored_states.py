@@ -44,6 +44,15 @@ def test_an_unreadable_row_raises_after_all_others(notes, damage):
     assert {one.key for one in found} == {*range(12)} - {3}
 
 
+def test_the_advice_to_delete_an_unreadable_key_says_that_its_state_is_lost(notes):
+    sql(notes, "UPDATE otpy_keys SET state = x'c1' WHERE key_text = '3'")
+    with pytest.raises(StoreRefused, match=r"Deploy code .* horde.delete .* lost for good"):
+        notes.sim.call(B, lambda: [*horde.stored_states("carts", Note)])
+    notes.sim.call(B, horde.delete, "carts", (Note, 3))
+    left = notes.sim.call(B, lambda: {one.key for one in horde.stored_states("carts", Note)})
+    assert left == {*range(12)} - {3}
+
+
 def test_a_wrong_class_or_horde_is_no_empty_result(shop):
     sim = shop().sim
     with pytest.raises(BadArgument, match="has save_state"):

@@ -207,6 +207,7 @@ def test_an_operator_decides_what_no_member_can(nodes, monkeypatch):
         nodes.run("b", ra.fail_command, "counter", 2)
     lose_the_leader_after(nodes, monkeypatch, "refuse")
     eventually(lambda: all("fail_command('counter', 2)" in stopped(nodes, one) for one in "bc"))
+    assert "which loses the command even if its caller was told" in stopped(nodes, "b")
 
     def failed():
         try:

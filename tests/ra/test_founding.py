@@ -234,6 +234,7 @@ def test_of_two_nodes_with_copies_of_one_folder_the_later_one_stops(
     pods.cluster.start("d")
     pods.boot("d")
     eventually(lambda: "c@127.0.0.1 runs a member with the same identity" in caplog.text, 30.0)
+    assert "here, which deletes its data for good" in caplog.text
     pods.await_voters("abc")
 
 

@@ -132,7 +132,7 @@ def test_a_change_that_would_cost_the_majority_is_refused(nodes, change):
     nodes.counter()
     nodes.run("b", ra.stop_server, "counter")
     nodes.add(5)
-    with pytest.raises(ra.NotDone, match=r"no_majority.*no answer from b@.*force=True"):
+    with pytest.raises(ra.NotDone, match=r"no_majority.*no answer from b@.*force=True .*nothing"):
         nodes.run("a", change, "counter", nodes.name("c"), timeout=30.0)
     assert nodes.add(1, "c", timeout=30.0).reply == 6
 

@@ -105,8 +105,9 @@ def test_the_loss_of_any_single_promise_is_noticed(tmp_path, lost, noticed):
         store.write([("bank", one) for one in lost])
     (tmp_path / FILE).write_bytes(older)
     if noticed:
-        with pytest.raises(ra.RaftStoreError, match="lack writes that were acknowledged"):
+        with pytest.raises(ra.RaftStoreError, match="lack writes that were acknowledged") as lacks:
             opened(tmp_path)
+        assert "accept-loss to go on with what is left, which may lack commands" in str(lacks.value)
         (tmp_path / "accept-loss").touch()
     with opened(tmp_path) as store:
         assert store.read("bank").stored == Stored(Snapshot(0, 0, ABC), entries(2), 1, None, 0)

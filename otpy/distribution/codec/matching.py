@@ -85,6 +85,25 @@ class Plan:
         """The name of the class, for errors."""
         return f"{self.layout.kind.__module__}:{self.layout.kind.__qualname__}"
 
+    def why_unknown(self, field: str) -> str:
+        """Return the error for a written field that the class lacks, with the safe remedy first."""
+        lacking = [name for name in self.layout.names if name not in self.taken and name != UNSET]
+        renaming = f"{_renaming(lacking, [field])} " if lacking else ""
+        return (
+            f"the value of {self.name} has the field {field!r}, which the class lacks on this "
+            f"node. {renaming}If a newer class has written the value, deploy that here. To lose "
+            f'what is stored in that field for good, write @formerly(removed=["{field}"])'
+        )
+
+    def _why_lacking(self, field: str) -> str:
+        """Return the error for a field without a default that the value lacks."""
+        unused = [name for name, at in self._positions.items() if at not in self.taken.values()]
+        renaming = f"{_renaming([field], unused)} " if unused else ""
+        return (
+            f"the value of {self.name} lacks the field {field!r}, which has no default here. "
+            f"{renaming}If the field is new, give it a default, which all older values then get"
+        )
+
     def _match(self) -> dict[str, int]:
         """Return the position of the written value for each field that has one."""
         names, renamed = self.layout.names, self.layout.changes.renamed
@@ -113,10 +132,7 @@ class Plan:
             return lambda values, _: values[position]
         default = validated_default(self.layout.kind, name) or self.layout.defaults.get(name)
         if default is None:
-            raise DecodeError(
-                f"the value of {self.name} lacks the field {name!r}, which has no default here; "
-                "give the field a default, or declare its former name with @formerly"
-            )
+            raise DecodeError(self._why_lacking(name))
         self.runs_code = self.runs_code or not default.fixed
 
         def attribute_or_default(values: Sequence[Any], known: dict[str, Any]) -> Any:
@@ -220,12 +236,20 @@ def positions_of(layout: Layout) -> list[str]:
     return [*order, *(name for name in later if name != UNSET)]  # equal models differ in that
 
 
+def _renaming(present: list[str], former: list[str]) -> str:
+    """Return the advice to declare that one of the ``former`` fields has a ``present`` name."""
+    new = present[0] if len(present) == 1 else "NEW_NAME"
+    old = former[0] if len(former) == 1 else "OLD_NAME"
+    return f'If you have renamed it, put @formerly(fields={{"{new}": "{old}"}}) above the class.'
+
+
 def _by_position(name: Any, count: int) -> Plan:
     layout = _layout(name)
     fields = positions_of(layout)
     if count > len(fields):
         raise DecodeError(
             f"{name} has {len(fields)} fields here and {count} there; the value has no field "
-            "names, so declare its fields with @formerly(order=[...])"
+            "names, so declare its fields with @formerly(order=[...]). List them as they were "
+            "written, because any other order puts values into the wrong fields"
         )
     return Plan(layout, fields[:count], {})

@@ -158,11 +158,7 @@ class Unpacking:
                 value = values[field.position]
                 key = value.key if isinstance(value, Missing) else key_or_none(value)
                 if key is None or key != field.default:
-                    raise DecodeError(
-                        f"the value of {plan.name} has the field {field.name!r}, which the class "
-                        "lacks on this node; deploy the newer class here, or declare the field as "
-                        "removed with @formerly"
-                    )
+                    raise DecodeError(plan.why_unknown(field.name))
         elif not plan.layout.warned:
             plan.layout.warned = True
             LOG.warning(

@@ -265,7 +265,7 @@ class KeyLoop(ChildLoop):
                 f"Timers keep a key of {class_name(self.child[0])} running long past the "
                 f"idle_timeout of the horde {self.horde.name}. For periodic work, give the class "
                 "every= and handle_tick, which let an idle key stop; for a deadline, use "
-                "horde.set_alarm",
+                "horde.set_alarm. A key that stops loses its state, unless that is saved",
             )
         return None if left > 0 or self._has_work() else self._stop_idle()
 

@@ -52,5 +52,6 @@ class Overload:
             self.proc.node,
             f"A key of {class_name(self.cls)} gets calls faster than it saves them, and drops "
             "those that have timed out. If save_state writes the whole state, give the horde "
-            "share_saves=True",
+            "share_saves=True. save_state then no longer sees each change, so one that writes only "
+            "the latest change would lose the others",
         )

@@ -7,6 +7,7 @@ class that it has met, and there are few of those. So each layout is examined on
 the mistake are the bytes of later states searched, for the *shape* that names its class there.
 """
 
+from dataclasses import is_dataclass
 from typing import Any
 
 from otpy.distribution.codec.layouts import (
@@ -67,8 +68,11 @@ def _warnings(layout: Layout) -> list[str]:
 
 
 def _is_mistake(cls: type, name: str, value: object) -> bool:
-    # Libraries keep their bookkeeping in private attributes of the user's class.
-    if name.startswith("_") or name.isupper() or not issubclass(type_of(value), CONTAINERS):
+    if name.isupper() or not issubclass(type_of(value), CONTAINERS):
+        return False
+    # Libraries keep their bookkeeping in the user's class: a named tuple has ``_field_defaults``.
+    is_plain = is_dataclass(cls) and type_of(value) in CONTAINERS and not name.startswith("__")
+    if name.startswith("_") and not is_plain:
         return False
     return not any(_annotates(base, name) for base in cls.__mro__)
 

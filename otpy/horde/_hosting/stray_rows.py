@@ -112,7 +112,8 @@ class StrayRows:
             name,
             f"has stored keys of {name.replace(':', '.')}, but none of its nodes has that class. "
             f'If you have renamed or moved it, put @formerly("{name}") above it, or its keys '
-            "begin again with new states. Otherwise import it, or delete its rows from otpy_keys",
+            "begin again with new states. Otherwise import it. If you delete its rows from "
+            "otpy_keys instead, their states, alarms and tasks are lost for good",
         )
 
 

@@ -138,14 +138,16 @@ class RowNames:
         self.warn(
             f"shared {name}",
             f"uses rows of {name} that a script with another file name has saved. If that is "
-            "another program, give the two hordes different names",
+            "another program, give the two hordes different names. Rows stay under the old name, "
+            "so the keys of the horde that you rename begin again with new states",
         )
 
     def _warn_of_uncertain(self, name: str, own: str) -> None:
         self.warn(
             name,
             f"has rows of {name}, which may belong to another script, so {own} does not use them. "
-            f'If they are its own, put @formerly("{name}") above the class',
+            f'If they are its own, put @formerly("{name}") above the class. If they are '
+            "not, that would let both scripts overwrite each other's states",
         )
 
     def _warn_of_both(self, used: bytes, unused: bytes, *_: bytes) -> None:
@@ -153,7 +155,8 @@ class RowNames:
             f"both {name_in(used)}",
             f"has rows of both {name_in(used)} and {name_in(unused)} for the same keys, such as "
             f"{read(PARTS.decode(used)[2])!r:.200}, because the file was run in two ways. This "
-            "program uses the first. Delete the row that you do not need from the table otpy_keys",
+            "program uses the first. Compare the two states before you delete either row from the "
+            "table otpy_keys, because the changes that only that row has are lost with it",
         )
 
     def suffix(self, cls: type, own: bytes, identity: bytes, state: bytes) -> str:
@@ -218,7 +221,10 @@ class RowNames:
         """Return the key of an alarm. Raises ``DecodeError``."""
         child: KeyedChild = decode(due.identity)
         if due.marks and not self.of(child[0]).owns(name_in(due.identity), due.marks):
-            raise DecodeError("it belongs to another script; give each horde a name of its own")
+            raise DecodeError(
+                "it belongs to another script; give each horde a name of its own. The keys of the "
+                "horde that you rename begin again with new states"
+            )
         return child
 
     # Queries, which a worker of the queue runs.

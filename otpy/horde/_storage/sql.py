@@ -110,7 +110,10 @@ class Dialect(ABC):
         if not (found := self.ask(self.columns)):
             if not may_create:
                 report_vanished("otpy_keys")
-                raise StoreRefused("it has vanished; restore it, or restart to get an empty one")
+                raise StoreRefused(
+                    "it has vanished; restore it before any node restarts. A restart creates an "
+                    "empty one, so all keys lose their states, alarms and tasks"
+                )
             try:
                 self.ask(self.commented(f"{CREATED} {time.time_ns()}"))
             except StoreError as error:

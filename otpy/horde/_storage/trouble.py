@@ -14,7 +14,7 @@ def trouble_text(key: str, task: Task | None) -> str:
     why = last_error(task)
     return (
         f"keeps a task that {what}: {task.name} of {key}: {why}. 'otpy tasks' lists such tasks, "
-        "and retries or discards them"
+        "and retries them, which may repeat an effect, or discards them, which loses their work"
     )
 
 

@@ -1,0 +1,104 @@
+"""Advice says what it costs. Each test follows a message's advice, and looks at the saved data."""
+
+import re
+import sqlite3
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+
+pytestmark = pytest.mark.second_tier
+SHOP = """
+import sys
+from dataclasses import dataclass, field
+from otpy import GenServer, Ok, formerly, gen_server, horde, supervisor
+
+@dataclass
+class Contents:
+    items: list = field(default_factory=list)
+
+class Cart(GenServer):
+    def init(self, user):
+        return Ok(Contents([]))
+
+    @gen_server.request
+    def add(self, cart, item):
+        cart.items.append(item)
+        if item == "gin": raise ValueError("not for children")
+        return cart.items
+
+supervisor.start_link([horde.child_spec(name="carts", store="sqlite:///shop.db")])
+try:
+    print(horde.call("carts", (Cart, "ann"), Cart.add(sys.argv[1])))
+except Exception as error:
+    print(error)
+"""
+APPEND = "        cart.items.append(item)\n"
+CHECK = '        if item == "gin": raise ValueError("not for children")\n'
+
+
+@pytest.fixture
+def add(tmp_path):
+    """``add(item, source)`` runs the script, and returns what it prints and what it logs."""
+
+    def run(item, source=SHOP, file="shop.py"):
+        (tmp_path / file).write_text(source)
+        command = [sys.executable, "-B", file, item]
+        done = subprocess.run(
+            command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True
+        )
+        return done.stdout.strip(), done.stderr
+
+    assert run("tea")[0] == "['tea']"
+    return run
+
+
+def declared(source, declaration):
+    return source.replace("@dataclass", f"{declaration}\n@dataclass")
+
+
+def test_a_declared_exception_keeps_the_changes_before_it(add):
+    advice, _ = add("gin")
+    assert re.search(r"raise it before the method changes the state.*raises=.*saved", advice)
+    expected = SHOP.replace("@gen_server.request", "@gen_server.request(raises=ValueError)")
+    as_advised = expected.replace(APPEND + CHECK, CHECK + APPEND)
+    assert add("gin", as_advised)[0] == "not for children"
+    assert add("milk")[0] == "['tea', 'milk']"
+    assert add("gin", expected)[0] == "not for children"
+    assert add("jam")[0] == "['tea', 'milk', 'gin', 'jam']"
+
+
+@pytest.mark.parametrize("default", [" = field(default_factory=list)", ""])
+def test_the_first_advice_for_a_renamed_field_keeps_its_data(add, default):
+    renamed = SHOP.replace("items", "products").replace(" = field(default_factory=list)", default)
+    advice, _ = add("milk", renamed)
+    first = re.search(r"@formerly\(.*?\)", advice).group()
+    assert first == '@formerly(fields={"products": "items"})'
+    assert add("milk", declared(renamed, first))[0] == "['tea', 'milk']"
+
+
+def test_the_advice_to_remove_a_field_says_that_its_data_is_lost(add):
+    renamed = SHOP.replace("items", "products")
+    advice, _ = add("milk", renamed)
+    last = re.search(r"To lose what is stored in that field for good, write (@.*?\))", advice)
+    assert add("milk", declared(renamed, last.group(1)))[0] == "['milk']"
+
+
+def test_the_advice_to_rename_a_horde_says_that_its_keys_begin_again(add):
+    _, log = add("milk", file="other.py")
+    assert "the keys of the horde that you rename begin again with new states" in log
+    assert add("jam", SHOP.replace('"carts"', '"others"'), "other.py") == ("['jam']", "")
+
+
+def test_the_first_advice_for_the_rows_of_a_renamed_class_keeps_them(add, tmp_path):
+    renamed = SHOP.replace("Cart", "Basket")
+    of_bob = renamed.replace('"ann"', '"bob"')
+    _, log = add("milk", of_bob)
+    first = re.search(r'@formerly\(".*?"\)', log).group()
+    assert re.search(r"@formerly.* If you delete its rows .* lost for good", log)
+    as_advised = renamed.replace("class Basket", f"{first}\nclass Basket")
+    assert add("jam", as_advised)[0] == "['tea', 'jam']"
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as database, database:
+        database.execute("DELETE FROM otpy_keys")
+    assert add("jam", as_advised)[0] == "['jam']"
