@@ -2,7 +2,7 @@
 
 import pytest
 
-from examples.soft_leader.soft_leader import EVERY, GROUP, WhoLeads, children
+from examples.soft_leader.soft_leader import EVERY, GROUP, children
 from otpy import Node, Pid, gen_server, pg, process, self_pid, supervisor
 from otpy.testing import eventually
 from otpy.testing.simulation import ClusterSimulation
@@ -11,15 +11,10 @@ A, B, C = NAMES = ("a@sim", "b@sim", "c@sim")
 Log = list[str]
 
 
-def test_a_worker_alone_leads_and_steps_back_for_a_smaller_pid(node: Node) -> None:
-    smaller = process.spawn(process.sleep, float("inf"), green=True)
-    supervisor.start_link(children(lambda: None), strategy="rest_for_one")
-    (worker,) = pg.get_members(GROUP)
-    assert gen_server.call(worker, WhoLeads()) == worker
-    pg.join(GROUP, smaller)
-    assert eventually(lambda: gen_server.call(worker, WhoLeads()) == smaller)
-    process.exit(smaller, "kill")
-    assert eventually(lambda: gen_server.call(worker, WhoLeads()) == worker)
+def test_a_worker_alone_leads(node: Node) -> None:
+    log: Log = []
+    supervisor.start_link(children(lambda: log.append("work")), strategy="rest_for_one")
+    assert eventually(lambda: log == ["work"])
 
 
 def test_a_worker_joins_again_when_its_scope_starts_anew(node: Node) -> None:
@@ -45,6 +40,7 @@ def cluster(seed: int, log: Log) -> ClusterSimulation:
     for name in NAMES:
         sim.call(name, run, log)
     sim.wait(lambda: all(len(workers(sim, name)) == 3 for name in NAMES))
+    sim.let_pass(1)  # in its first tick, a worker may not have known the others yet
     return sim
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from otpy.testing import eventually
 from tests.docs.terminal import Terminal
 
 ROOT = Path(__file__).parents[2]
@@ -73,6 +74,20 @@ def test_the_leader_of_the_readme_runs_on_one_node_and_then_on_the_next(start):
     a.process.send_signal(signal.SIGTERM)
     b.prints("only one node")
     assert a.process.wait(30) == 0
+    shown = re.search(r"```text\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
+    printed = [re.sub(r"\d+", "0", line) for line in b.log.read_text().splitlines()]
+    for line in re.sub(r"\d+", "0", shown).splitlines():
+        assert any(one.endswith(line) for one in printed), printed
+
+
+def test_the_supervisor_of_the_readme_restarts_its_workers(start, tmp_path):
+    source = tmp_path / "service.py"
+    source.write_text(source.read_text().replace("every=1", "every=0.1"))
+    station = start("service:Station", "a")
+    station.prints("Sensor.read raised ConnectionError")
+    station.prints("restarts with its siblings now")
+    eventually(lambda: "degrees" in station.log.read_text().partition("with its siblings")[2])
+    assert station.log.read_text().count("the sensor connects") > 1
 
 
 def test_the_shop_survives_a_kill_and_a_deploy(start, python):
