@@ -36,8 +36,10 @@ class RollbackLedgers:
         """Return the ledger of the running test, or None unless that will be rolled back."""
         connection = self._connections.get(alias)
         ledger = None
-        for block in tuple(connection.atomic_blocks) if connection else ():
-            if block._from_testcase:  # the class's block comes first, and then the test's
+        # Django documents neither attribute, and production must work with a version without them.
+        blocks = tuple(getattr(connection, "atomic_blocks", ()))
+        for block in blocks:  # the class's block comes first, and then the test's
+            if getattr(block, "_from_testcase", False):
                 with self._lock:
                     known = self._ledgers.setdefault(block, {})
                     if schema not in known:

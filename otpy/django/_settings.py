@@ -96,4 +96,6 @@ def read_settings() -> Settings:
 
 def is_testing() -> bool:
     """Return whether Django's test runner or pytest-django has set up its environment."""
-    return hasattr(import_module("django.test.utils")._TestState, "saved_data")
+    # The name is private. Production also asks this, and must work with a Django that lacks it.
+    state = getattr(import_module("django.test.utils"), "_TestState", None)
+    return hasattr(state, "saved_data")

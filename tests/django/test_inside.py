@@ -36,3 +36,12 @@ def test_outside_tests_keys_are_stored_in_the_real_database(project, kind):
     billing = project(kind, PYTHONPATH=PROBE)
     billing.run("manage.py", "shell", "-c", "import probe_tree; probe_tree.count_in_a_new_horde()")
     assert list(billing.sql("SELECT horde, key_text FROM otpy_keys")) == [("counters", "ann")]
+
+
+def test_production_works_with_a_django_that_lacks_the_private_names(project):
+    billing = project("postgres", PYTHONPATH=PROBE)
+    program = "import probe_other_django; probe_other_django.use_ledger_and_keys()"
+    billing.run("manage.py", "shell", "--settings", "probe_settings", "-c", program)
+    entries = billing.sql("SELECT name FROM otpy_cron_entry ORDER BY name")
+    assert entries == [("@stored in a transaction",), ("@stored outside",)]
+    assert billing.sql("SELECT horde, key_text FROM otpy_keys") == [("counters", "ann")]
