@@ -14,7 +14,7 @@ from otpy.testing import eventually
 from otpy.tools.cli import main
 from tests.ra.clusters import with_election_timeouts
 from tests.ra.programs import NODES, programs  # noqa: F401 - a fixture
-from tests.released.released import LATEST
+from tests.released.released import each_compatible_release
 
 SAMPLE = Path(__file__).parents[1] / "formats" / "otpy-raft-backup-1"
 A, B, C = NODES
@@ -113,12 +113,13 @@ def test_a_file_is_written_whole_and_never_over_another(tmp_path, monkeypatch):
 
 
 @pytest.mark.second_tier
-def test_members_of_the_latest_release_are_superseded_and_keep_their_data(programs):  # noqa: F811
+@each_compatible_release
+def test_members_of_a_release_are_superseded_and_keep_their_data(programs, release):  # noqa: F811
     def answered(name, command):
         return eventually(lambda: type(index := programs.command(name, command)) is int and index)
 
     programs.start("a", SHOP)
-    programs.start("bc", SHOP, LATEST)
+    programs.start("bc", SHOP, release)
     programs.found()
     for name in "bc":
         programs.ask(name, "ra.stop_server('shop')")

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe")
-FIRST, SECOND, THIRD, FOURTH = RELEASES  # 0.1, 0.2, 0.3 and 0.4
+RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe", "4fdd99d1")
+FIRST, SECOND, THIRD, FOURTH, FIFTH = RELEASES  # 0.1 to 0.5
 LATEST = RELEASES[-1]
-COMPATIBLE = (FOURTH,)  # their running nodes share every subsystem with this version
+COMPATIBLE = (FOURTH, FIFTH)  # their running nodes share every subsystem with this version
 OUTDATED = (SECOND, THIRD)  # they have Raft, hordes and stages, in which this version refuses them
 REPOSITORY = Path(__file__).parents[2]
 

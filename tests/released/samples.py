@@ -1,11 +1,12 @@
 """The samples in ``tests/formats``, and the checks that several of them share."""
 
+import re
 import shutil
 from pathlib import Path
 
 import pytest
 
-from tests.released.released import FOURTH, THIRD, releases_since
+from tests.released.released import FIFTH, FOURTH, THIRD, releases_since
 
 FORMATS = Path(__file__).parents[1] / "formats"
 
@@ -57,6 +58,18 @@ def check_ledger(member, entries, sample=None):
             member.ask("stored_shop:read_replaced", place)
     member.ask("stored_shop:write_cron", "later")
     member.ask("stored_shop:read_cron", [*entries, "later"])
+
+
+def check_keys(member, store, sample):
+    """Check the table ``otpy_keys`` in a fresh copy of ``sample``, and that its keys go on."""
+    if is_since(FOURTH, sample):
+        member.ask("stored_auctions:read_keys", store)
+    if is_since(FIFTH, sample):
+        member.ask("stored_orders:read_keys", store)
+        notes = member.ask("stored_script:add_note", store, "of the module")
+        assert notes == ["of the script", "of the module"]
+        (comment,) = re.findall(rb"created by otpy at \d+", sample.read_bytes())
+        assert member.ask("stored_orders:creation_of_table", store) == comment.decode()
 
 
 def succeed_leader(member, kind, where, end_term):

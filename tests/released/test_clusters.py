@@ -8,7 +8,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FIRST, LATEST, RELEASES, SECOND, THIRD
+from tests.released.released import FIRST, FOURTH, LATEST, RELEASES, SECOND, THIRD
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
@@ -159,13 +159,13 @@ def test_in_a_rolling_upgrade_one_node_leads_all_the_time(
     start_members: Callable[[], Start],
 ) -> None:
     start = start_members()
-    members = start(a=FIRST, b=SECOND, c=THIRD, d=LATEST, witness=SECOND)
+    members = start(a=FIRST, b=SECOND, c=THIRD, d=FOURTH, e=LATEST, witness=SECOND)
     witness, names = members[-1], [member.name for member in members]
     ask_all(members, "sees", names)
     ask_all(members[:-1], "lead", "leader")
     led(members, "leader")
     witness.ask("note_gaps", "leader")
-    for number, short in enumerate("abcd"):
+    for number, short in enumerate("abcde"):
         members[number].stop()
         (members[number],) = start(**{short: "current"})
         members[number].ask("lead", "leader")

@@ -2,7 +2,8 @@
 
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
-node may meet a value that it cannot read. The shop includes ``mixed_auctions``.
+node may meet a value that it cannot read. The shop includes ``mixed_auctions``, and also
+``mixed_orders`` unless the release is 0.4.
 """
 
 import re
@@ -13,7 +14,7 @@ from itertools import pairwise
 import pytest
 
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import each_compatible_release
+from tests.released.released import FOURTH, each_compatible_release
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -31,8 +32,9 @@ def check_terms(terms: list[list]) -> None:
 class Deploy:
     """The nodes of the shop, and what their clients were answered."""
 
-    def __init__(self, start: Start, shorts: str, with_raft: str) -> None:
+    def __init__(self, start: Start, release: Version, shorts: str, with_raft: str) -> None:
         self.start = start
+        self.has_orders = release != FOURTH
         self.names = [f"{short}@127.0.0.1" for short in shorts]
         self.with_raft = [f"{short}@127.0.0.1" for short in with_raft]
         self.has_auctioneer = shorts == with_raft
@@ -43,7 +45,7 @@ class Deploy:
 
     def join(self, **versions: Version) -> None:
         first = not self.all_lives
-        options = {"imports": "mixed_auctions"}
+        options = {"imports": "mixed_orders" if self.has_orders else "mixed_auctions"}
         new = dict(zip(versions, self.start(options, **versions), strict=True))
         self.running |= new
         members = list(self.running.values())
@@ -56,6 +58,8 @@ class Deploy:
         if first:
             members[0].ask("mixed_shop:start_clusters", self.with_raft)
         ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
+        if self.has_orders:
+            ask_all([*new.values()], "mixed_orders:open_orders", str(folder))
         if self.has_auctioneer:
             ask_all([*new.values()], "mixed_auctions:start_auctioneer")
         for short, member in new.items():
@@ -101,6 +105,8 @@ class Deploy:
             assert {"first", *self.answered["items"]} <= {*items}
             if member.name in self.with_raft:
                 assert {*self.answered["bids"]} <= {*member.ask("mixed_auctions:deposits")}
+            if self.has_orders:
+                member.ask("mixed_orders:repeat_orders", self.answered["orders"])
             assert not HARM.search(member.complaints()), member.complaints()
 
     def stop_all_requests(self) -> None:
@@ -119,6 +125,11 @@ class Deploy:
             check_terms(answered["terms"])
         if self.has_auctioneer:
             check_terms(answered["auctioneers"])
+        if self.has_orders:
+            assert answered["orders"]
+            members = [*self.running.values()]
+            ask_all(members, "mixed_orders:open_warehouse")
+            ask_all(members, "mixed_orders:check_orders", answered["orders"], self.all_lives)
         for member in self.running.values():
             member.ask("mixed_keys:check_answers", answered["keys"])
             member.ask("mixed_auctions:check_lots", answered["bids"])
@@ -142,7 +153,7 @@ def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
         {letter.lower(): "current" if letter.isupper() else release for letter in stage}
         for stage in stages.split()
     )
-    deploy = Deploy(start_members(), "abc", with_raft="abc")
+    deploy = Deploy(start_members(), release, "abc", with_raft="abc")
     deploy.join(**first)
     for stage in later:
         for short, version in stage.items():
@@ -156,7 +167,7 @@ def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
 def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
     start_members: Callable[[], Start], release: Version
 ) -> None:
-    deploy = Deploy(start_members(), "ab", with_raft="a")
+    deploy = Deploy(start_members(), release, "ab", with_raft="a")
     deploy.join(a="current")
     deploy.join(b=release)
     deploy.stop_all_requests()

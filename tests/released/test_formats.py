@@ -24,9 +24,10 @@ from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
 from tests.released import mixed_keys
 from tests.released.members import Start, ask_all
-from tests.released.released import FOURTH
+from tests.released.released import FIFTH, FOURTH
 from tests.released.samples import (
     FORMATS,
+    check_keys,
     check_ledger,
     copied,
     each_sample,
@@ -248,9 +249,20 @@ def test_a_saved_key_goes_on_with_its_state_and_the_next_version(
 
 
 @each_sample("store.db", since=FOURTH)
-def test_stored_keys_keep_their_states_and_their_alarms(reader, sample, tmp_path) -> None:
+def test_stored_keys_keep_their_states_alarms_tasks_and_receipts(reader, sample, tmp_path) -> None:
     file = copied(sample, tmp_path / "store.db")
-    reader.ask("stored_auctions:read_keys", f"sqlite:///{file}")
+    check_keys(reader, f"sqlite:///{file}", sample)
+
+
+@each_sample("store.db", since=FIFTH)
+def test_the_stored_index_of_tags_is_kept_and_no_other_is_added(reader, sample, tmp_path) -> None:
+    file = copied(sample, tmp_path / "store.db")
+    with closing(sqlite3.connect(file)) as database:
+        query = "SELECT name, sql FROM sqlite_master"
+        stored = dict(database.execute(query))
+        assert "otpy_keys_tag" in stored
+        reader.ask("stored_script:add_note", f"sqlite:///{file}", "a change")
+        assert dict(database.execute(query)) == stored
 
 
 @each_sample("values-attributes", since=FOURTH)

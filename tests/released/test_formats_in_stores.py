@@ -1,15 +1,17 @@
 """The current version goes on with the ledgers, elections and keys of a release in a server.
 
-Each test first prolongs the term of the stored leader, which has ended long ago.
+Each test of an election first prolongs the term of the stored leader, which has ended long ago.
 """
 
 import json
 from functools import partial
 
+import pytest
+
 from otpy.testing import eventually
 from tests.election.fixtures import servers
-from tests.released.released import FOURTH
-from tests.released.samples import check_ledger, each_sample, is_since, succeed_leader
+from tests.released.released import FIFTH, FOURTH
+from tests.released.samples import check_keys, check_ledger, each_sample, is_since, succeed_leader
 
 __all__ = ["servers"]
 
@@ -21,8 +23,7 @@ def test_tables_of_postgres_keep_the_keys_the_ledger_and_the_election(servers, r
     server = servers("postgres")
     server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     server.sql(sample.read_text())
-    if is_since(FOURTH, sample):
-        reader.ask("stored_auctions:read_keys", server.url())
+    check_keys(reader, server.url(), sample)
     reader.ask("stored_shop:start_cron", server.url())
     check_ledger(reader, ["log"], sample)
     ((token,),) = server.sql("UPDATE otpy_elections SET until = '2999-01-01' RETURNING token")
@@ -37,14 +38,27 @@ def test_tables_of_mysql_keep_the_keys_the_ledger_and_the_election(servers, read
     sql, url = partial(server.sql, database=database), server.url_of("root", database)
     for statement in sample.read_text().split(";\n")[:-1]:
         sql(statement)
-    if is_since(FOURTH, sample):
-        reader.ask("stored_auctions:read_keys", url)
+    check_keys(reader, url, sample)
     reader.ask("stored_shop:start_cron", url)
     check_ledger(reader, ["log"], sample)
     sql("UPDATE otpy_elections SET `until` = `until` * 2")
     ((token,),) = sql("SELECT token FROM otpy_elections")
     end_term = partial(sql, "UPDATE otpy_elections SET `until` = 0")
     assert succeed_leader(reader, "mariadb", url, end_term) > token
+
+
+@each_sample("once.json", since=FIFTH)
+@pytest.mark.parametrize("kind", ["postgres", "mariadb"])
+def test_once_holds_the_lock_that_a_release_waits_for(servers, reader, sample, kind):
+    server, lock = servers(kind), json.loads(sample.read_text())[kind]
+    if kind == "postgres":
+        url, is_free = server.url(), "SELECT pg_try_advisory_xact_lock(%s)"
+    else:
+        url, is_free = server.url, "SELECT IS_FREE_LOCK(%s)"
+    assert server.sql(is_free, lock) == [(True,)]
+    reader.ask("stored_orders:begin_migration", kind, url)
+    assert server.sql(is_free, lock) == [(False,)]
+    reader.ask("stored_orders:finish_migration")
 
 
 @each_sample("redis.json")

@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import COMPATIBLE
+from tests.released.released import COMPATIBLE, long_unless_latest
 
 long = pytest.mark.long
 QUORUM = {"quorum": [f"{short}@127.0.0.1" for short in "abc"]}
@@ -71,7 +71,7 @@ class Cluster:
         assert "".join(one.complaints() for one in self.nodes.values()) == ""
 
 
-@pytest.fixture(params=COMPATIBLE)
+@pytest.fixture(params=[*map(long_unless_latest, COMPATIBLE)])
 def keys_cluster(request, start_members):
     cluster = Cluster(start_members(), request.param)
     yield cluster

@@ -7,7 +7,7 @@ import pytest
 
 from tests.released.members import ask_all
 from tests.released.mixed_keys import BUSY_KEYS
-from tests.released.released import LATEST, each_compatible_release
+from tests.released.released import FOURTH, each_compatible_release
 
 
 def answers(member, function, *args, kinds=("Moving", "Saved")):
@@ -96,7 +96,7 @@ def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new
     assert old.complaints() == new.complaints() == ""
 
 
-@pytest.mark.parametrize("release", ["55a48abe"])
+@pytest.mark.parametrize("release", [FOURTH])
 def test_stored_states_does_not_ask_a_node_of_04(old_and_new):
     old, new = old_and_new
     options = {"store": f"sqlite:///{new.folder}/store.db"}
@@ -108,8 +108,10 @@ def test_stored_states_does_not_ask_a_node_of_04(old_and_new):
     assert old.complaints() == new.complaints() == ""
 
 
-@pytest.mark.parametrize(("one", "other"), [(LATEST, "current"), ("current", LATEST)])
-def test_the_other_version_counts_deletes_and_takes_over_stored_keys(start_members, one, other):
+@pytest.mark.parametrize("first", ["released", "current"])
+@each_compatible_release
+def test_the_other_version_counts_deletes_and_takes_over_stored_keys(start_members, release, first):
+    one, other = (release, "current") if first == "released" else ("current", release)
     a, b = both = start_members()({"imports": "mixed_keys"}, a=one, b=other)
     options = {"store": f"sqlite:///{a.folder}/store.db"}
     ask_all(both, "sees", [a.name, b.name])

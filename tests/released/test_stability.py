@@ -7,6 +7,8 @@ from tests.released.released import LATEST, RELEASES, REPOSITORY, git, needing_h
 from tests.released.samples import FORMATS
 from tests.released.signatures import RECORD
 
+TABLES_OF_KEYS = "*/store.db */postgres.sql */mysql.sql"
+SAVED_TASKS = f"otpy-saved-tasks-1.sql {TABLES_OF_KEYS}"
 # Each row of the page, with the patterns of its samples. "*/" is the folder of a release.
 SAMPLES = {
     "the cookie file | none | 0.1": "cookie */cookie",
@@ -42,12 +44,19 @@ SAMPLES = {
         "otpy-cron-migration-1.db otpy-cron-row-1.json "
         "*/cron */raft.zip */postgres.sql */mysql.sql */redis.json"
     ),
-    "the table `otpy_keys` | 1 | 0.4": "otpy-keys-*-1.sql */store.db */postgres.sql */mysql.sql",
-    "saved tasks and receipts in `otpy_keys` | 1 | 0.5": "otpy-saved-tasks-1.sql",
+    "the table `otpy_keys` | 1 | 0.4": f"otpy-keys-*-1.sql {TABLES_OF_KEYS}",
+    "saved tasks, saved requests and receipts in a key's row | `saved tasks 1` | 0.5": SAVED_TASKS,
+    "the archive of receipts in `otpy_keys` | `otpy receipt 1` | 0.5": SAVED_TASKS,
+    "the digests of request ids, and the fingerprints of requests | none | 0.5": SAVED_TASKS,
+    "the suffix `-troubled` of rows with failed or stuck tasks | none | 0.5": TABLES_OF_KEYS,
+    "the marks of scripts in the column `tag` | none | 0.5": TABLES_OF_KEYS,
+    "the comment of the table `otpy_keys` | none | 0.5": TABLES_OF_KEYS,
+    "SQLite's index `otpy_keys_tag` | none | 0.5": "*/store.db",
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",
     "Django's elections in SQLite | none | 0.3": "*/django.db",
+    "the number of the lock of `election.once` | none | 0.5": "*/once.json",
     "the versions that `save_state` gets | none | 0.3": "*/keys.db",
 }
 
@@ -87,7 +96,8 @@ def test_each_name_of_otpy_in_a_sample_is_recorded_or_listed_as_travelling():
         one.decode() for _, data in contents() for one in re.findall(rb"otpy\.[\w.]+:\w+", data)
     }
     lines = (REPOSITORY / "tests/released/travelling_names.txt").read_text().splitlines()
-    known = (*RECORD, *filter(None, lines))
+    marker = "otpy.horde:saved tasks 1"  # begins a row with tasks; no class has this name
+    known = (*RECORD, *filter(None, lines), marker)
     assert names
     # The byte after a name may be a letter, and the end of a database's page may cut a name short.
     unknown = [name for name in names if not name.startswith(known)]

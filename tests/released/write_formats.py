@@ -1,13 +1,14 @@
 """Write samples of the formats of the ``otpy`` that Python finds.
 
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
-release do the writing, with the programs ``stored_shop`` and ``stored_auctions``.
+release do the writing, with the programs whose names begin with ``stored_``.
 
-It needs otpy 0.4 or later. Its earlier forms wrote the samples of 0.3, and those of 0.2, which are
-directly in ``tests/formats``.
+It needs otpy 0.5 or later. Its earlier forms wrote the samples of 0.3 and 0.4, and those of 0.2,
+which are directly in ``tests/formats``.
 """
 
 import json
+import re
 import shutil
 import sqlite3
 import subprocess
@@ -19,7 +20,7 @@ from pathlib import Path
 from otpy.distribution.cookie import default_cookie
 from otpy.testing import eventually
 from tests.election.servers import consul, etcd, kubernetes, mariadb, postgres, redis
-from tests.released.members import CURRENT, Member, ask_all
+from tests.released.members import CURRENT, HERE, Member, ask_all
 
 NAME = "warmer"  # of the elections
 
@@ -44,6 +45,13 @@ def fill_ledger(member: Member, ledger: str, place: str = "log") -> None:
     member.ask("stored_shop:write_replaced", place, ledger)
 
 
+def fill_keys(member: Member, store: str) -> None:
+    """Leave keys with alarms, keys with tasks and receipts, and the keys of a script."""
+    member.ask("stored_auctions:write_keys", store)
+    member.ask("stored_orders:write_keys", store)
+    subprocess.run([sys.executable, "stored_script.py", store], cwd=HERE, check=True)
+
+
 def elect(member: Member, kind: str, where: str) -> None:
     member.ask("mixed_shop:stand", kind, NAME, where)
     member.ask("mixed_shop:elected", NAME)
@@ -55,7 +63,7 @@ def fill_store(temporary: Path, kind: str, url: str) -> None:
     if kind == "redis":
         member.ask("stored_shop:write_history", url)  # so that each index has rows
     else:
-        member.ask("stored_auctions:write_keys", url)
+        fill_keys(member, url)
     fill_ledger(member, url)
     elect(member, kind, url)
     member.kill()
@@ -194,6 +202,23 @@ def election_records(target: Path, temporary: Path) -> None:
     target.write_text(json.dumps(records, indent=2) + "\n")
 
 
+def locks_of_once(target: Path, temporary: Path) -> None:
+    """The locks that PostgreSQL and MariaDB have granted to ``election.once``."""
+    member = start(temporary)
+    with closing(postgres.Server()) as server:
+        member.ask("stored_orders:begin_migration", "postgres", server.url())
+        query = "SELECT classid::bigint << 32 | objid::bigint FROM pg_locks WHERE objsubid = 1"
+        ((number,),) = server.sql(query)
+        member.ask("stored_orders:finish_migration")
+    log = temporary / "statements.log"  # MariaDB cannot list its locks without a plugin
+    with closing(mariadb.Server(temporary, "--general-log", f"--general-log-file={log}")) as server:
+        member.ask("stored_orders:begin_migration", "mariadb", server.url)
+        (name,) = {*re.findall(r"GET_LOCK\('(otpy once .*?)'", log.read_text())}
+        member.ask("stored_orders:finish_migration")
+    member.stop()
+    target.write_text(json.dumps({"postgres": number, "mariadb": name}, indent=2) + "\n")
+
+
 def directory_of_nodes(target: Path, temporary: Path) -> None:
     """The directory in which one node has entered itself."""
     member = start(temporary)
@@ -228,7 +253,7 @@ def saved_keys(target: Path, temporary: Path) -> None:
 def stored_keys(target: Path, temporary: Path) -> None:
     """The table ``otpy_keys`` in SQLite."""
     member = start(temporary)
-    member.ask("stored_auctions:write_keys", f"sqlite:///{temporary}/store.db")
+    fill_keys(member, f"sqlite:///{temporary}/store.db")
     member.stop()
     with closing(sqlite3.connect(temporary / "store.db")) as database:
         database.execute("VACUUM INTO ?", [str(target)])
@@ -255,6 +280,7 @@ WRITERS = {
     "leases": leases,
     "mysql.sql": mysql_tables,
     "nodes": directory_of_nodes,
+    "once.json": locks_of_once,
     "postgres.sql": postgres_tables,
     "raft.backup": raft_backup,
     "raft-cluster.zip": raft_cluster,
