@@ -13,7 +13,13 @@ from tests.released.released import FIRST, FOURTH, LATEST, RELEASES, SECOND, THI
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
 )
-VERSIONS = [pair for one in RELEASES for pair in permutations((one, "current"))]
+MARKS = {FOURTH: [pytest.mark.long]}  # the releases before it and after it run in each CI
+VERSIONS = [
+    pytest.param(*pair, marks=MARKS.get(one, []))
+    for one in RELEASES
+    for pair in permutations((one, "current"))
+]
+PAIRS = [pytest.param(one, marks=MARKS.get(one, [])) for one in RELEASES]
 EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(("near", "far"), VERSIONS)
 Pair = dict[str, Member]
 TAKE_OVER = 5.0  # seconds that a name may be without a holder when its node stops
@@ -31,7 +37,7 @@ def led(members: list[Member], name: str) -> str:
     return eventually(leader, 30.0) or ""
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=PAIRS)
 def pair(request: pytest.FixtureRequest, start_members: Callable[[], Start]) -> Pair:
     """A node of each version, which see each other."""
     a, b = start_members()({"lease_time": 1.0, "durable": True}, a=request.param, b="current")
@@ -211,7 +217,7 @@ def test_nodes_meet_though_one_says_more_than_the_other_knows_and_a_monitor_repo
     a.kill()
 
 
-@pytest.mark.parametrize(("middle", "last"), [pair for pair in VERSIONS if FIRST not in pair])
+@pytest.mark.parametrize(("middle", "last"), [one for one in VERSIONS if FIRST not in one.values])
 def test_an_overlapping_partition_is_ended_among_nodes_of_both_versions(
     start_members: Callable[[], Start], middle: Version, last: Version
 ) -> None:

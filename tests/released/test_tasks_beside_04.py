@@ -9,6 +9,8 @@ from otpy.testing import eventually
 from tests.released.members import ask_all
 from tests.released.released import FOURTH
 
+pytestmark = pytest.mark.long
+
 PATIENT = 60.0  # seconds
 
 
