@@ -379,7 +379,8 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
     ``MaybeHandled`` if the request may have been handled, and otherwise ``NotHandled``.
 
     If a full mailbox refuses or drops the call, the reason is ``("mailbox_full", limit)``. The
-    timeout begins after any wait for a busy node.
+    timeout begins after any wait for a busy node. The timeout of a call within the node waits while
+    another thread is at the prompt of ``pdb``, and then begins again.
 
     A shutdown lets the calling callback wait for its reply. The exception is an idle worker: one
     that owes no reply, and whose call has no timeout and was put off with ``NoReply``. It is ended

@@ -23,6 +23,7 @@ waits only when it is restarted; its first start fails with "already_started".
   standby: its start fails with "already_started", and it is not restarted if it loses the name.
 - Other children restart as standbys when they lose the name, even during their start. This does not
   count towards ``max_restarts``, and does not affect siblings.
+- A standby does not take over while its tree drains or stops.
 - Each supervisor counts only its own child's crashes. So a leader without ``backoff`` that crashes
   at once may move from node to node until all supervisors have given up.
 """

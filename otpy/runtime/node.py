@@ -306,8 +306,8 @@ class Node:
         """Begin to leave the cluster: open no new connections and accept none.
 
         Sessions that are up stay up. When they end, the peers learn that this node drains, and do
-        not connect to it again until it is restarted. Draining cannot be undone. ``stop`` begins
-        with it.
+        not connect to it again until it is restarted. The node takes over no leadership and begins
+        no cron job any more. Draining cannot be undone. ``stop`` begins with it.
         """
         if self.router is not None and not self.is_forked_child:
             if self.readiness.phase != "stopping":

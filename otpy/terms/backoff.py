@@ -25,7 +25,8 @@ class Backoff(DataClass, frozen=True):
     ``longest`` (10 seconds, or ten times ``first`` if that is more). Within these limits it is up
     to ``jitter`` times longer at random, so that children which fail together do not return
     together. A child that has run for ``reset_after`` (by default ``longest``) begins with
-    ``first`` again.
+    ``first`` again. With ``backoff=True``, so does a child that crashes in a tick after three ticks
+    have returned.
 
     ``wait`` is one of tenacity's policies, such as ``wait_incrementing()``, which then gives the
     pauses. It cannot be sent to another node.

@@ -84,10 +84,8 @@ def test_the_supervisor_of_the_readme_restarts_its_workers(start, tmp_path):
     source = tmp_path / "service.py"
     source.write_text(source.read_text().replace("every=1", "every=0.1"))
     station = start("service:Station", "a")
-    station.prints("Sensor.read raised ConnectionError")
-    station.prints("restarts with its siblings now")
-    eventually(lambda: "degrees" in station.log.read_text().partition("with its siblings")[2])
-    assert station.log.read_text().count("the sensor connects") > 1
+    station.prints("Sensor.handle_tick raised ConnectionError")
+    eventually(lambda: "degrees" in station.log.read_text().partition("and restarts in")[2])
 
 
 def test_the_shop_survives_a_kill_and_a_deploy(start, python):
