@@ -100,6 +100,7 @@ class GenServer(CallbackModule, Generic[S]):
     - ``every``: the interval of ``handle_tick``, in seconds or as a ``timedelta``. It changes two
       defaults. ``backoff`` is True, so a failing job does not make its supervisor give up. From
       the second failed tick in a row, pauses begin at a tenth of the interval, or at most a minute.
+      A crash after three good ticks counts as the first failure again.
       ``shutdown`` is "infinity": a supervisor lets a running job finish, and calls ``terminate``.
     - ``stall_limit``: the seconds that one callback may take, ``init`` included. After them the
       process exits with ``("stall_limit", seconds)``, without ``terminate``. By default the limit

@@ -81,7 +81,7 @@ class Shown:
 
 
 @cache
-def _outliving_configs(base: type[logging.Logger]) -> type[logging.Logger]:
+def _outliving_configs(base: Any) -> type[logging.Logger]:
     """Return a class of loggers that ``logging.config`` does not disable, but makes quiet.
 
     Nothing else tells that module's assignment to ``disabled`` from one that the user has made.
@@ -112,7 +112,8 @@ class Logger:
     def __init__(self, name: str) -> None:
         self._logger = logger = logging.getLogger(name)
         if not hasattr(logger, IS_QUIET):
-            logger.__class__ = _outliving_configs(type(logger))
+            base: Any = type(logger)
+            logger.__class__ = _outliving_configs(base)
 
     def isEnabledFor(self, level: int) -> bool:
         """Return whether records of that level are logged, or have a reader."""

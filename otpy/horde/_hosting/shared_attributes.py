@@ -70,11 +70,10 @@ def _warnings(layout: Layout) -> list[str]:
 def _is_mistake(cls: type, name: str, value: object) -> bool:
     if name.isupper() or not issubclass(type_of(value), CONTAINERS):
         return False
-    # Libraries keep their bookkeeping in the user's class: a named tuple has ``_field_defaults``.
-    is_plain = is_dataclass(cls) and type_of(value) in CONTAINERS and not name.startswith("__")
-    if name.startswith("_") and not is_plain:
+    if any(_annotates(base, name) for base in cls.__mro__) or name.startswith("__"):
         return False
-    return not any(_annotates(base, name) for base in cls.__mro__)
+    # Libraries keep their bookkeeping in the user's class: a named tuple has ``_field_defaults``.
+    return not name.startswith("_") or (is_dataclass(cls) and type_of(value) in CONTAINERS)
 
 
 def _annotates(cls: type, name: str) -> bool:
