@@ -25,6 +25,7 @@ from otpy.supervisor import child_spec
 from otpy.testing import aio as testing_aio
 from otpy.testing import eventually
 from otpy.testing._cluster_node import start_tree
+from tests.election.fixtures import STORES, Recording
 from tests.election.simulated import KINDS, A, B, C, Cluster
 from tests.simulations import begin
 from tests.simulations import simulated as simulated
@@ -217,7 +218,10 @@ def test_a_busy_follower_does_not_begin_a_term_that_it_won_before_the_drain(simu
     assert nodes_of(began) == [A, C]
 
 
-def test_a_draining_node_passes_on_its_place_in_each_store(nodes, leader_class, log):
+@pytest.mark.parametrize("store", STORES)
+def test_a_draining_node_passes_on_its_place_in_each_store(nodes, servers, store, log):
+    chosen = servers(store).election("draining", 120.0)  # no place expires during the test
+    leader_class = type("Job", (Recording,), {"log": log}, election=chosen)
     a, b = nodes
     trees = {}
     for node, who in ((a, "first"), (b, "draining"), (a, "last")):

@@ -25,6 +25,7 @@ from otpy import (
 )
 from otpy.runtime import _stalls
 from otpy.runtime._current import current
+from otpy.runtime._debugger import is_prompt_open
 from otpy.testing import eventually
 from tests.election.fixtures import nodes as nodes
 
@@ -152,6 +153,15 @@ def test_a_call_to_another_node_times_out(nodes, elsewhere):
     b.run(sys.suspend, pid)
     with a.attached(), pytest.raises(CallTimeout, match=f"the server on {b.name} has not replied"):
         gen_server.call(pid, "hello", TIMEOUT)
+
+
+def test_a_call_in_a_program_that_stops_times_out(start_supervised, node, elsewhere):
+    pid = start_supervised(Doer)
+    sys.suspend(pid)
+    node.deadline.begin(60)
+    with pytest.raises(CallTimeout):
+        gen_server.call(pid, lambda: None, TIMEOUT)
+    assert is_prompt_open(node)
 
 
 def test_the_deadline_of_a_stop_does_not_wait(caplog):
