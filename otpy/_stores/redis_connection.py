@@ -21,6 +21,7 @@ from otpy.terms.errors import StoreError, StoreRefused
 
 RIGHTS = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
 NO_RIGHT = r"NOPERM|no permissions|ACL failure|can't (run|access)"
+FULL = "used memory > 'maxmemory'"
 LASTING = r"WRONGTYPE|unknown command|DB index|cluster mode|AUTH |later version of otpy"
 
 
@@ -145,6 +146,16 @@ class Primary(Dialer[RedisUrl, Connection]):
             return connection.ask(until, *command)
         except StoreError as error:
             raise type(error)(self.failed(error)) from error.__cause__
+
+    def subscribe(self, connection: Connection, channel: str, until: float) -> bool:
+        """Subscribe to a channel. Return False, and keep the connection, if the server is full."""
+        try:
+            connection.ask(until, "SUBSCRIBE", channel)
+        except StoreError as error:
+            if FULL in str(error):
+                return False
+            raise type(error)(self.failed(error)) from error.__cause__
+        return True
 
     def inspected(self, until: float) -> Connection:
         """Return a connection whose ``info`` is fresh."""

@@ -10,6 +10,11 @@ make it safe, although Redis may lose what it has answered:
 - If a term may have been forgotten, nobody is elected for one ttl. That is so if the hash was
   written by another run of the server (a restart or a failover), if it is missing although the
   candidate has seen it, and if it is missing and the server has just started.
+
+A server that has reached ``maxmemory`` refuses ``HSET``, unless the script has written before,
+because a script must not stop halfway. So the script first deletes a field that does not exist.
+That is harmless, because the hash is small and never grows. The flag ``allow-oom`` would have the
+same effect, but needs Redis 7.
 """
 
 import time
@@ -39,6 +44,7 @@ if TYPE_CHECKING:
 LOG = logger("otpy.election")
 PREFIX = "otpy:election:"  # the beginning of the names of the key and of the channel
 MICROSECONDS = 1_000_000
+POLL_INTERVAL = 0.5  # seconds between two polls of the holder, while a subscription is refused
 
 # Returns whether the request was granted, the holder, the token, and the time until a take-over.
 SCRIPT: Final = """
@@ -53,7 +59,10 @@ end
 local token, ends, blocked = tonumber(row[3]) or 0, tonumber(row[4]) or 0, tonumber(row[6]) or 0
 local holder = ends > now and row[2] or ''
 local granted = 0
-local function set(...) redis.call('HSET', key, ...) end
+local function set(...)
+    redis.pcall('HDEL', key, '') -- for a full server; a user without this right goes on
+    redis.call('HSET', key, ...)
+end
 local function text(number) return string.format('%.0f', number) end
 if what == 'acquire' then
     if row[5] ~= server then
@@ -96,6 +105,8 @@ class Redis(ServerElection):
     can be elected too early. After a failover, two processes lead only if the old primary is cut
     off together with the leader and still accepts writes. Tokens follow the server's clock, so they
     keep growing after a loss of data, unless that clock is set back.
+
+    An election goes on while the server has reached ``maxmemory`` and refuses other writes.
     """
 
     url: Url = field(repr=False)  # it may have a password
@@ -168,22 +179,29 @@ class RedisStore(Store[int]):
 
 
 class RedisWatch(Watch):
-    """The wait for the message that another candidate has given the key back."""
+    """The wait for the message that another candidate has given the key back.
+
+    Redis 8 refuses new subscriptions while it is full. The watch then polls the holder.
+    """
 
     def __init__(self, election: Redis, candidate: str, now: Now) -> None:
         self.store = RedisStore(election, candidate, now)
         self.primary = primary_of(election.url)
         self._is_refused = False
+        self._is_polling = False
 
     def wait(self, seconds: float) -> bool:
         until, store = time.monotonic() + seconds, self.store
-        if self.primary.connection is None:
+        if self.primary.connection is None or self._is_polling:
             self._subscribe(time.monotonic() + store.ttl)
             try:
                 if store.holder(store.ttl) is None:  # it may have been given back before
                     return True
             finally:
-                store.primary.close()
+                if not self._is_polling:
+                    store.primary.close()
+        if self._is_polling:
+            until = min(until, time.monotonic() + POLL_INTERVAL)
         while (connection := self.primary.connection) and time.monotonic() < until:
             message = self.primary.ask(connection, until)
             if message is not None and message[-1] != store.candidate:
@@ -195,9 +213,11 @@ class RedisWatch(Watch):
         if self._is_refused:
             return
         try:
-            self.primary.ask(connection, until, "SUBSCRIBE", PREFIX + self.store.name)
+            channel = PREFIX + self.store.name
+            self._is_polling = not self.primary.subscribe(connection, channel, until)
         except StoreRefused as error:
             self._is_refused = True
+            self._is_polling = False
             text = "%s: a key that is given back is noticed only when its time is up: %s"
             LOG.warning(text, self.store.name, error)
             raise

@@ -9,7 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from otpy import BadArgument, Redis, StartError, StoreError, StoreRefused, cron, gen_server
+from otpy import (
+    BadArgument,
+    Redis,
+    StartError,
+    StoreError,
+    StoreRefused,
+    cron,
+    election,
+    gen_server,
+    supervisor,
+)
 from otpy._stores.redis import redis_url
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually
@@ -80,8 +90,8 @@ def test_a_bad_url_is_refused_without_its_password(url, why):
 
 
 def test_the_ttl_may_be_a_timedelta_and_the_url_is_not_shown():
-    election = Redis("job", "redis://:hunter2@host", timedelta(seconds=3))
-    assert repr(election) == "Redis(name='job', ttl=3.0)"
+    chosen = Redis("job", "redis://:hunter2@host", timedelta(seconds=3))
+    assert repr(chosen) == "Redis(name='job', ttl=3.0)"
 
 
 def test_a_missing_driver_is_named(monkeypatch):
@@ -174,6 +184,73 @@ def test_settings_that_lose_keys_are_warned_of(new_server, caplog):
     for _ in range(2):
         one.acquire(None, 5.0)
     assert caplog.text.count("with maxmemory-policy allkeys-lru it may evict") == 1
+
+
+@pytest.fixture(params=["redis", "valkey"])
+def full_server(request, tmp_path, running):
+    """A server that refuses writes. Its user "app" has the rights that otpy 0.5 asks for."""
+    server = running(module_of(request.param).Server(tmp_path, ["maxmemory-policy noeviction"]))
+    rights = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
+    server.ask("ACL", "SETUSER", "app", "on", ">pw", "resetchannels", *rights.split())
+    server.ask("SETRANGE", "backlog", 8 * 2**20, "x")
+    server.ask("CONFIG", "SET", "maxmemory", "4mb")
+    with pytest.raises(Exception, match="maxmemory"):
+        server.ask("RPUSH", "queue", "job")
+    return f"redis://app:pw@127.0.0.1:{server.port}/1"
+
+
+def test_a_full_server_begins_renews_and_ends_terms(full_server):
+    one, two = store(full_server, ttl=60.0), store(full_server, "two")
+    short = wait_until_held(store(full_server), 0.0)
+    held = one.acquire(short.session, 5.0)
+    assert isinstance(one.renew(held.session, 5.0), float)
+    assert isinstance(two.acquire(None, 5.0), Taken)
+    watch = Redis("job", full_server).watch("two", now)
+    assert not watch.wait(0.0)
+    one.release(held.session, 5.0)
+    assert watch.wait(30.0)
+    abandoned = two.acquire(None, 5.0)
+    assert abandoned.token > held.token
+    check_successor(store(full_server, "three"), abandoned)
+
+
+def test_a_watch_polls_while_a_full_server_refuses_its_subscription(new_server, monkeypatch):
+    """Redis 8 does that. With other servers the test imitates its answer."""
+    server = new_server()
+    kind = pytest.importorskip("otpy._stores.redis_connection").Connection
+    ask = kind.ask
+
+    def refusing(connection, until, *command):
+        if command[:1] == ("SUBSCRIBE",):
+            raise StoreError("command not allowed when used memory > 'maxmemory'.")
+        return ask(connection, until, *command)
+
+    one, watch = store(server.url, ttl=60.0), Redis("job", server.url).watch("two", now)
+    held = one.acquire(wait_until_held(store(server.url), 0.0).session, 5.0)
+    with monkeypatch.context() as patch:
+        patch.setattr(kind, "ask", refusing)
+        assert not watch.wait(600.0)
+        one.release(held.session, 5.0)
+        assert watch.wait(600.0)
+    watch.wait(0.0)
+    assert server.ask("PUBLISH", "otpy:election:job", "one") == 1
+
+
+def test_a_full_server_runs_a_function_once_but_refuses_a_ledger(full_server):
+    runs = []
+    child = election.once(Redis("migration", full_server, ttl=1.0), runs.append, "migrated")
+    supervisor.start_link([child], strategy="one_for_one")
+    assert runs == ["migrated"]
+    with pytest.raises(StoreError, match="maxmemory"):
+        cron.add("order", "remind", "0 0 29 2 *", ledger=full_server)
+
+
+def test_a_user_who_may_not_delete_fields_still_leads(new_server):
+    server = new_server()
+    rights = "~otpy:* +eval +info +time +hmget +hset"
+    server.ask("ACL", "SETUSER", "app", "on", ">pw", *rights.split())
+    one = store(f"redis://app:pw@127.0.0.1:{server.port}")
+    assert wait_until_held(one, 0.0).token
 
 
 def test_a_cluster_works_until_the_keys_are_in_another_shard(new_server):
