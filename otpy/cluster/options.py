@@ -27,7 +27,7 @@ from otpy.terms.names import is_node_name
 from otpy.terms.texts import shown, suggestion
 from otpy.terms.values import all_in_seconds, is_mapping
 
-INTERNAL = ("inspects", "timings")  # fields that only otpy's own tools and tests set
+INTERNAL = ("base_name", "inspects", "timings")  # only otpy's own tools and tests set these
 
 
 class NodeOptions(MeshOptions, frozen=True, kw_only=True):

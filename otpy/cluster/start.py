@@ -2,6 +2,7 @@
 
 import errno
 import os
+import queue
 import threading
 import time
 from collections.abc import Iterable, Sequence
@@ -56,21 +57,31 @@ def meet(node: Node, mesh: Mesh, seconds: float) -> None:
 
 
 def _reach(mesh: Mesh, deadline: float) -> list[str]:
-    answers: list[tuple[str, bool]] = []
     found = mesh.discovery.first(max(0.0, deadline - time.monotonic()))
-    entries = [entry for entry in found if entry.name != mesh.node.name]
-    answered = threading.Semaphore(0)
+    addresses = {entry.address for entry in found}
+    answers: queue.SimpleQueue[tuple[str, bool]] = queue.SimpleQueue()
+    results: dict[str, bool] = {}
+    tried: set[str] = set()
 
     def done(name: str, connected: bool) -> None:
-        answers.append((name, connected))
-        answered.release()
+        answers.put((name, connected))
 
-    for entry in entries:
-        mesh.reach(entry.name, partial(done, entry.name))
-    for _ in entries:
-        if not answered.acquire(timeout=max(0.0, deadline - time.monotonic())):
+    while True:
+        for entry in found:
+            is_new = entry.name not in tried and entry.name != mesh.node.name
+            if is_new and entry.address in addresses:
+                tried.add(entry.name)
+                mesh.reach(entry.name, partial(done, entry.name))
+        if len(results) == len(tried):
             break
-    return sorted(name for name, connected in answers if connected)
+        try:
+            name, connected = answers.get(timeout=max(0.0, deadline - time.monotonic()))
+        except queue.Empty:
+            break
+        results[name] = connected
+        # A failed attempt may have revealed the name of the node at an address from DNS.
+        found = [] if connected else mesh.discovery.first(0.0)
+    return sorted(name for name, connected in results.items() if connected)
 
 
 def _learn(node: Node, met: list[str], deadline: float) -> None:

@@ -18,6 +18,9 @@ no longer found is not dialed any more, but an existing connection stays.
 dials eight others at a time, and at most 1,000 of those that were found; a message or
 ``node.connect`` does not wait for its turn. A wrong address costs only attempts to connect, because
 the node there must have the cookie and the expected name.
+
+If a node has been found for ``net_ticktime`` and still cannot be reached, one warning gives the two
+addresses and the likely cause.
 """
 
 from otpy.discovery._dns import Dns

@@ -4,7 +4,7 @@ import ipaddress
 from typing import TYPE_CHECKING, Any
 
 from otpy.distribution._machines.dialing import Entry, check_port
-from otpy.distribution.strategies import Here
+from otpy.distribution.strategies import GuessesNames, Here
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument, NodeError
 from otpy.terms.names import is_node_name
@@ -25,6 +25,9 @@ class Dns:
     ``nameserver_port``. A look-up takes at most ``timeout`` seconds. If it fails or the name does
     not exist, the last result stays valid. DNS need not be trusted, because a node that is dialed
     must have the cookie and the expected name.
+
+    The default name of ``otpy run`` has a process id, as in ``app-4711@10.0.0.5``. That id does not
+    count, so such nodes connect to each other, and to those that are called ``app``.
 
     Needs dnspython: ``pip install 'otpy-actors[dns]'``. Raises ``NodeError`` without it, and
     ``BadArgument``.
@@ -98,7 +101,7 @@ def _resolver(config: Dns) -> "Resolver":
     return resolver
 
 
-class OpenDns:
+class OpenDns(GuessesNames):
     """The look-ups of one node."""
 
     def __init__(self, config: Dns, here: Here) -> None:

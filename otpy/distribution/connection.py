@@ -13,7 +13,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, assert_never
 
 from otpy.distribution import handshake
-from otpy.distribution._machines.dialing import tcp
+from otpy.distribution._machines.base_names import Named
+from otpy.distribution._machines.dialing import Failure, tcp
 from otpy.distribution._machines.session import Deliver, Down, Effect, Frame, Session, Up
 from otpy.distribution.codec import Buffer, DecodeError, Form
 from otpy.distribution.inbox import Inbox
@@ -36,6 +37,17 @@ EXPLAINED = {
 }
 PAUSES = Doubling(0.01, 1.0)  # seconds between attempts, before the jitter
 ACCEPT_TIME = 0.25  # seconds after which a host that is silent frees its place for a handshake
+
+
+def _failure(session: Session, reason: Any) -> Failure | None:
+    """Return what the end of a session, or of an attempt at one, says about the other node."""
+    has_dialed = session.in_id is not None
+    # A node also says goodbye when it gives up a session of which only one link is open.
+    if reason == "bye" and session.acked == has_dialed:
+        return "declined"
+    if session.up or reason not in ("bye", "connection_closed", "no answer"):
+        return None
+    return "one_way" if session.acked else "unanswered"
 
 
 class Connection:
@@ -68,6 +80,7 @@ class Connection:
         self.dialed = False  # true from the first attempt on
         self.retrying = False  # true while the next attempt is scheduled
         self.complaints: set[str] = set()  # the kinds of failures logged since the last session
+        self.failure: Failure | None = None  # that of the latest attempt, if it is known
         self.listed = False  # true if the discovery had the node when the last session began
         self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
         self.ended_at = self.clock.now()  # the end of the last session or attempt
@@ -122,6 +135,7 @@ class Connection:
                 mesh.hidden,
                 mesh.inspects,
                 self.node.delivery.remote_limits.has_limits,
+                mesh.named.base_name,
             )
         )
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
@@ -297,11 +311,43 @@ class Connection:
                 return
             creation = Creation(ack.started, self.name, ack.bits)
             self._carry_out(self.session.ack(ack.rid, creation, self.clock.now()))
+        elif data[:1] == b"I":
+            other = handshake.read(data[1:], Named)
+            if isinstance(other, str):
+                self.end("malformed")
+            else:
+                self._on_other_node(other)
         elif data[:1] == b"R":
-            self.end("refused")
-            self._complain(f"refused: {data[1:].decode(errors='replace')}")
+            reason = data[1:].decode(errors="replace")
+            if (named := handshake.node_in(reason)) is not None:
+                self._on_other_node(named)
+            else:
+                self.end("refused")
+                self._complain(f"refused: {reason}")
         elif data[:1] == b"B":
             self._on_goodbye(data[1:])
+
+    def _on_other_node(self, other: Named) -> None:
+        """End the attempt, because another node has answered at the address.
+
+        That is no fault if the name was only a guess, or belonged to an earlier run of a namesake.
+        """
+        discovery = self.mesh.discovery
+        is_namesake = self.mesh.named.is_namesake(other)
+        was_found = discovery.get(self.name) is not None
+        discovery.set_name(self.link_address, other.name if is_namesake else None)
+        self.end("refused")
+        if (is_namesake or was_found) and discovery.get(self.name) is None:
+            self.mentioned_until = 0.0
+            self._notify(False)
+        else:
+            self._complain(f"refused: {handshake.wrong_node(other.name, self.name)}")
+
+    def reached_itself(self) -> None:
+        """End the attempt, because the address is another one of this node."""
+        self.end("refused")
+        self.failure = "itself"
+        self._notify(False)
 
     def _on_goodbye(self, data: bytes) -> None:
         for_good = False
@@ -365,6 +411,7 @@ class Connection:
         assert link is not None
         self.pause = 0.0
         self.complaints.clear()
+        self.failure = None
         self.listed = mesh.discovery.get(self.name) is not None
         mesh.turned_away.pop(self.name, None)
         level = logging.DEBUG if self.inspects else logging.INFO
@@ -421,6 +468,7 @@ class Connection:
             self.wire.answer(self.in_id, self.mesh.goodbye())
             self._forget_in()
         if session is not None:
+            self.failure = _failure(session, reason)
             self._carry_out(session.end(reason))
         self._return_signals()
         if not self.mesh.stopped and not self.retrying and not self.mesh.is_blocked(self.name):

@@ -40,6 +40,7 @@ from otpy.terms.secrets import trimmed
 
 DIRECTORY_VARIABLE = "OTPY_DIRECTORY"
 TEST_RUN_VARIABLE = "OTPY_TEST_RUN"  # see ``testing/_own_cluster.py``
+UNLISTED = "-unlisted"  # the suffix of the directories of ``_unlisted.py``
 LONGEST_FILE_NAME = 200  # characters of a file's name; a longer node name is hashed
 # Seconds after which another change gives the directory another modification time.
 MTIME_RESOLUTION = 1.0
@@ -102,11 +103,14 @@ def _temporary() -> Path:
     return Path(tempfile.gettempdir())
 
 
-def user_directories() -> "list[Directory]":
-    """The usable directories of ``user_paths``. Raises ``NoDirectory`` if there is none."""
+def user_directories(suffix: str = "") -> "list[Directory]":
+    """The usable directories of ``user_paths``. Raises ``NoDirectory`` if there is none.
+
+    With a ``suffix`` they are those beside them whose names end with it.
+    """
     usable: list[Directory] = []
     failures: list[str] = []
-    for path in user_paths():
+    for path in (one.with_name(one.name + suffix) for one in user_paths()):
         try:
             directory = Directory(path)
         except (OSError, NodeError) as error:

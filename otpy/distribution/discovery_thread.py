@@ -5,8 +5,18 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from otpy.distribution._machines.dialing import Entry, merged, wrong
-from otpy.distribution.strategies import Here, OnFound, OpenDirectory, Opened, Opens, Strategy
+from otpy.distribution.strategies import (
+    GuessesNames,
+    Here,
+    OnFound,
+    OpenDirectory,
+    Opened,
+    Opens,
+    Strategy,
+)
 from otpy.distribution.transport import Transport
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
@@ -29,6 +39,28 @@ class PolledStrategy:
         self.finder = finder
         self.last: list[Entry] = []
         self.complained = False
+        self._found: list[Entry] = []  # the last result with the names that the strategy gave
+        self._names: dict[str, str] = {}  # those that replace guessed ones, by address
+        self._changing = threading.Lock()
+
+    def set_name(self, address: str, name: str | None) -> None:
+        """Do what ``Finding.set_name`` does."""
+        with self._changing:
+            if name is None:
+                self._names.pop(address, None)
+            else:
+                self._names[address] = name
+            self._keep(self._found)
+
+    def _keep(self, found: list[Entry]) -> None:
+        """Store a result, and forget the names of addresses that it lacks. The lock is held."""
+        self._found = found
+        if not self._names:
+            self.last = found
+            return
+        addresses = {entry.address for entry in found}
+        self._names = {where: name for where, name in self._names.items() if where in addresses}
+        self.last = [replace(one, name=self._names.get(one.address, one.name)) for one in found]
 
     def ask(self, me: str, ending: threading.Event) -> None:
         """Call the strategy and keep its result. Log a failure, except while the node stops.
@@ -36,7 +68,9 @@ class PolledStrategy:
         A stopping node may have closed the strategy already.
         """
         try:
-            self.last = _checked(self.finder.found())
+            found = _checked(self.finder.found())
+            with self._changing:
+                self._keep(found)
             self.complained = False
         except BaseException as error:  # a failure must not stop the other strategies
             if ends_caller(error):
@@ -119,8 +153,8 @@ class DiscoveryThread:
                 if self._ending.is_set():
                     break
             else:
-                found = merged(asked.last for asked in self._asked)
-                wire.soon(partial(on_found, found))
+                # The I/O thread merges the results, because it may replace a name before then.
+                wire.soon(lambda: on_found(merged(asked.last for asked in self._asked)))
                 self._polled.set()
                 self._ending.wait(POLL_INTERVAL)
         if self._leaving:
@@ -150,6 +184,12 @@ class DiscoveryThread:
         """The found nodes, after every strategy was asked or ``seconds`` have passed."""
         self._polled.wait(seconds)
         return merged(asked.last for asked in self._asked)
+
+    def set_name(self, address: str, name: str | None) -> None:
+        """Replace the name that a strategy has guessed for an address; None restores the guess."""
+        for asked in self._asked:
+            if isinstance(asked.finder, GuessesNames):
+                asked.set_name(address, name)
 
     def leave(self) -> None:
         """Let the thread stop and announce that the node can no longer be found. Does not wait."""

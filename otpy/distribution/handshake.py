@@ -3,7 +3,7 @@
 | frame | meaning        | holds                                                              |
 |-------|----------------|--------------------------------------------------------------------|
 | H     | hello          | protocol, name, start, bits, address, name of the wanted node,     |
-|       |                | whether hidden, features beyond the first release                  |
+|       |                | whether hidden, features beyond the first release, base name       |
 | A     | acknowledgment | the session id of the H that it answers, start, bits               |
 | M     | members        | names and addresses of the connected nodes                         |
 | V     | reachable      | the nodes it can reach: ``_machines/overlapping_partitions.py``    |
@@ -13,6 +13,8 @@
 | Q     | question       | a number; asks for the nodes that the peer is connected to         |
 | W     | answer to Q    | that number, whether hidden, visible and hidden connections        |
 | R     | refusal        | the reason why an H was refused                                    |
+| I     | identity       | name and base name, in place of an R if the H wants another node   |
+|       |                | and has a base name: ``_machines/base_names.py``                   |
 | B     | goodbye        | start and bits of a node that drains, else nothing                 |
 | T     | tick           | nothing                                                            |
 | D     | data           | signals                                                            |
@@ -23,10 +25,12 @@ something new adds a word for it to ``UNDERSTOOD``, and sends it only to nodes f
 ``Mesh.understands`` returns True for that word.
 """
 
+import re
 from typing import Any, TypeVar, cast
 
 import msgspec
 
+from otpy.distribution._machines.base_names import Named
 from otpy.distribution._machines.session import PROTOCOL
 from otpy.runtime._idle_calls import IDLE_CALLS
 from otpy.runtime.remote_limits import HAS_LIMITS, LIMITS
@@ -71,6 +75,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     wanted: str
     hidden: bool = False
     understood: tuple[str, ...] = ()  # the first release does not send this field
+    base_name: str = ""  # otpy 0.5 does not send this field
 
     @property
     def creation(self) -> Creation:
@@ -83,6 +88,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
     name: str
     why: str
+    misdirected: Hello | None = None  # the hello, if it is proper but wants another node
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True):
@@ -104,12 +110,15 @@ def hello(
     hidden: bool = False,
     inspects: bool = False,
     has_limits: bool = False,
+    base_name: str = "",
 ) -> bytes:
     """The H frame that node ``me`` sends to ``wanted``."""
     understood: tuple[str, ...] = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
     if has_limits:
         understood += (HAS_LIMITS,)
-    words = Hello(PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood)
+    words = Hello(
+        PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood, base_name
+    )
     return b"H" + msgspec.msgpack.encode(words)
 
 
@@ -124,12 +133,28 @@ def read_hello(data: bytes, me: str, barred_start: int | None = None) -> Hello |
     except Exception as error:  # noqa: BLE001 - bytes from the network may raise anything
         return Refusal("a stranger with the right cookie", f"no proper hello: {error}")
     if heard.wanted != me:
-        return Refusal(heard.name, f"this is {me}, not {heard.wanted}")
+        return Refusal(heard.name, wrong_node(me, heard.wanted), heard)
     if heard.name == me:
         return Refusal(heard.name, f"{me} is this node's own name")
     if heard.started == barred_start:
         return Refusal(heard.name, f"{me} got its name late, and began in the same millisecond")
     return heard
+
+
+def wrong_node(name: str, wanted: str) -> str:
+    """The reason for which the node ``name`` refuses a hello that wants another one."""
+    return f"this is {name}, not {wanted}"
+
+
+def node_in(reason: str) -> Named | None:
+    """The node in a reason of ``wrong_node``, which is how otpy 0.5 answers in place of an I."""
+    found = re.fullmatch(r"this is (\S+), not \S+", reason)
+    return None if found is None else Named(found[1])
+
+
+def identity(me: Named) -> bytes:
+    """The I frame."""
+    return b"I" + msgspec.msgpack.encode(me)
 
 
 def ack(rid: bytes, me: Creation) -> bytes:
@@ -189,7 +214,7 @@ def answer(number: int, view: NodeView) -> bytes:
     return b"W" + msgspec.msgpack.encode(words)
 
 
-_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Known, Answer, int)
+_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Known, Answer, Named, int)
 _DECODERS: dict[Any, Any] = {kind: msgspec.msgpack.Decoder(kind) for kind in _KINDS}
 
 

@@ -254,6 +254,9 @@ class NetworkFinding:
         """Every node."""
         return self.network.all()
 
+    def set_name(self, address: str, name: str | None) -> None:
+        """Do nothing, because the network knows the names of its nodes."""
+
     def leave(self) -> None:
         """Stop reporting nodes."""
         self.polling = False

@@ -17,8 +17,10 @@ import threading
 from collections.abc import Callable
 
 from otpy.distribution import handshake
+from otpy.distribution._machines.base_names import Named, short_name
 from otpy.distribution._machines.dialing import AutoConnect, AutoConnecting, Dialing, Entry
 from otpy.distribution._machines.handshake_queue import HandshakeQueue
+from otpy.distribution._outages import Outages
 from otpy.distribution.codec import Buffer
 from otpy.distribution.connection import Connection
 from otpy.distribution.membership import Membership
@@ -71,8 +73,11 @@ class Mesh:
         hidden: bool = False,
         inspects: bool = False,
         prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
+        base_name: str | None = None,
+        logs_outages: bool = False,
     ) -> None:
         self.node = node
+        self.named = Named(node.name, base_name or short_name(node.name))
         self.host = host
         self.announced = announced  # the host for other nodes, which cannot connect to "0.0.0.0"
         self.port = 0
@@ -89,6 +94,7 @@ class Mesh:
         self.by_rid: dict[bytes, Connection] = {}  # by the id of the other node's link
         self.refused: dict[str, None] = {}  # the nodes that were cut off
         self.turned_away: dict[str, str] = {}  # the reason last logged for refusing a node's hello
+        self.outages = Outages(self) if logs_outages else None
         self.stopped = False
         self.checked_at = float("inf")  # when ``_check_silence`` last ran
         self.wire = transport(self)
@@ -335,6 +341,8 @@ class Mesh:
         for entry in self.dialing.wanted(entries, self.connected, self.node.clock.now()):
             if self.auto.may(entry.name):
                 self._connection(entry.name, entry.address).dial()
+        if self.outages is not None:
+            self.outages.update(entries)
 
     def seek(self, name: str, address: str | None) -> None:
         """Connect to a node that another node has named.
@@ -423,11 +431,26 @@ class Mesh:
         return handshake.goodbye(self.node.creation if self.dialing.draining else None)
 
     def _turn_away(self, rid: bytes, refusal: handshake.Refusal) -> None:
-        self.wire.answer(rid, b"R" + refusal.why.encode())
-        if self.turned_away.get(refusal.name) != refusal.why:
+        hello = refusal.misdirected
+        if hello is not None and (own := self._own_attempt(rid, hello.wanted)):
+            own.reached_itself()
+            return
+        if hello is not None and hello.base_name:
+            self.wire.answer(rid, handshake.identity(self.named))
+        else:
+            self.wire.answer(rid, b"R" + refusal.why.encode())
+        if hello is not None and self.named.is_namesake(Named(hello.name, hello.base_name)):
+            self.discovery.set_name(hello.address, hello.name)
+        elif self.turned_away.get(refusal.name) != refusal.why:
             self.turned_away[refusal.name] = refusal.why
             LOG.warning("%s refused %s: %s", self.node.name, refusal.name, refusal.why)
             self.on_refusal(refusal.name, 1, refusal.why)
+
+    def _own_attempt(self, rid: bytes, wanted: str) -> Connection | None:
+        """The connection that has opened this link, if it wants this node under another host."""
+        connection = self.connections.get(wanted)
+        is_own = connection and connection.link and connection.link.rid == rid
+        return connection if is_own and short_name(wanted) == short_name(self.node.name) else None
 
     def on_reply(self, link: Link, data: bytes) -> None:
         """Handle an answer on a link that this node opened."""

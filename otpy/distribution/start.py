@@ -13,6 +13,7 @@ from msgspec.structs import replace
 # Loaded for the callers of other nodes: a node runs a function only if it has loaded its module.
 from otpy import rpc as _rpc  # noqa: F401  # pyright: ignore[reportUnusedImport]
 from otpy.distribution._machines.dialing import AutoConnect, bare, check_port
+from otpy.distribution._unlisted import Unlisted
 from otpy.distribution.cookie import (
     check_cookie,
     check_strength,
@@ -61,6 +62,7 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
     refused: Iterable[str] = ()
     hidden: Annotated[bool, "share no names, locks and groups with other nodes"] = False
     inspects: bool = False
+    base_name: str | None = None  # that of a default name: see ``_machines/base_names.py``
     prevent_overlapping_partitions: Annotated[bool, "keep connected nodes fully connected"] = (
         PREVENT_OVERLAPPING_PARTITIONS
     )
@@ -167,7 +169,10 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
     else:
         secret = stored_cookie() if options.cookie is None else options.cookie
         check_strength(secret, host)
-        finding = DiscoveryThread(options.discovery or [], secret, node.clock)
+        strategies = [*(options.discovery or ())]
+        if not (options.hidden or any(isinstance(one, LocalDirectory) for one in strategies)):
+            strategies.append(Unlisted())
+        finding = DiscoveryThread(strategies, secret, node.clock)
         transport = _sockets(node, secret, options.net_ticktime, options.timings)
     kind = Mesh if options.beam is None else options.beam.make_mesh
     opened: list[Transport] = []
@@ -189,6 +194,8 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
             hidden=options.hidden,
             inspects=options.inspects,
             prevent_overlapping_partitions=options.prevent_overlapping_partitions,
+            base_name=options.base_name,
+            logs_outages=options.network is None,  # only a test cuts a network in memory
         )
         mesh.refused.update(dict.fromkeys(options.refused))
         mesh.start(options.port)

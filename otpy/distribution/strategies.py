@@ -64,6 +64,10 @@ class Opens(Protocol):
         ...
 
 
+class GuessesNames:
+    """The base of an opened strategy that finds only addresses: see ``Finding.set_name``."""
+
+
 class Finding(Protocol):
     """The discovery of a mesh."""
 
@@ -77,6 +81,9 @@ class Finding(Protocol):
     def first(self, seconds: float) -> list[Entry]:
         """The found nodes, after every strategy was asked or ``seconds`` have passed."""
         ...
+
+    def set_name(self, address: str, name: str | None) -> None:
+        """Replace the name that a strategy has guessed for an address; None restores the guess."""
 
     def leave(self) -> None:
         """Stop polling, and announce that the node can no longer be found, because it drains."""

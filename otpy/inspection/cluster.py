@@ -24,7 +24,9 @@ from typing import Any
 
 from otpy import erpc, process
 from otpy._system.signals import interruptible_get
-from otpy.discovery import Opens, Strategy
+from otpy.discovery import LocalDirectory, Opens, Strategy
+from otpy.distribution._machines.base_names import short_name
+from otpy.distribution._unlisted import UnlistedNodes, is_listed
 from otpy.distribution.memory import Network
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import MeshOptions, open_mesh
@@ -226,10 +228,17 @@ def inspecting(
 
     No member counts this node, and no name, group or leader moves because of it. The members log it
     at level debug only. The options are those of ``start_node``; without any, the cluster of this
-    machine and user is meant. ``timeout`` is in seconds, and the default of all questions.
+    machine and user is meant. If that has no node, the user's nodes on this machine that have
+    another discovery are meant. ``timeout`` is in seconds, and the default of all questions.
 
     Raises what ``start_node`` raises. If there is no node, ``ask`` returns [].
     """
+    if directory is None and discovery is None and network is None and not is_listed(names):
+        unlisted = UnlistedNodes(names)
+        if entries := unlisted.found():
+            discovery = [unlisted] if names else [LocalDirectory(), unlisted]
+            names = names or [entry.name for entry in entries]
+            host = host or own_address(f"{short_name(entries[0].name)}@{entries[0].host}")
     address = host or (own_address(names[0]) if names else "127.0.0.1")
     node = Node(f"look-{os.getpid()}-{secrets.token_hex(3)}@{address}", watchdog=False)
     options = MeshOptions(

@@ -30,6 +30,7 @@ def keep_apart() -> Callable[[], None]:
     def undo() -> None:
         os.environ.pop(VARIABLE, None)
         for place in places:
-            shutil.rmtree(Path(place, f"otpy-nodes-{user_id()}{suffix}"), ignore_errors=True)
+            for folder in Path(place).glob(f"otpy-nodes-{user_id()}{suffix}*"):
+                shutil.rmtree(folder, ignore_errors=True)
 
     return undo

@@ -5,11 +5,12 @@ import re
 import time
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from otpy.discovery import Static
 from otpy.distribution.cookie import cookie_of
-from otpy.distribution.directory import NoDirectory, directory_of
+from otpy.distribution.directory import NoDirectory, directory_of, user_paths
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Cluster, inspecting
 from otpy.terms.errors import BadArgument, NodeError
@@ -57,7 +58,7 @@ def connected(
             found = members(cluster)
             tried = given.get("names", found)
             if not _connects(cluster, tried, refusals, time.monotonic() + timeout):
-                raise Unreached(_why(refusals.refused, found))
+                raise Unreached(_why(refusals.refused, found, given.get("directory")))
             cluster.known.update(dict.fromkeys(found))  # one that hangs is a row that says so
             cluster.refusing = refusals.refused
             yield cluster
@@ -119,13 +120,15 @@ def places_of(text: str | None) -> dict[str, Any]:
     }
 
 
-def _why(refused: set[str], found: list[str]) -> str:
+def _why(refused: set[str], found: list[str], directory: Path | None) -> str:
     """Return why no node was reached."""
     if refused:
         return f"{', '.join(sorted(refused))}: {WRONG_COOKIE}"
     if found:
         return f"no answer from {', '.join(found)}"
+    places = " or ".join(map(str, user_paths() if directory is None else [directory]))
     return (
-        "no node of this user runs on this machine; for others give --node app@HOST:PORT. A web "
-        'application is a node only with node="web"'
+        f"no node of this user has an entry in {places}. Give --node app@HOST:PORT for a node on "
+        "another machine, with another TMPDIR or --directory, or of otpy 0.5 with --discovery. A "
+        'web application is a node only with node="web"'
     )

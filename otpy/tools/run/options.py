@@ -24,7 +24,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 
-from msgspec.structs import fields
+from msgspec.structs import fields, replace
 
 from otpy._system.files import is_mounted_read_only
 from otpy.cluster.options import NodeOptions
@@ -530,7 +530,10 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
         "beam": beam,
         "switch_interval": options.switch_interval or _switch_interval(),
     }
-    return name, NodeOptions.among(vars(options) | completed)
+    chosen = NodeOptions.among(vars(options) | completed)
+    if options.name is None and any(isinstance(one, Dns) for one in found):
+        chosen = replace(chosen, base_name=_module_name(options))
+    return name, chosen
 
 
 def _switch_interval() -> float | None:
@@ -585,8 +588,13 @@ def name_of(options: Options, local: bool) -> str:
     given = options.name
     if given is not None and "@" in given:
         return given
-    short = given or f"{options.target.partition(':')[0].rpartition('.')[2]}-{os.getpid()}"
-    return f"{short}@{options.host or (LOOPBACK if local else own_address(short))}"
+    module = _module_name(options)
+    host = options.host or (LOOPBACK if local else own_address(given or module))
+    return f"{given}@{host}" if given else f"{module}-{os.getpid()}@{host}"
+
+
+def _module_name(options: Options) -> str:
+    return options.target.partition(":")[0].rpartition(".")[2]
 
 
 def own_address(short: str) -> str:
@@ -598,7 +606,8 @@ def own_address(short: str) -> str:
     except OSError:
         pass
     raise BadArgument(
-        f"the address by which other hosts reach this one is not known: give --name {short}@ADDRESS"
+        "the address by which other hosts reach this one is not known: give "
+        f"--name {short}@ADDRESS, or --host ADDRESS"
     )
 
 

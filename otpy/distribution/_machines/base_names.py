@@ -1,0 +1,42 @@
+"""The nodes that belong together although their names differ before the ``@``.
+
+DNS gives only addresses, so a node expects its own name at each of them. But the default name of
+``otpy run`` has a process id, as in ``report-4711@10.0.0.5``, which no other node can know. The
+*base name* of such a node is its name without that id: ``report``. The base name of any other node
+is all that stands before its ``@``, so ``--name app-1`` and ``--name app-2`` stay apart.
+
+Rules. Two nodes are *namesakes* if they have the same base name, and at least one of them has a
+default name. A node accepts the name of a namesake in place of the one that it has expected.
+
+Nodes of otpy 0.5 do not send their base name. A node with a default name takes them for namesakes
+if they have its base name, with or without a number.
+"""
+
+import re
+
+import msgspec
+
+
+class Named(msgspec.Struct, frozen=True, array_like=True):
+    """The name of a node and its base name, which is empty for a node of otpy 0.5 or earlier."""
+
+    name: str
+    base_name: str = ""
+
+    @property
+    def has_default_name(self) -> bool:
+        """True if the name is known to have a process id."""
+        return self.base_name not in ("", short_name(self.name))
+
+    def is_namesake(self, other: "Named") -> bool:
+        """Return whether this node accepts the name of another one that it has not expected."""
+        if other.base_name:
+            is_same = other.base_name == self.base_name
+            return is_same and (self.has_default_name or other.has_default_name)
+        pattern = rf"{re.escape(self.base_name)}(-[0-9]+)?"
+        return self.has_default_name and re.fullmatch(pattern, short_name(other.name)) is not None
+
+
+def short_name(name: str) -> str:
+    """Return what stands before the ``@`` in the name of a node."""
+    return name.partition("@")[0]

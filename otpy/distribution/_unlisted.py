@@ -1,0 +1,88 @@
+"""The nodes of this user on this machine that are in no local directory, for ``otpy ls``.
+
+A node whose strategies replace ``LocalDirectory`` must not be in that directory, because the other
+local nodes would connect to it, even to a hidden entry. So it has its entry in a second directory
+beside it, which only the commands and the observer read.
+"""
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+from otpy.distribution._machines.dialing import Entry, merged
+from otpy.distribution.directory import UNLISTED, Directory, user_directories
+from otpy.distribution.strategies import Here
+from otpy.terms.errors import NodeError
+
+
+class Unlisted:
+    """A strategy that finds nothing, and keeps the entry of its node in the second directory.
+
+    It never fails, because the node works without the entry, as on a read-only file system.
+    """
+
+    def open(self, here: Here) -> "OpenUnlisted":
+        """Enter a node."""
+        return OpenUnlisted(here.entry)
+
+
+class OpenUnlisted:
+    """The entry of one node."""
+
+    def __init__(self, me: Entry) -> None:
+        self.me = me
+        self.tables: list[Directory] = []
+        for table in _directories(UNLISTED):
+            with suppress(OSError, NodeError):  # a node of another cluster may have the name
+                table.add(me)
+                self.tables.append(table)
+
+    def found(self) -> list[Entry]:
+        """Return no node. Reading restores a deleted entry, and removes those of dead nodes."""
+        _entries(self.tables)
+        return []
+
+    def leave(self) -> None:
+        """Do nothing, because a node can be inspected while it drains."""
+
+    def close(self) -> None:
+        """Remove the node's entry."""
+        for table in self.tables:
+            with suppress(OSError):
+                table.remove(self.me)
+
+
+class UnlistedNodes:
+    """A strategy that finds the nodes with these names in the second directory, or else all."""
+
+    def __init__(self, names: Collection[str]) -> None:
+        self.names = names
+        self.tables = _directories(UNLISTED)
+
+    def found(self) -> list[Entry]:
+        """The live nodes."""
+        return _among(self.names, _entries(self.tables))
+
+
+def is_listed(names: Collection[str]) -> bool:
+    """Return whether the local directory has one of these nodes, or else any that is not hidden."""
+    entries = _among(names, _entries(_directories("")))
+    return any(names or not entry.hidden for entry in entries)
+
+
+def _among(names: Collection[str], entries: list[Entry]) -> list[Entry]:
+    return [entry for entry in entries if not names or entry.name in names]
+
+
+def _directories(suffix: str) -> list[Directory]:
+    try:
+        return user_directories(suffix)
+    except NodeError:
+        return []
+
+
+def _entries(tables: Iterable[Directory]) -> list[Entry]:
+    answers: list[list[Entry]] = []
+    for table in tables:
+        with suppress(OSError, NodeError):
+            answers.append(table.all())
+    return merged(answers)
