@@ -265,8 +265,8 @@ def inspecting(
 def _reach(mesh: Mesh, names: Sequence[str], seconds: float) -> None:
     """Connect to the named nodes, or to all that are found, and wait until that is done."""
     until = time.monotonic() + seconds
-    entries = [] if names else mesh.discovery.first(seconds)
-    found = [*names, *(entry.name for entry in entries if not entry.hidden)]
+    entries = mesh.discovery.first(seconds)  # a named node has no address before that
+    found = names or [entry.name for entry in entries if not entry.hidden]
     tried = threading.Semaphore(0)
     for name in found:
         mesh.reach(name, lambda _: tried.release(), True)

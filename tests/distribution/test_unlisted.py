@@ -1,9 +1,13 @@
 """The entries of nodes whose discovery replaces the local directory."""
 
+import time
+
 import pytest
 
+from otpy import start_node
 from otpy.distribution._unlisted import UnlistedNodes, is_listed
 from otpy.distribution.directory import NoDirectory
+from otpy.inspection.cluster import inspecting
 from otpy.testing import eventually
 
 A = "a@127.0.0.1"
@@ -42,3 +46,15 @@ def test_a_node_starts_without_a_writable_directory(join, monkeypatch):
 
     monkeypatch.setattr("otpy.distribution._unlisted.user_directories", refuse)
     assert join(A, discovery=[]).router.port
+
+
+def test_a_command_waits_for_the_address_of_an_unlisted_node(monkeypatch):
+    found = UnlistedNodes.found
+
+    def slowly(strategy):
+        time.sleep(0.1)  # as on a slow disk
+        return found(strategy)
+
+    monkeypatch.setattr(UnlistedNodes, "found", slowly)
+    with start_node(A, cookie="c", discovery=[]), inspecting(cookie="c") as cluster:
+        assert cluster.node.router.nodes("all") == [A]
