@@ -20,6 +20,7 @@ from otpy.behaviours._calls import (
     give_up,
     interrupted,
     resolve,
+    time_out,
     timed_out,
     unsent,
 )
@@ -99,6 +100,7 @@ class GenServer(CallbackModule, Generic[S]):
     - ``every``: the interval of ``handle_tick``, in seconds or as a ``timedelta``. It changes two
       defaults. ``backoff`` is True, so a failing job does not make its supervisor give up. From
       the second failed tick in a row, pauses begin at a tenth of the interval, or at most a minute.
+      A crash after three good ticks counts as the first failure again.
       ``shutdown`` is "infinity": a supervisor lets a running job finish, and calls ``terminate``.
     - ``stall_limit``: the seconds that one callback may take, ``init`` included. After them the
       process exits with ``("stall_limit", seconds)``, without ``terminate``. By default the limit
@@ -378,7 +380,8 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
     ``MaybeHandled`` if the request may have been handled, and otherwise ``NotHandled``.
 
     If a full mailbox refuses or drops the call, the reason is ``("mailbox_full", limit)``. The
-    timeout begins after any wait for a busy node.
+    timeout begins after any wait for a busy node. The timeout of a call within the node waits while
+    another thread is at the prompt of ``pdb``, and then begins again.
 
     A shutdown lets the calling callback wait for its reply. The exception is an idle worker: one
     that owes no reply, and whose call has no timeout and was put off with ``NoReply``. It is ended
@@ -448,9 +451,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
             interrupted(me, pid, tag)
             raise
         if me.reply is None and deadline is not None and node.clock.now() >= deadline:
-            give_up(me, pid, tag)
-            if me.reply is None:
-                raise timed_out(me, pid, server, request, timeout)
+            deadline = time_out(me, pid, tag, server, request, timeout)
     ok, value = me.reply
     me.reply = None
     if ok and type(value) is not Failure:
@@ -474,11 +475,11 @@ def _traced_call(
         deadline = deadline_of(me, timeout) if me.node.delivery.is_limited(pid) else None
         tag = me.ask(pid, "call", request, sending.to(pid), wait, deadline)
         left = timeout if deadline is None else deadline - me.node.clock.now()
-        ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
+        ok, value = await_reply(me, left, lambda: give_up(me, pid, tag), me.node.is_here(pid))
         if ok and type(value) is not Failure:
             return value
         if value is TIMED_OUT:
-            raise timed_out(me, pid, server, request, timeout)
+            raise timed_out(me, pid, tag, server, request, timeout)
         raise call_exit(value, server, request, timeout)
 
 

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.runtime._stalls import STALL_TIME, Allowance
 from otpy.runtime.process_state import Process
+from otpy.runtime.reports import stands_for_another
 from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
-from otpy.terms.values import INFINITE
+from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
@@ -40,16 +41,25 @@ def allowance_of(loop: "BehaviourLoop", usual: float | None) -> Allowance:
     waits_for_name = is_cluster_wide(loop.name) and loop.holds_since is None
     if loop.is_internal or waits_for_name:
         return Allowance()
-    above = list(_above(loop.proc))
-    modules: list[Any] = [getattr(one.server, "module", None) for one in above]
+    parents = list(above(loop.proc))
+    modules: list[Any] = [getattr(one.server, "module", None) for one in parents]
     inherited = [one._otpy_stall_limit for one in modules if getattr(one, "supervises", False)]
     limit = next((one for one in (loop.stall_limit, *inherited) if one is not None), None)
     subject = class_name(module._otpy_callback_class())
     if limit is not None:
         report_after = min(limit, max(usual or STALL_TIME, limit / 2))
         return Allowance(subject, report_after, limit, loop.end_stalled)
-    is_watched = any(map(_is_holder, (loop.proc, *above)))
-    return Allowance(subject, usual or (STALL_TIME if is_watched else INFINITE))
+    if usual or any(map(_is_holder, (loop.proc, *parents))):
+        return Allowance(subject, usual or STALL_TIME)
+    if loop.starter is not None and _has_own_init(module):
+        return Allowance(subject, STALL_TIME, is_problem=False)
+    return Allowance(subject)
+
+
+def _has_own_init(module: Any) -> bool:
+    """Return False for a subclass that has inherited the ``init`` of a server such as ``Cron``."""
+    owner = next((base for base in type_of(module).__mro__ if "init" in vars(base)), None)
+    return module._otpy_runs_user_code or not stands_for_another(owner)
 
 
 def _is_holder(proc: Process) -> bool:
@@ -60,12 +70,15 @@ def _is_holder(proc: Process) -> bool:
     )
 
 
-def _above(proc: Process) -> Iterator[Process]:
+def above(proc: Process) -> Iterator[Process]:
     """Yield the processes that this one is below, the nearest first."""
     node = proc.node
     for _ in range(MAX_DEPTH):
         starter = proc.ancestors[0] if proc.ancestors else None
         pid = starter if isinstance(starter, Pid | None) else node.names.whereis(starter)
-        if pid is None or pid not in (proc.links or ()) or (parent := node.procs.get(pid)) is None:
+        if pid is None or (parent := node.procs.get(pid)) is None:
+            return
+        # A supervisor unlinks the child that it stops.
+        if pid not in (proc.links or ()) and not proc.spared:
             return
         yield (proc := parent)

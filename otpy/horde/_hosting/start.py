@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._callback_module import CallbackModule
+from otpy.behaviours._callback_module import CallbackModule, instance_of
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._start import LOOP_MAKER
 from otpy.behaviours.child_spec import ChildSpec, child_spec, of_class
@@ -20,6 +20,7 @@ from otpy.horde._hosting.horde import Horde, find
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.saving import Saving
+from otpy.horde._hosting.shared_attributes import SharedAttributes
 from otpy.horde._key_values import KeyedChild, has_callbacks
 from otpy.runtime._current import current
 from otpy.runtime._term import TermPerChild
@@ -105,7 +106,8 @@ def start_directly(server: Process, found: Horde, local: LocalKey) -> Pid:
     """
     horde, (cls, key) = local.spec.start[1]
     nobody = From(server.pid, next(server.node.numbers), server.pid)
-    loop = _loop(found, local, _take_hand_off(local), cls(), key, server.pid, nobody, None)
+    handed_over = _take_hand_off(local)
+    loop = _loop(found, local, handed_over, instance_of(cls), key, server.pid, nobody, None)
     kind, function = ("async", loop.module.init) if loop.is_async else (cls._otpy_kind, None)
     own_term, server.term = server.term, TermPerChild(server, horde)
     try:
@@ -166,7 +168,8 @@ def _loop(horde: Horde, local: LocalKey, hand_off: tuple[Any, ...], *arguments: 
     options = horde.key_options
     saves: Saves = "shared" if store.is_table or options.share_saves else "each"
     local.life = SavedLife(local.reason, saves if options.save_interval is None else "interval")
-    local.saving = Saving(horde.name, local.child, local.life, store, horde.storage)
+    shared = horde.node.own(SharedAttributes)
+    local.saving = Saving(horde.name, local.child, local.life, store, horde.storage, shared)
     if knowledge := hand_off[1:]:
         local.saving.resume(knowledge)
     loop = DurableLoop if store.is_table else CallbackKeyLoop
