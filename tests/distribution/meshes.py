@@ -1,5 +1,6 @@
 """Fake nodes with a real mesh, and what it takes to see that they are one."""
 
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,19 @@ from tests.distribution.fakes import FakeNode
 
 Join = Callable[..., FakeNode]
 LOG_TIMEOUT = 30.0  # seconds
+
+
+def has_ipv6() -> bool:
+    """Whether this machine has the address ::1."""
+    try:
+        with socket.socket(socket.AF_INET6) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        return False
+    return True
+
+
+needs_ipv6 = pytest.mark.skipif(not has_ipv6(), reason="needs IPv6")
 
 
 @pytest.fixture

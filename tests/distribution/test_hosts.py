@@ -1,7 +1,6 @@
 """The host on which a node listens, and the one that it tells the others."""
 
 import shutil
-import socket
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -13,22 +12,10 @@ from otpy import Node, NodeError, discovery, node, start_node
 from otpy.distribution.directory import Directory
 from otpy.distribution.mesh import Mesh
 from otpy.testing import eventually
+from tests.distribution.meshes import needs_ipv6
 
 COOKIE = "the cookie of these tests, long enough"
 FAR = "a@127.0.0.2"
-
-
-def has_ipv6() -> bool:
-    """Whether this machine has the address ::1."""
-    try:
-        with socket.socket(socket.AF_INET6) as probe:
-            probe.bind(("::1", 0))
-    except OSError:
-        return False
-    return True
-
-
-needs_ipv6 = pytest.mark.skipif(not has_ipv6(), reason="needs IPv6")
 
 
 def port_of(here: Node) -> int:
@@ -107,6 +94,7 @@ MEETING = """
 import sys
 from otpy import start_node
 from otpy.testing import eventually
+from tests.distribution.meshes import needs_ipv6
 options = {"cookie": "c" * 30, "directory": sys.argv[1]}
 with start_node("a@six.test", **options) as a, start_node("b@six.test", **options) as b:
     eventually(lambda: a.peers and b.peers)

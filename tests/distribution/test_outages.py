@@ -13,8 +13,7 @@ from otpy.distribution import _outages
 from otpy.distribution.transport import Timings
 from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
-from tests.distribution.meshes import LOG_TIMEOUT, meshed
-from tests.distribution.test_hosts import needs_ipv6
+from tests.distribution.meshes import LOG_TIMEOUT, meshed, needs_ipv6
 from tests.ports import free_port
 
 pytestmark = pytest.mark.second_tier

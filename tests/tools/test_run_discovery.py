@@ -10,10 +10,9 @@ from otpy import BadArgument
 from otpy.testing import eventually
 from otpy.tools.run.options import node_arguments, parse
 from tests.ports import free_port
-from tests.released.released import unpack_for_tests
+from tests.released.released import FIFTH, unpack_for_tests
 from tests.tools.running import Running
 
-FIFTH = "4fdd99d1"  # otpy 0.5
 CONTAINER = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child")
 PROGRAM = """
 import dns.resolver
