@@ -220,7 +220,9 @@ def test_a_busy_follower_does_not_begin_a_term_that_it_won_before_the_drain(simu
 
 @pytest.mark.parametrize("store", STORES)
 def test_a_draining_node_passes_on_its_place_in_each_store(nodes, servers, store, log):
-    chosen = servers(store).election("draining", 120.0)  # no place expires during the test
+    server = servers(store)
+    ttl = 120.0 if store == "etcd" else max(5.0, server.least_ttl)  # its queue must not expire
+    chosen = server.election("draining", ttl)
     leader_class = type("Job", (Recording,), {"log": log}, election=chosen)
     a, b = nodes
     trees = {}
