@@ -82,7 +82,10 @@ def call_exit(reason: Any, server: Any, request: Any, timeout: float | None) -> 
 def unsent(reason: str, server: Any, request: Any, timeout: float | None, wait: int) -> CallExit:
     """Return the error for a call whose request was not sent."""
     why = Unhandled(reason, final=reason != NOPROC) if wait else reason
-    return cast("CallExit", call_exit(why, server, request, timeout))
+    error = cast("CallExit", call_exit(why, server, request, timeout))
+    if reason == "calling_self":
+        error._hint = ": a process cannot wait for its own reply, so call the method directly"
+    return error
 
 
 def resolve(

@@ -8,7 +8,7 @@ lead in such a tree, unless they find that another process does:
 - one that the program has asked for since, as with ``start_child``, because a request waits for it.
 """
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from typing import Any
 
 from otpy.behaviours._holders import above
@@ -21,10 +21,11 @@ from otpy.terms.pid import Pid
 MIN_KEPT_CLAIMS = 1_000  # entries below which those of dead processes are kept
 
 
-def leave(node: Node, top_supervisor: Pid) -> None:
-    """Mark one tree as leaving, although its stop has not begun."""
+def leave(node: Node, top_supervisor: Pid, when: Callable[[], bool] = lambda: True) -> None:
+    """Mark one tree as leaving before its stop begins, from now on or once ``when()`` is true."""
     claims = node.own(Claims)
-    claims.leaving = {top_supervisor, *(pid for pid in claims.leaving if pid in node.procs)}
+    running = {pid: test for pid, test in claims.leaving.items() if pid in node.procs}
+    claims.leaving = {**running, top_supervisor: when}
 
 
 def is_leaving(proc: Process) -> bool:
@@ -37,7 +38,8 @@ def is_leaving(proc: Process) -> bool:
 
 def _is_to_stop(proc: Process) -> bool:
     node = proc.node
-    if proc.spared or node.deadline.applies_to(proc.pid) or proc.pid in node.own(Claims).leaving:
+    is_marked = node.own(Claims).leaving.get(proc.pid)
+    if proc.spared or node.deadline.applies_to(proc.pid) or (is_marked and is_marked()):
         return True
     module: object = getattr(proc.server, "module", None)
     return stands_for_another(type(module)) and getattr(module, "is_stopping", False)
@@ -101,7 +103,7 @@ class Claims:
     """The claims of one node. Any thread may use it, so loops run over copies of its dicts."""
 
     def __init__(self) -> None:
-        self.leaving: set[Pid] = set()  # the top supervisors that ``leave`` has marked
+        self.leaving: dict[Pid, Callable[[], bool]] = {}  # what ``leave`` was given
         self.oldest: dict[Hashable, Claim] = {}
         self.leaders: dict[Hashable, Claim] = {}  # also dead ones, until they restart
         self._prune_at = MIN_KEPT_CLAIMS

@@ -334,10 +334,18 @@ class Scheduler:
 
     def next_due(self) -> datetime | None:
         """Return when the next slot is due, or may run, by the ledger's clock."""
-        if self.roster.outdated:
+        if self.roster.outdated or self.is_draining():
             return None
         times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
         return min(filter(None, times), default=None)
+
+    def is_draining(self) -> bool:
+        """Return whether the tree is about to stop, but its stop has no deadline yet.
+
+        That may last for many slots. If this node recorded them without running any, the first
+        would keep the others out. So they are left to other nodes, or to the next start.
+        """
+        return is_leaving(current()) and not self.node.deadline.applies_to(self.pid)
 
     def delay_at(self, due: datetime) -> timedelta:
         """Return how long this node leaves a slot to others, so that not all queue for the lock."""
@@ -476,7 +484,11 @@ class Scheduler:
         if self.roster.outdated:
             self.deployment.write_pending(turn, self.step)
             return turn.settle(agenda.claims, {}, {})  # without entries it only finds lost claims
-        added = [one.add_due(turn, self.step) for one in (self.deployment, self.stored)]
+        added: list[bool] = []
+        if self.is_draining():
+            self.deployment.write_pending(turn, self.step)
+        else:
+            added = [one.add_due(turn, self.step) for one in (self.deployment, self.stored)]
         if not (agenda.settles or any(added)):
             return None
         room, load = self.jobs.room(), self.stored.load

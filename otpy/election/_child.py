@@ -9,6 +9,7 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy.behaviours import _children
+from otpy.behaviours._claims import Claim
 from otpy.behaviours._handover import decline
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Child
@@ -80,6 +81,9 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
     def election_options(self) -> Options:
         return Options(store_election(self.arg[0]))
 
+    def make_claim(self) -> Claim | None:
+        return super().make_claim() if self.module.is_leadership else None
+
     def code(self) -> str:
         spec: ChildSpec = self.state.spec
         if not (is_tuple(spec.code) and spec.code):
@@ -106,6 +110,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
     _otpy_loop = CandidateLoop
     _otpy_kind = "pooled"
     supervises = True
+    is_leadership = True
     log = LOG
     title = "The candidate for a child with election=, which passes on only calls and casts,"
 

@@ -10,7 +10,7 @@ from otpy.behaviours._children import AWAITED_CANDIDATE, STOPPED_MEANWHILE
 from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import IGNORE, Ignore, Stop
-from otpy.election._child import Candidate, CandidateLoop, check_election
+from otpy.election._child import Candidate, check_election
 from otpy.election._elector import LOG, Resign
 from otpy.election._lock import LockKeeper, MayBegin, MustWait, WithLock, has_code
 from otpy.election._requests import look_up
@@ -83,19 +83,10 @@ class NotElected:
     cause: str
 
 
-class TurnLoop(CandidateLoop):
-    """The loop of a ``Turn``."""
-
-    __slots__ = ()
-
-    def make_claim(self) -> None:
-        """Make no claim, because a turn is no leadership: the start of the tree waits for it."""
-
-
 class Turn(Candidate):
     """The candidate that waits for this node's turn to run the function."""
 
-    _otpy_loop = TurnLoop
+    is_leadership = False  # the start of the tree waits for the turn, even if it is to stop
     latest_run: Term | None = None  # the term in which the function last began
     keeper: LockKeeper | None = None  # that of the present term
     is_called_off = False  # True if the function may finish, but must not begin

@@ -6,9 +6,13 @@ from otpy.terms.errors import NotSendable
 ON_SELF = (
     "Keep an object such as a client or a connection on self, as in self.client, and not in the "
     "state. Attributes of self are not saved or moved, so create it in init, which runs at each "
-    "start. If the object holds data to keep, give its conversions to otpy.register_type"
+    "start. If the object holds data to keep, make its class a dataclass, or give its conversions "
+    "to otpy.register_type"
 )
-IN_PART = "hand_off(state) can return just the part to keep; the rest is then lost at each restart"
+IN_PART = (
+    "hand_off(state) can return just the part to keep, from which init must rebuild the state with "
+    "horde.handed_over(); the rest is then lost at each restart"
+)
 
 
 def cause_and_advice(error: NotSendable) -> tuple[str, str]:

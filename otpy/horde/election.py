@@ -55,7 +55,7 @@ class Horde(StoreElection):
         except NotRegistered:
             raise StoreRefused(
                 f"the horde.registry {self.registry!r} does not run on {current().node.name}; "
-                "start it before this process"
+                f"put horde.registry.child_spec(name={self.registry!r}) before this process"
             ) from None
 
 

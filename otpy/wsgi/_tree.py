@@ -13,6 +13,7 @@ from typing import Any
 from otpy import asgi, gen_server, process, supervisor
 from otpy.asgi._successors import Successors
 from otpy.behaviours._children import AWAITED_CANDIDATE
+from otpy.behaviours._claims import leave
 from otpy.behaviours._stop_limits import in_init, shown_process
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import local_node
@@ -48,6 +49,7 @@ class Plan:
     start_wait: float
     shutdown: float
     start_link: Callable[[Any], Pid] = supervisor.start_link
+    is_server_stopping: Callable[[], bool] = lambda: False  # it may still finish its requests
 
 
 class Host:
@@ -206,6 +208,7 @@ class Tree:
             if self._stopping.is_set():
                 return
             top = self._top = self._plan.start_link(children)
+        leave(node, top, when=lambda: self._plan.is_server_stopping())
         node.outage, self._successors = None, Successors(node)
         self._problem.clear(f"{node.name}: the supervision tree runs")
         self._tried.set()

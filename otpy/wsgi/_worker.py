@@ -85,6 +85,7 @@ class Worker:
         """Start the tree of the application that gunicorn has loaded."""
         if (plan := self._loaded) is not None and not self._is_hooked:
             self._is_hooked = True
+            plan.is_server_stopping = lambda: not worker.alive
             if worker.cfg.max_requests and plan.children:
                 LOG.warning(RECYCLED, plan.shutdown)
             self.request_started(plan)
@@ -141,6 +142,7 @@ def _stop_before_sigterm(host: Host) -> None:
     if handler is signal.SIG_DFL and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGTERM, terminate)
     elif any(kind.__module__ == "uvicorn.server" for kind in type(server).__mro__):
+        host.plan.is_server_stopping = lambda: server.should_exit
         shutdown = server.shutdown  # it has looked for a handler already
 
         async def shutdown_with_tree(*args: Any, **options: Any) -> None:

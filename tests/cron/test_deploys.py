@@ -284,3 +284,21 @@ def test_a_draining_node_finishes_its_job_and_leaves_new_slots_to_the_others():
     world.until("2026-01-01T00:05:30")
     assert [node for node, *_ in job.runs] == ["a@sim", *4 * ["b@sim"]]
     assert job.slots == [f"01-01T00:0{minute}:00Z" for minute in range(1, 6)]
+
+
+def test_the_slots_of_a_long_drain_are_caught_up_as_if_the_node_had_been_down():
+    def slots_after(leave):
+        job, world = Ran(), World()
+        crontab = [("* * * * * *", job)]
+        world.start(crontab, "a@sim")
+        world.until("2026-01-01T00:00:32.5")
+        leave(world)
+        world.until("2026-01-01T00:00:37.5")
+        world.kill("a@sim")
+        world.start(crontab, "b@sim")
+        world.until("2026-01-01T00:00:40.5")
+        return job.slots
+
+    drained = slots_after(lambda world: world.sim.nodes["a@sim"].readiness.enter("draining"))
+    assert drained == slots_after(lambda world: world.stop("a@sim"))
+    assert len(drained) == 10

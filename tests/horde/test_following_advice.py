@@ -102,3 +102,23 @@ def test_the_first_advice_for_the_rows_of_a_renamed_class_keeps_them(add, tmp_pa
     with closing(sqlite3.connect(tmp_path / "shop.db")) as database, database:
         database.execute("DELETE FROM otpy_keys")
     assert add("jam", as_advised)[0] == "['jam']"
+
+
+def test_the_first_advice_for_a_field_that_has_lost_its_annotation_keeps_its_data(add):
+    bare = SHOP.replace("items: list = field(default_factory=list)", "items = []")
+    advice, _ = add("milk", bare.replace("Contents([])", "Contents()"))
+    assert advice.index("give it an annotation") < advice.index("removed=")
+    assert add("milk")[0] == "['tea', 'milk']"
+
+
+def test_the_advice_to_save_a_part_of_the_state_says_how_to_get_the_whole_back(add):
+    with_lock = SHOP.replace("import sys", "import sys, threading").replace(
+        "class Cart", "    lock: object = field(default_factory=threading.Lock)\n\nclass Cart"
+    )
+    advice, _ = add("milk", with_lock)
+    assert re.search(r"hand_off.* init must rebuild the state with horde.handed_over", advice)
+    rebuilding = "return Ok(Contents(horde.handed_over(default=[])))"
+    hand_off = "\n\n    def hand_off(self, cart):\n        return cart.items"
+    as_advised = with_lock.replace("return Ok(Contents([]))", rebuilding + hand_off)
+    as_advised = as_advised.replace('"ann"', '"bob"')
+    assert [add(item, as_advised)[0] for item in ("a", "b")] == ["['a']", "['a', 'b']"]

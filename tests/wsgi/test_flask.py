@@ -106,3 +106,39 @@ def test_a_worker_whose_tree_hangs_serves_and_stops(shop):
     assert fetch(port, "/ready") == "False"
     program.terminate()
     assert program.wait(WAIT) == 0
+
+
+STOPPING = """
+import logging, os, signal
+from flask import Flask
+from otpy import GenServer, Global, gen_server, global_, process, supervisor, wsgi
+from otpy.testing import capture_log, eventually
+
+class Job(GenServer, name=Global("job")):
+    pass
+
+app = Flask(__name__)
+app.add_url_rule("/ready", "ready", lambda: str(wsgi.tree_runs()))
+
+@app.get("/last")
+def last_request():
+    holder = process.spawn(process.sleep, 100)
+    global_.re_register_name("job", holder)
+    eventually(lambda: any(row.standby for row in supervisor.which_children("jobs")))
+    os.kill(os.getpid(), signal.SIGTERM)
+    with capture_log(logging.INFO, "otpy") as log:
+        process.exit(holder, "kill")
+        eventually(lambda: "over the name" in log.text)
+    return str(gen_server.whereis(Global("job")))
+
+jobs = {"id": "jobs", "start": (lambda: supervisor.start_link([Job], name="jobs"), ())}
+app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [jobs], start_wait=100)
+"""
+
+
+def test_a_worker_that_finishes_its_last_request_takes_over_nothing(shop):
+    (shop.home / "app.py").write_text(STOPPING)
+    port = free_port()
+    shop.start(f"-m gunicorn -t 120 -b 127.0.0.1:{port} app:app")
+    assert soon(lambda: fetch(port, "/ready")) == "True"
+    assert fetch(port, "/last") == "None"

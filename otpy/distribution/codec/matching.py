@@ -88,10 +88,12 @@ class Plan:
     def why_unknown(self, field: str) -> str:
         """Return the error for a written field that the class lacks, with the safe remedy first."""
         lacking = [name for name in self.layout.names if name not in self.taken and name != UNSET]
-        renaming = f"{_renaming(lacking, [field])} " if lacking else ""
+        remedy = f"{_renaming(lacking, [field])} " if lacking else ""
+        if any(field in vars(base) for base in self.layout.kind.__mro__):
+            remedy = f"If {field} is to stay a field, give it an annotation. {remedy}"
         return (
             f"the value of {self.name} has the field {field!r}, which the class lacks on this "
-            f"node. {renaming}If a newer class has written the value, deploy that here. To lose "
+            f"node. {remedy}If a newer class has written the value, deploy that here. To lose "
             f'what is stored in that field for good, write @formerly(removed=["{field}"])'
         )
 

@@ -128,7 +128,7 @@ def _why(refused: set[str], found: list[str], directory: Path | None) -> str:
         return f"no answer from {', '.join(found)}"
     places = " or ".join(map(str, user_paths() if directory is None else [directory]))
     return (
-        f"no node of this user has an entry in {places}. Give --node app@HOST:PORT for a node on "
-        "another machine, with another TMPDIR or --directory, or of otpy 0.5 with --discovery. A "
-        'web application is a node only with node="web"'
+        f"no node of this user has an entry in {places}. For a node on another machine, with "
+        "another TMPDIR or --directory, or of otpy 0.5 with --discovery, give --node "
+        'app@HOST:PORT. A web application is a node only with node="web"'
     )
