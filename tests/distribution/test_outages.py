@@ -9,7 +9,6 @@ import sys
 import pytest
 
 from otpy.discovery import Entry
-from otpy.distribution import _outages
 from otpy.distribution.transport import Timings
 from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
@@ -161,8 +160,7 @@ def test_another_loopback_address_is_another_node(join, warned_of):
     assert warned_of(listing) == ["a@127.0.0.2"]
 
 
-def test_many_absent_nodes_share_a_line_and_are_forgotten(join, lines, monkeypatch):
-    monkeypatch.setattr(_outages, "WARNING_INTERVAL", 600.0)
+def test_many_absent_nodes_share_a_line_and_are_forgotten(join, lines):
     port = free_port()
     listing = Listing(*(Entry(f"n{number}@127.0.0.1", "127.0.0.1", port) for number in range(40)))
     outages = join(A, discovery=[listing], net_ticktime=TICK).router.outages

@@ -44,6 +44,14 @@ LEFT_OUT[FIRST] = [
 ]
 for tests in LEFT_OUT.values():  # expects an error where the strategy now has a default
     tests.append("test_supervisor.py::test_sup_16_the_strategy_must_be_given")
+# These expect Elixir's wording of a crash, whose first line names neither the class nor the error.
+CRASH_WORDING = [
+    "test_gen_statem_sys.py::test_statem_30_the_report_of_a_crash_tells_all",
+    "test_log.py::test_log_01_a_crash_in_a_call_names_message_state_and_client",
+    "test_log.py::test_log_06_a_bare_process_tells_what_it_raised",
+    "test_log.py::test_log_10_debug_adds_the_facts_to_the_text",
+    "test_task.py::test_log_05_a_failed_task_tells_who_started_it_and_what_it_ran",
+]
 
 
 @pytest.mark.long
@@ -59,9 +67,8 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
         shutil.copy(Path(__file__).with_name("codec_hook.py"), released / "conftest.py")
     current = Path(otpy.__file__).parents[1]
     kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
-    left_out = [
-        f"--deselect=tests/conformance/{test}" for test in LEFT_OUT.get(release, [OWN_TESTS])
-    ]
+    tests = [*LEFT_OUT.get(release, [OWN_TESTS]), *CRASH_WORDING]
+    left_out = [f"--deselect=tests/conformance/{test}" for test in tests]
     names = os.environ.get("OTPY_RELEASED_FILES", "").split() or [""]
     files = [f"tests/conformance/{name}" for name in names]
     done = subprocess.run(

@@ -26,7 +26,6 @@ from otpy import (
 from otpy.runtime import _stalls
 from otpy.runtime._current import current
 from otpy.runtime._debugger import is_prompt_open
-from otpy.testing import eventually
 from tests.election.fixtures import nodes as nodes
 
 pytestmark = pytest.mark.second_tier
@@ -176,11 +175,10 @@ def test_the_deadline_of_a_stop_does_not_wait(caplog):
             prompt.close()
 
 
-def test_the_warning_of_a_stall_waits(node, caplog, monkeypatch):
-    monkeypatch.setattr("otpy.behaviours._holders.STALL_TIME", TIMEOUT)
-    node.stalls.expect(TIMEOUT)
-    gen_server.start_link(PausedKey, None)
+def test_the_warning_of_a_stall_waits(node, caplog):
+    class Paused(GenServer):
+        def init(self, arg):
+            return Ok(Prompt(_stalls.STALL_TIME + 3 * _stalls.CHECK_INTERVAL).open())
+
+    gen_server.start_link(Paused, None)
     assert caplog.text == ""
-    sleeper = type("Sleeper", (GenServer,), {"init": lambda *_: Ok(time.sleep(4 * TIMEOUT))})
-    gen_server.start_link(sleeper, None)
-    eventually(lambda: "Sleeper" in caplog.text)

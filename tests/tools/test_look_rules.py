@@ -134,8 +134,8 @@ def test_cli_04_a_node_that_hangs_is_a_row_and_the_others_are_complete(alone):
 def test_cli_10_and_obet_06_a_node_that_died_is_a_problem_until_it_is_back(alone):
     alone.start("a", "b")
     alone.tell("b", signal.SIGKILL)
-    told = eventually(lambda: alone.look("ls", code=1))
-    assert re.search(r"^! b@127.0.0.1: was lost \d+ s ago: connection_closed$", told, re.MULTILINE)
+    lost = re.compile(r"^! b@127.0.0.1: was lost \d+ s ago: connection_closed$", re.MULTILINE)
+    eventually(lambda: lost.search(alone.look("ls", code=1)))  # the kill takes a moment
     (warning,) = alone.json("ls", code=1)["warnings"]
     assert (warning["node"], warning["kind"]) == ("b@127.0.0.1", "node_lost")
     alone.nodes["b"].close()
