@@ -446,8 +446,8 @@ class SystemState:
         if kept := self.disk.store.kept_aside():
             self.aside.report(
                 "a Raft cluster was shrunk or restored without this node, whose data may have "
-                "answered commands that the cluster lacks. No other copy of those exists, so delete "
-                f"nothing. Check and move away {', '.join(kept)}"
+                "answered commands that the cluster lacks. No other copy of those exists, so "
+                f"delete nothing. Check and move away {', '.join(kept)}"
             )
             process.send_after(current().pid, "check_aside", ASIDE_INTERVAL)
         else:
