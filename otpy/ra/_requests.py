@@ -365,8 +365,8 @@ def store_errors(cluster: str) -> Generator[None, None, None]:
         elif "noproc" in reasons:
             text = (
                 f"the Raft cluster {cluster!r}: noproc; this node has no member: "
-                "give it the child ra.child_spec with a ra.ClusterSpec of that name, or see "
-                "ra.start_cluster and ra.add_member"
+                "see ra.start_cluster and ra.add_member, or give it the child ra.child_spec "
+                "with a ra.ClusterSpec of that name"
             )
         elif "no_quorum" in reasons or "timeout" in reasons:
             text = f"no majority of the Raft cluster {cluster!r} answers"
