@@ -222,6 +222,7 @@ class Scheduler:
         self.next_poll = self.next_renewal = float("-inf")
         self.idle_counters: dict[str, int] | None = None  # what the last poll read, if it was idle
         self.expects_news = False  # whether the next poll needs more than the counters
+        self.is_draining = False  # at the start of the last turn
         self.silent = False
         self.timer: Ref | None = None
         self.woken = False
@@ -334,18 +335,18 @@ class Scheduler:
 
     def next_due(self) -> datetime | None:
         """Return when the next slot is due, or may run, by the ledger's clock."""
-        if self.roster.outdated or self.is_draining():
+        if self.roster.outdated or self.is_draining:
             return None
         times = (self.timetable.next_due(), self.stored.next_due(), self.next_delayed)
         return min(filter(None, times), default=None)
 
-    def is_draining(self) -> bool:
-        """Return whether the tree is about to stop, but its stop has no deadline yet.
+    def follow_tree(self) -> None:
+        """Note whether the tree is about to stop, but its stop has no deadline yet.
 
         That may last for many slots. If this node recorded them without running any, the first
         would keep the others out. So they are left to other nodes, or to the next start.
         """
-        return is_leaving(current()) and not self.node.deadline.applies_to(self.pid)
+        self.is_draining = is_leaving(current()) and not self.node.deadline.applies_to(self.pid)
 
     def delay_at(self, due: datetime) -> timedelta:
         """Return how long this node leaves a slot to others, so that not all queue for the lock."""
@@ -393,6 +394,7 @@ class Scheduler:
     def turn(self) -> None:
         """Do one transaction, if there is a reason: record what has ended, claim what is due."""
         self.follow_clock()
+        self.follow_tree()
         agenda = self.agenda()
         if agenda is None:
             return
@@ -485,15 +487,15 @@ class Scheduler:
             self.deployment.write_pending(turn, self.step)
             return turn.settle(agenda.claims, {}, {})  # without entries it only finds lost claims
         added: list[bool] = []
-        if self.is_draining():
+        if self.is_draining:
             self.deployment.write_pending(turn, self.step)
         else:
             added = [one.add_due(turn, self.step) for one in (self.deployment, self.stored)]
         if not (agenda.settles or any(added)):
             return None
         room, load = self.jobs.room(), self.stored.load
-        if is_leaving(current()):  # a job that began now might be cut short
-            room = dict.fromkeys(room, 0)
+        if self.is_draining or self.node.deadline.applies_to(self.pid):
+            room = dict.fromkeys(room, 0)  # a job that began now might be cut short
         return turn.settle(
             agenda.claims, self.terms, room, polls=agenda.polls, step=self.step, load=load
         )

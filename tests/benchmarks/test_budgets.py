@@ -179,7 +179,7 @@ def test_a_run_of_cron(calls):
             process.receive(str)
 
     Simulation(1).run(body, limit=1e5)
-    calls.check(630)
+    calls.check(700)
 
 
 def test_a_call_to_a_local_key(calls, node):
