@@ -125,8 +125,9 @@ def instance_of(cls: type[T]) -> T:
     try:
         return cls()
     except TypeError as error:
-        if error.__traceback__ is not None and error.__traceback__.tb_next is not None:
-            raise  # ``__init__`` has run, so it was no missing argument
+        has_run_init = error.__traceback__ is not None and error.__traceback__.tb_next is not None
+        if has_run_init or getattr(cls, "__abstractmethods__", None):
+            raise  # no argument is missing
         raise TypeError(
             f"{error}; otpy calls {cls.__name__}() without arguments, and passes the argument of "
             "the start to init, so take it there: def init(self, arg)"

@@ -1,6 +1,7 @@
 """A crash reads like Python: one record with the traceback, and one line of the supervisor."""
 
 import logging
+from abc import ABC, abstractmethod
 
 import pytest
 
@@ -191,6 +192,16 @@ def test_a_type_error_inside_dunder_init_stays_as_it_is(node):
 
     with pytest.raises(TypeError, match=r"has no len\(\)$"):
         gen_server.start(Cart, None)
+
+
+def test_an_abstract_class_gets_no_advice_about_arguments(node):
+    class Job(GenServer, ABC):
+        @abstractmethod
+        def work(self): ...
+
+    with pytest.raises(TypeError, match="abstract") as raised:
+        gen_server.start(Job, None)
+    assert "def init" not in str(raised.value)
 
 
 def timeout_of(sim, call):
