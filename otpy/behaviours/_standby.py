@@ -34,7 +34,7 @@ from otpy.terms.names import Global, Via
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name
 from otpy.terms.reasons import NOPROC, NORMAL, is_shutdown, is_word
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, unredacted
 
 if TYPE_CHECKING:
     from otpy.behaviours._loop import BehaviourLoop
@@ -175,9 +175,9 @@ def begin(loop: "BehaviourLoop") -> Any:
 
 
 def _claim(loop: "BehaviourLoop", service: Any, key: Any) -> Claim:
-    name = shown(key)
     registry = "global" if isinstance(loop.name, Global) else id(service)
-    return Claim(loop.proc, (registry, name), f"name {name}", class_name(class_of(loop.proc)))
+    code = class_name(class_of(loop.proc))
+    return Claim(loop.proc, (registry, unredacted(key)), f"name {shown(key)}", code)
 
 
 async def _begin_async(loop: "BehaviourLoop", proc: "TaskProcess", standby: Standby) -> None:

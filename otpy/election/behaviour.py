@@ -64,7 +64,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.secrets import redacted
-from otpy.terms.texts import shown
+from otpy.terms.texts import shown, unredacted
 from otpy.terms.values import Seconds, in_seconds, same, type_of
 
 S = TypeVar("S")
@@ -367,9 +367,9 @@ class LeaderLoop(Loop):
 def _identity(election: StoreElection) -> Hashable:
     """Return a value that is equal for two elections with one leader between them."""
     if isinstance(election, GlobalElection):
-        return "global", shown(election.name)
+        return "global", unredacted(election.name)
     names = [one.name for one in fields(election) if one.compare and one.name != "ttl"]
-    return type(election), *(shown(getattr(election, name)) for name in names)
+    return type(election), *(unredacted(getattr(election, name)) for name in names)
 
 
 # A class option is also an attribute, unless a subclass uses the name for a value of another type.

@@ -47,6 +47,13 @@ def test_another_ttl_makes_no_other_election_but_another_store_does(simulated, c
     assert len(warnings(caplog)) == 1
 
 
+@pytest.mark.parametrize("form", ["name", "leader", "child_spec"])
+def test_names_that_differ_only_in_a_secret_are_two_names(simulated, caplog, form):
+    one, other = (Global(f"https://feed.example/?api_key={key}") for key in ("ann", "bob"))
+    begin(simulated(1), A, singleton("Ann", form, one), singleton("Bob", form, other))
+    assert warnings(caplog) == []
+
+
 def test_one_class_an_observer_and_a_replacement_get_no_warning(simulated, caplog):
     sim, name = simulated(1), Global("report")
     report = singleton("Report", "leader", name)
