@@ -6,6 +6,7 @@ from otpy import (
     Leader,
     NoReply,
     Reply,
+    StoreError,
     aio,
     election,
     gen_server,
@@ -14,6 +15,7 @@ from otpy import (
     supervisor,
     sys,
 )
+from otpy.election.memory import MemoryStore
 from otpy.testing import eventually
 from tests.election.simulated import KINDS, A, B, C, Cluster
 from tests.simulations import simulated as simulated
@@ -124,6 +126,29 @@ def test_a_leader_that_was_frozen_does_not_work_beside_its_successor(simulated, 
     assert len(leading) == 1
     assert leading == {B} or kind in ("global", "pg", "horde")
     assert jobs_of(A, log) == jobs_of(B, log) == list(range(JOBS))
+
+
+@pytest.mark.parametrize("runs_as", ["thread", "green", "async"])
+def test_a_leader_that_loses_its_store_does_not_work_beside_its_successor(
+    simulated, monkeypatch, runs_as
+):
+    cluster, log = Cluster(simulated, "store"), []
+    for node in (A, B):
+        cluster.start(node, mailer(cluster.election, log, runs_as))
+    renew = MemoryStore.renew
+
+    def renew_except_on_a(store, session, timeout):
+        if A in store.candidate:
+            raise StoreError("the store is gone")
+        return renew(store, session, timeout)
+
+    cluster.sim.call(A, feed, *range(JOBS))
+    monkeypatch.setattr(MemoryStore, "renew", renew_except_on_a)
+    cluster.sim.let_pass(JOBS * JOB_TIME + 1)
+    after_takeover = of(A, log[log.index((B, "elected", True)) :])
+    assert after_takeover, "the backlog outlasts the term"
+    assert not any(leads for _, leads in after_takeover)
+    assert jobs_of(A, log) == list(range(JOBS))
 
 
 def test_a_chain_of_continuations_goes_on_after_surrendered(simulated):

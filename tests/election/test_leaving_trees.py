@@ -10,12 +10,15 @@ from otpy import (
     Global,
     Leader,
     Ok,
+    Supervisor,
+    Task,
     aio,
     asgi,
     dynamic_supervisor,
     election,
     gen_server,
     global_,
+    pool,
     process,
     self_pid,
     supervisor,
@@ -233,6 +236,52 @@ def test_a_draining_node_passes_on_its_place_in_each_store(nodes, servers, store
     a.run(supervisor.stop, trees["first"])
     eventually(lambda: len(log) == 3)
     assert log == [("first", "elected"), ("first", "surrendered"), ("last", "elected")]
+
+
+class Trapping(GenServer):
+    def init(self, arg):
+        process.flag(trap_exit=True)
+        return Ok(None)
+
+
+class Async(GenServer):
+    async def init(self, arg):
+        return Ok(None)
+
+
+class Isolated(GenServer, isolated=True):
+    pass
+
+
+class Inner(Supervisor):
+    def init(self, arg):
+        return supervisor.init([Trapping])
+
+
+CHILDREN = {
+    "supervisor": Inner,
+    "task": (Task, lambda: process.sleep(float("inf"))),
+    "pool": pool.child_spec(Trapping, size=2),
+    "trapping": Trapping,
+    "async": Async,
+    "isolated": Isolated,
+}
+
+
+@pytest.mark.parametrize("kind", CHILDREN)
+def test_no_kind_of_child_takes_over_on_a_draining_node(nodes, kind):
+    a, b = nodes
+    chosen = election.Memory("job", ttl=60)
+    child = child_spec(CHILDREN[kind], election=chosen, restart="permanent")
+
+    first = a.run(start_tree, [child], {})
+    eventually(lambda: a.run(election.leader, chosen), 60)
+    b.run(start_tree, [child], {})
+    b.readiness.enter("draining")
+    a.run(supervisor.stop, first)
+    last = a.run(start_tree, [child], {})
+    [row] = a.run(supervisor.which_children, last)
+    eventually(lambda: a.run(election.leader, chosen) == row.pid, 20)
 
 
 @pytest.mark.linux
