@@ -12,6 +12,14 @@ LINGER = struct.Struct("HH" if sys.platform == "win32" else "ii")
 NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)  # a flag of ``send``
 
 
+def source_address(host: str) -> str:
+    """Return the address from which this machine reaches a host. Raises ``OSError``."""
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
+        probe.connect((host, 9))  # this sends nothing, so any port will do
+        return str(probe.getsockname()[0])
+
+
 def set_tcp_option(sock: socket.socket, name: str, value: int) -> None:
     """Set an option such as "TCP_KEEPIDLE", if this system has it."""
     if hasattr(socket, name):

@@ -3,6 +3,7 @@
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
+from otpy.distribution._machines.base_names import short_name
 from otpy.distribution._machines.dialing import Entry, check_port
 from otpy.distribution.strategies import GuessesNames, Here
 from otpy.runtime.arguments import check_seconds
@@ -107,7 +108,7 @@ class OpenDns(GuessesNames):
     def __init__(self, config: Dns, here: Here) -> None:
         self.config = config
         self.clock = here.clock
-        self.basename = config.basename or here.entry.name.partition("@")[0]
+        self.basename = config.basename or short_name(here.entry.name)
         self.last: list[Entry] = []
         self.failure: Exception | None = None
         self.due = float("-inf")

@@ -7,8 +7,9 @@ the two hosts have on this machine. Nothing is sent to the other node.
 import socket
 from ipaddress import IPv4Address, IPv6Address, ip_address
 
+from otpy._system.sockets import source_address
 from otpy.distribution._machines.base_names import short_name
-from otpy.distribution._machines.dialing import MAX_PORT, Entry, Failure, tcp
+from otpy.distribution._machines.dialing import Entry, Failure, tcp
 
 Address = IPv4Address | IPv6Address
 RISK = "Until they connect, both may run a job of one Global name without a quorum"
@@ -149,10 +150,7 @@ def _is_local(address: Address) -> bool:
     """Return whether an address belongs to this machine, which is then the source of its route."""
     if address.is_loopback:
         return True
-    family = socket.AF_INET if isinstance(address, IPv4Address) else socket.AF_INET6
     try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.connect((str(address), MAX_PORT))  # this sends nothing
-            return _parsed(probe.getsockname()[0]) == address
+        return _parsed(source_address(str(address))) == address
     except OSError:
         return False

@@ -13,7 +13,6 @@ the same without one. All functions here block, so a coroutine calls them in a t
 import os
 import queue
 import secrets
-import socket
 import threading
 import time
 from collections.abc import Callable, Collection, Generator, Iterable, Sequence
@@ -24,6 +23,7 @@ from typing import Any
 
 from otpy import erpc, process
 from otpy._system.signals import interruptible_get
+from otpy._system.sockets import source_address
 from otpy.discovery import LocalDirectory, Opens, Strategy
 from otpy.distribution._machines.base_names import short_name
 from otpy.distribution._unlisted import UnlistedNodes, is_listed
@@ -301,11 +301,7 @@ def _meet_meanwhile(cluster: Cluster) -> None:
 
 def own_address(node: str) -> str:
     """Return the address of this host as another node's host sees it. Nothing is sent."""
-    host = node.partition("@")[2]
-    family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
-        with socket.socket(family, socket.SOCK_DGRAM) as one:
-            one.connect((host, 9))
-            return str(one.getsockname()[0])
+        return source_address(node.partition("@")[2])
     except OSError as error:
         raise BadArgument(f"{node}: its host cannot be reached: {error}") from None
