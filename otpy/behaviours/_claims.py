@@ -38,8 +38,10 @@ def is_leaving(proc: Process) -> bool:
 
 def _is_to_stop(proc: Process) -> bool:
     node = proc.node
-    is_marked = node.own(Claims).leaving.get(proc.pid)
-    if proc.spared or node.deadline.applies_to(proc.pid) or (is_marked and is_marked()):
+    if proc.spared or node.deadline.applies_to(proc.pid):
+        return True
+    when = node.own(Claims).leaving.get(proc.pid)
+    if when is not None and when():
         return True
     module: object = getattr(proc.server, "module", None)
     return stands_for_another(type(module)) and getattr(module, "is_stopping", False)
@@ -59,7 +61,7 @@ def _is_requested(proc: Process) -> bool:
 
 
 class Claim:
-    """The claim of one process, which makes it when it starts.
+    """The claim to a name or election that one process makes when it starts.
 
     ``key`` is equal for all claims to one name or election, and ``subject`` names that in the log.
     ``code`` names the class that the process runs.
@@ -103,13 +105,13 @@ class Claims:
     """The claims of one node. Any thread may use it, so loops run over copies of its dicts."""
 
     def __init__(self) -> None:
-        self.leaving: dict[Pid, Callable[[], bool]] = {}  # what ``leave`` was given
+        self.leaving: dict[Pid, Callable[[], bool]] = {}  # the ``when`` of each ``leave``
         self.oldest: dict[Hashable, Claim] = {}
         self.leaders: dict[Hashable, Claim] = {}  # also dead ones, until they restart
         self._prune_at = MIN_KEPT_CLAIMS
 
     def take_place_of_leader(self, claim: Claim) -> bool:
-        """Return whether a new claim follows that of a process which has ended as the leader."""
+        """Forget a dead leader with the same key as this claim; return whether there was one."""
         leader = self.leaders.get(claim.key)
         if leader is None or leader.is_alive:
             return False

@@ -92,7 +92,7 @@ class Ticker(OwnItem):
         self.proc = proc
         self.due = proc.node.clock.now()
         self.is_running = False  # True during a tick
-        self.returned = 0  # ticks
+        self.returned = 0  # the number of ticks that have returned
         proc.put(self)
 
     def __repr__(self) -> str:
@@ -106,7 +106,8 @@ class Ticker(OwnItem):
     def arm(self, interval: float) -> None:
         """Set the timer to the first tick that lies in the future."""
         node = self.proc.node
-        self.returned += self.is_running
+        if self.is_running:
+            self.returned += 1
         self.is_running = False
         node.own(UnfinishedTicks).ticks.pop(self.proc.pid, None)
         missed = max(0.0, node.clock.now() - self.due) // interval

@@ -1,4 +1,4 @@
-"""The likely cause for which a node cannot reach another one, in words. Everything here may block.
+"""The text that says why a node probably cannot reach another one. Everything here may block.
 
 The cause follows from the way in which the latest attempt has failed, and from the addresses that
 the two hosts have on this machine. Nothing is sent to the other node.

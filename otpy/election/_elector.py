@@ -133,7 +133,7 @@ class Leads(FromElector, OwnItem):
 
 @dataclass(frozen=True, slots=True)
 class LostTerm(FromElector, OwnItem):
-    """The term is over. A candidate with other messages before this one notices that by itself."""
+    """The term is over. A candidate with a backlog notices that before it gets here."""
 
     callback: ClassVar[str] = "surrendered"
     why: Why
@@ -384,7 +384,7 @@ class Elector:
         if not self.options.candidate and ask.what == "acquire":
             what = "holder"
         elif ask.what == "acquire" and self.claim is not None and not self.claim.may_lead():
-            # It gives up its place in a queue, and the key whenever that falls to it all the same.
+            # Leave the store's queue. If the key has been granted already, give it back.
             what = "withdraw" if ask.session is None else "release"
         if ask.what == "release" and ask.session is None:
             self.candidate.released(now)

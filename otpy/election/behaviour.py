@@ -251,8 +251,9 @@ class LeaderLoop(Loop):
         assert term is not None
         assert lease is not None
         assert elector is not None
-        unknown: Why = "resigned" if lease._lasts() else "expired"
-        why = term.why or unknown
+        # The lease is read first, because the elector sets ``why`` before it ends the lease.
+        presumed: Why = "resigned" if lease._lasts() else "expired"
+        why = term.why or presumed
         process.send(elector, EndTerm(term, why))
         return LostTerm(elector, why)
 

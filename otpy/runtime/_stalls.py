@@ -148,7 +148,8 @@ class Stalls:
                 continue
             timing.seconds += passed
             if _holds_event_loop(proc):
-                is_prompt_open(self._node)  # the timeouts on that loop cannot look for themselves
+                # A prompt here blocks the loop's timeouts, so this look records it for them.
+                is_prompt_open(self._node)
             if isinstance(proc, ThreadProcess) and (child := proc.os_process) is not None:
                 timing.isolated_stack = child.poll_stack()
             if timing.allowance is None and timing.seconds >= self._shortest and asked < MAX_ASKED:

@@ -84,7 +84,7 @@ class Shown:
 def _outliving_configs(base: Any) -> type[logging.Logger]:
     """Return a class of loggers that ``logging.config`` does not disable, but makes quiet.
 
-    Nothing else tells that module's assignment to ``disabled`` from one that the user has made.
+    A user may set ``disabled`` too, which must be respected. Only the calling frame shows who did.
     """
 
     def set_attribute(self: logging.Logger, name: str, value: Any) -> None:
@@ -98,7 +98,7 @@ def _outliving_configs(base: Any) -> type[logging.Logger]:
 
 
 def is_enabled(logger: logging.Logger, level: int) -> bool:
-    """Return whether any logger takes records of that level."""
+    """Do as ``isEnabledFor``, but return False below ``WARNING`` if the logger is quiet."""
     return logger.isEnabledFor(level) and (
         level >= logging.WARNING or not getattr(logger, IS_QUIET, False)
     )

@@ -37,7 +37,7 @@ class LocalKey(LocalChild):
     has_refused_start: bool = False  # True if its latest ``init`` has returned ``Stop``
     winner: Pid | None = None  # the process on another node for which it is dismissed
     superseded: int = 0  # processes that have lost their changes since the last save
-    failed_starts: FailedStarts | None = None  # while the rules of that machine apply
+    failed_starts: FailedStarts | None = None  # from a failed start here until the first good one
 
     @property
     def child(self) -> KeyedChild:
