@@ -1,16 +1,24 @@
 """The import, with stages that crash on their own and stages that are killed."""
 
-import random
-import threading
 from collections.abc import Iterator
 from contextlib import closing
+from itertools import cycle
 from pathlib import Path
 
 import pytest
 
-from examples.order_import.order_import import Job, Parser, Reader, Writer, connect, run
+from examples.order_import import order_import
+from examples.order_import.order_import import (
+    Job,
+    Line,
+    Order,
+    Parser,
+    Reader,
+    Writer,
+    connect,
+    run,
+)
 from otpy import Node, process
-from otpy.testing import eventually
 
 LINES = 5000
 
@@ -51,27 +59,19 @@ def test_lines_that_crash_the_parser_cost_no_order(job: Job) -> None:
     check(job)
 
 
-def test_killed_stages_cost_no_order(node: Node, job: Job) -> None:
-    over = threading.Event()
-    killed: list[type] = []
+@pytest.mark.usefixtures("node")
+def test_killed_stages_cost_no_order(job: Job, monkeypatch: pytest.MonkeyPatch) -> None:
+    # The kills follow the progress of the import, so a fast machine cannot outrun them.
+    kills = dict(zip(range(300, 3900, 300), cycle((Reader, Parser, Writer))))
+    parsed = order_import.parsed
 
-    def kill() -> None:
-        rng = random.Random(1)
-        with node.attached():
-            eventually(lambda: rows(job, "SELECT * FROM orders LIMIT 1") != [])
-            while not over.wait(0.02):
-                stage = rng.choice((Reader, Parser, Writer))
-                pid = process.whereis(stage)
-                if pid is not None:
-                    killed.append(stage)
-                    process.exit(pid, "kill")
-                if len(killed) == 12:
-                    return
+    def kill_and_parse(line: Line) -> Order:
+        if (stage := kills.get(line.number)) and (pid := process.whereis(stage)):
+            del kills[line.number]
+            process.exit(pid, "kill")
+        return parsed(line)
 
-    killer = threading.Thread(target=kill)
-    killer.start()
+    monkeypatch.setattr(order_import, "parsed", kill_and_parse)
     run(job)
-    over.set()
-    killer.join()
     check(job)
-    assert len(killed) > 3
+    assert kills == {}
