@@ -16,6 +16,7 @@ from otpy.terms.values import is_tuple, same
 OWNER = "$horde"  # marks the requests that the loop of a stored key handles itself
 ONCE_ONLY = "$once"
 TASK_COMMAND = "$task"
+FAIL_TASK = "$fail_task"  # otpy 0.5 would take an unknown ``TASK_COMMAND`` for a retry
 TOLD = "$told"  # begins the answer to a saved request; the reply of its receipt follows
 ID_REUSED = "id_reused"  # the reason if another request has had the same id
 DELETING = "deleting"  # the reason if a key takes no saved requests before its deletion

@@ -84,7 +84,16 @@ class Runner:
         self.receivers: dict[bytes, Pool] = {}
         self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
         self.watches_server = False
+        self.is_stopping = False
         self.orphans: dict[Pid, str] = {}  # killed attempts whose threads go on, with their names
+
+    def begin_stop(self) -> None:
+        """Let no further function begin, because the horde is about to stop."""
+        self.is_stopping = True
+
+    def running_functions(self) -> list[Run]:
+        """Return the runs of functions whose outcomes are not saved yet."""
+        return [run for run in self.runs.copy().values() if run.tasks[0].receiver is None]
 
     def _pools(self, run: Run) -> tuple[Pool, ...]:
         """Return the pools in which a run needs room. The caller has the lock."""
@@ -98,6 +107,8 @@ class Runner:
     def reserve(self, run: Run) -> bool:
         """Make room for a run, or return False and notify its owner when there may be room."""
         with self.lock:
+            if self.is_stopping and run.tasks[0].receiver is None:
+                return False
             pools = self._pools(run)
             for pool in pools:
                 if pool.room <= 0:

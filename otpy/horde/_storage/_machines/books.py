@@ -32,6 +32,10 @@ class Task(Struct, frozen=True, array_like=True):
     deliveries: int = 0  # attempts to give the outcome to the key
     error: str | None = None  # the text of the latest one
     refusals: int = 0  # each makes a request need a new id
+    # A node of otpy 0.5 ignores the following fields, and drops them when it saves the row.
+    frames: str | None = None  # the end of the traceback of its final failure
+    is_unhandled: bool = False  # True while it is certain that a request has not been handled
+    trace: str | None = None  # the ``traceparent`` header of the callback that has added it
 
     @property
     def request_id(self) -> str:
