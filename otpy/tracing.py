@@ -80,9 +80,7 @@ class _Present:
 
     def to_other_node(self) -> str | None:
         """Return the context as a ``traceparent``."""
-        carrier: dict[str, str] = {}
-        PROPAGATOR.inject(carrier, self._context)
-        return carrier.get("traceparent")
+        return _header_of(self._context)
 
 
 class _Request(_Present):
@@ -220,6 +218,39 @@ class _OpenTelemetry:
                     span.end()
         return _finish(result, span, token) if later else result
 
+    # Saved work.
+
+    def header(self) -> str | None:
+        """Return the present context as a ``traceparent``, or None outside of a trace."""
+        return _header_of(get_current())
+
+    @contextmanager
+    def resume(self, name: str, header: str | None, is_link: bool) -> Generator[None]:
+        """Run saved work in a ``CONSUMER`` span. Without a header it belongs to no trace."""
+        context = _context_of(header)
+        origin = otel.get_current_span(context).get_span_context()
+        span: Span | None = None
+        if origin.is_valid:
+            links = [otel.Link(origin)] if is_link else []
+            context = Context() if is_link else context
+            span = self._tracer.start_span(name, context, SpanKind.CONSUMER, links=links)
+            if span.get_span_context().is_valid:  # without an SDK it may not be
+                context = otel.set_span_in_context(span, context)
+        token = attach(context)
+        try:
+            yield
+        except BaseException as error:
+            _failed(span, error)
+            raise
+        finally:
+            detach(token)
+            if span is not None:
+                span.end()
+
+    def note_error(self, error: BaseException) -> None:
+        """Note in the present span that its work has failed."""
+        _failed(otel.get_current_span(), error)
+
     # New processes.
 
     def start(self, proc: Process, traceparent: str | None = None) -> None:
@@ -262,6 +293,12 @@ async def _finish(result: Any, span: Span | None, token: "contextvars.Token[Cont
             span.end()
 
 
+def _header_of(context: Context) -> str | None:
+    carrier: dict[str, str] = {}
+    PROPAGATOR.inject(carrier, context)
+    return carrier.get("traceparent")
+
+
 def _context_of(carried: Any) -> Context:
     """Return the context that a message has brought, from this node or another one."""
     if isinstance(carried, str):
@@ -281,6 +318,8 @@ def _class_at(me: Process, dest: Pid | At) -> str | None:
 
 def _method(kind: str | None, request: Any) -> str:
     """Return the name of a span: the classes of the server and the request, ``shop.Orders/Buy``."""
+    if type(request) is MethodCall and request.name == "$once":  # a horde's request with an id
+        request = request.arguments.get("request")
     called = request.name if type(request) is MethodCall else type(request).__name__
     return called if kind is None else f"{kind}/{called}"
 

@@ -3,9 +3,11 @@
 from collections.abc import Awaitable, Callable
 from datetime import datetime
 from functools import partial
-from types import FunctionType, MethodType
+from types import MethodType
 from typing import Any, ParamSpec, TypeVar, TypeVarTuple, overload
 from uuid import UUID
+
+from msgspec.structs import replace
 
 from otpy import process
 from otpy.behaviours._methods import MethodCall, request_name
@@ -24,10 +26,10 @@ from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.row_names import name_in, renamed
 from otpy.horde._storage.store import digest_of
 from otpy.horde._tasks._machines.schedule import MAX_BYTES, MAX_TASKS
-from otpy.horde._tasks.attempts import TASK_ID
+from otpy.horde._tasks.attempts import TASK_ID, why_unfit
 from otpy.horde._tasks.methods import method_of, saved_method, saved_request, unwrapped, why_unknown
+from otpy.horde._tasks.traces import saved_trace
 from otpy.runtime._current import current_or_none
-from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import BadArgument, TooManyTasks
 from otpy.terms.plain import sendable
@@ -77,6 +79,10 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     crash. An attribute that cannot be stored, such as the response of an HTTP error, is missing if
     the key restarts just then. A task also fails if 10 attempts in a row end with their node.
 
+    If a release lacks the function, or the saved arguments do not fit it, the task is kept and
+    reported until another release can run it. The arguments of a decorated function, which has
+    ``__wrapped__``, are not checked, so its ``TypeError`` is an ordinary failure.
+
     A request to this key in place of the function, such as ``Order.expire()``, makes a timer.
 
     In ``init`` a task counts only for a key that is not stored yet. A key can have 1,000 tasks,
@@ -103,7 +109,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
         )
     outcome = True, encode_stored(None)
     name = request_name(function)
-    timer = Task(_new_id(loop), name, b"", saved_request(function), None, at, outcome=outcome)
+    request = saved_request(function)
+    timer = Task(_new_id(loop, request), name, b"", request, None, at, outcome=outcome)
     return _save(loop, timer)
 
 
@@ -118,11 +125,8 @@ def _checked_name(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]
             f"horde.start_task({shown(function):.80}): a task must be found again after a restart; "
             "expected a function of a module and its arguments, as in start_task(charge, order)"
         )
-    if type(function) is FunctionType and not hasattr(function, "__wrapped__"):
-        try:
-            signature(function).bind(*args, **keywords)
-        except TypeError as error:
-            raise BadArgument(f"horde.start_task({name}, ...): {error}") from None
+    if (why := why_unfit(function, args, keywords)) is not None:
+        raise BadArgument(f"horde.start_task({name}, ...): {why}")
     return name
 
 
@@ -158,6 +162,10 @@ def tell(
     never will be. A request whose receiver cannot be reached, does not start or lacks the method is
     kept and repeated, and is the problem ``horde_tasks``.
 
+    If the receiver's node is lost before it answers, the request may be what has killed it. So it
+    is repeated only after a pause that grows from ten seconds to five minutes, and fails with
+    ``TaskFailed`` after ten such losses in a row.
+
     Raises as ``start_task``, and ``NotRegistered`` on a node without a cluster.
     """
     loop = _loop("tell")
@@ -170,10 +178,15 @@ def tell(
         raise BadArgument(f"horde.tell cannot send this to {cls.__qualname__}: {why}")
     title = f"{request_name(request)} to {shown(key, MAX_NAME // 2)}"
     work = encode_stored((name, child, request), f"the request {title}")
+    at = loop.proc.node.clock.wall()
+    receiver = _digest_of_key(name, identity)
+    _add(loop, title, work, then, on_error, at=at, receiver=receiver, is_unhandled=True)
+
+
+def _digest_of_key(horde: str, identity: bytes) -> bytes:
     # The module is left out, because its name depends on how the program was started.
     anywhere = renamed(identity, name_in(identity).partition(":")[2])
-    receiver = digest_of(encode_stored((name, anywhere)))
-    _add(loop, title, work, then, on_error, at=loop.proc.node.clock.wall(), receiver=receiver)
+    return digest_of(encode_stored((horde, anywhere))) or b""
 
 
 def cancel_task(id: str | None) -> bool:
@@ -193,7 +206,12 @@ def cancel_task(id: str | None) -> bool:
 def task_id() -> str:
     """Return the id of the saved task that calls this, which is the same in all of its attempts.
 
-    Give it to other services as an idempotency key. Raises ``BadArgument`` outside of such a task.
+    Give it to other services as an idempotency key. If ``then``, ``on_error``, a timer or a saved
+    request has started the task, its id even survives the restore of an earlier backup: that step
+    runs again, and the same function with the same arguments gets the same id. Tasks that ``init``,
+    an alarm, a cast or a call starts have random ids, also if the call has a ``request_id``.
+
+    Raises ``BadArgument`` outside of such a task.
     """
     if (id_ := TASK_ID.get()) is None:
         raise BadArgument("horde.task_id works only in a function that horde.start_task runs")
@@ -260,17 +278,24 @@ def _why_unsaved(cls: type, horde: Horde | None) -> str | None:
     return None
 
 
-def _new_id(loop: DurableLoop) -> str:
-    return str(UUID(int=loop.proc.node.entropy.getrandbits(128), version=4))
+def _new_id(loop: DurableLoop, work: bytes) -> str:
+    if loop.ids is None:
+        return str(UUID(int=loop.proc.node.entropy.getrandbits(128), version=4))
+    key = _digest_of_key(loop.horde.name, loop.store.identity)
+    while (id_ := loop.ids.next(key, work)) in loop.life.books.tasks:
+        pass  # a new task must never replace one that the key still has
+    return id_
 
 
 def _add(loop: DurableLoop, name: str, work: bytes, then: Any, on_error: Any, **more: Any) -> str:
     cls = type_of(loop.module)
     methods = saved_method(cls, "then", then), saved_method(cls, "on_error", on_error)
-    return _save(loop, Task(_new_id(loop), sendable(name)[:MAX_NAME], work, *methods, **more))
+    return _save(loop, Task(_new_id(loop, work), sendable(name)[:MAX_NAME], work, *methods, **more))
 
 
 def _save(loop: DurableLoop, task: Task) -> str:
+    if trace := saved_trace(is_delayed=(task.at or 0.0) > loop.proc.node.clock.wall()):
+        task = replace(task, trace=trace)
     if loop.life.counts_changes and not loop.saved_tasks().schedule.add(task):
         raise TooManyTasks(
             f"{loop.local.title} cannot save {task.name}: a key can have {MAX_TASKS:,} tasks with "

@@ -56,6 +56,16 @@ class Tracer(Protocol):
     def start(self, proc: "Process", traceparent: str | None = None) -> None:
         """Start a process in the present context or that of another node; a server in none."""
 
+    def header(self) -> str | None:
+        """Return the present context as a ``traceparent``, for work that is saved."""
+
+    def resume(self, name: str, header: str | None, is_link: bool) -> AbstractContextManager[None]:
+        """Return the span of saved work: in the trace of ``header``, or in a new, linked one."""
+        ...
+
+    def note_error(self, error: BaseException) -> None:
+        """Note in the present span that its work has failed."""
+
     def bound(self, fn: Callable[..., Any]) -> Callable[..., Any]:
         """Return a function that runs ``fn`` in the present context, on any thread."""
         ...

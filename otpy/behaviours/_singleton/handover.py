@@ -85,7 +85,7 @@ def call_waiting(
             dest = find()
             if dest is None:
                 raise NotHandled(NOPROC)
-            connected = _is_connected(me, dest)
+            connected = is_connected(me, dest)
             if has_successors and not connected:
                 raise NotHandled(("nodedown", dest.node))
             left = None if timeout is None else seconds_left(me.node, began, timeout)
@@ -103,7 +103,7 @@ def call_waiting(
             raise _timed_out(me, called, timeout, why)
 
 
-def _is_connected(me: Process, dest: Pid | At) -> bool:
+def is_connected(me: Process, dest: Pid | At) -> bool:
     """Return whether the node of ``dest`` is this one or connected; if not, begin to connect.
 
     Before the connection is up, it is not known whether that node gives proofs.

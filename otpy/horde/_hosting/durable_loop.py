@@ -3,6 +3,7 @@
 A key that uses neither makes no object for them.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -14,9 +15,10 @@ from otpy.horde._hosting.key_tasks import KeyTasks, TaskStep
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.table_loop import ALARM_IS_NEAR, TableKeyLoop
 from otpy.horde._key_values import DELETED, Displaced
-from otpy.horde._routing.repeats import ONCE_ONLY, OWNER, TASK_COMMAND, Once
+from otpy.horde._routing.repeats import FAIL_TASK, ONCE_ONLY, OWNER, TASK_COMMAND, Once
 from otpy.horde._storage.store import Maybe
 from otpy.horde._storage.trouble import log_dropped
+from otpy.horde._tasks.ids import DerivedIds
 from otpy.runtime.process_state import Call, From
 from otpy.terms.values import type_of
 
@@ -24,11 +26,12 @@ from otpy.terms.values import type_of
 class DurableLoop(TableKeyLoop):
     """The loop of one key of a horde with ``store=``."""
 
-    __slots__ = ("receipts", "tasks")
+    __slots__ = ("ids", "receipts", "tasks")
 
     def __init__(self, *arguments: Any) -> None:
         self.tasks: KeyTasks | None = None
         self.receipts: KeyReceipts | None = None
+        self.ids: DerivedIds | None = None  # while it handles an outcome or a saved request
         TableKeyLoop.__init__(self, *arguments)
 
     # Tasks.
@@ -36,8 +39,17 @@ class DurableLoop(TableKeyLoop):
     def saved_tasks(self) -> KeyTasks:
         """Return the tasks of this process."""
         if self.tasks is None:
-            self.tasks = KeyTasks(self, self.store)
+            self.tasks = KeyTasks(self, self.store, self._caused_by)
         return self.tasks
+
+    def _caused_by(self, cause: str, step: Callable[[], Any]) -> Any:
+        """Take a step whose new tasks derive their ids from the id of its cause."""
+
+        def end() -> None:
+            self.ids = None
+
+        self.ids = DerivedIds(cause)
+        return self._then(step(), end)
 
     def _look_at_tasks(self) -> None:
         books = self.life.books
@@ -54,6 +66,8 @@ class DurableLoop(TableKeyLoop):
             return False
         if self.receipts is not None:
             self.receipts.archived.clear()
+        if self.tasks is not None:
+            self.tasks.unhandled.clear()  # the other program may have sent them, too
         self._look_at_tasks()
         return True
 
@@ -92,7 +106,7 @@ class DurableLoop(TableKeyLoop):
         request: MethodCall = call.request
         if self.now() >= self.life.refuses_from or self.lost_lease is not None:
             return self._hold(call)
-        if request.name == TASK_COMMAND:
+        if request.name in (TASK_COMMAND, FAIL_TASK):
             return SavedKeyLoop.handle(self, TaskStep(partial(self._obey, call)))
         if request.name != ONCE_ONLY or self.life.saves == "interval":
             return SavedKeyLoop.handle(self, call)  # which refuses it as unknown
@@ -108,14 +122,17 @@ class DurableLoop(TableKeyLoop):
             if call.from_ not in receipts.open:
                 return SavedKeyLoop.handle(self, TaskStep(lambda: None))
             call.request = once.request
-            return SavedKeyLoop.handle(self, call)
+            if once.sender is None:  # a user's id may be used again once it has expired
+                return SavedKeyLoop.handle(self, call)
+            return self._caused_by(once.id, partial(SavedKeyLoop.handle, self, call))
 
         return self._then(self._or_stop(receipts.admit, call.from_, once), handle)
 
     def _obey(self, call: Call) -> None:
         arguments = call.request.arguments
+        command = "fail" if call.request.name == FAIL_TASK else arguments["command"]
         self.proc.defer_call(call.from_)
-        self._hold_reply(call.from_, self.saved_tasks().obey(arguments["command"], arguments["id"]))
+        self._hold_reply(call.from_, self.saved_tasks().obey(command, arguments["id"]))
 
     def _noted(self, reply: HeldReply) -> HeldReply:
         return reply if self.receipts is None else self.receipts.note_reply(reply)

@@ -21,7 +21,15 @@ from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._hosting._machines.life import MAX_SNAPSHOTS
 from otpy.horde._hosting.held_reply import HeldFailure, HeldReply
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
-from otpy.horde._routing.repeats import DELETING, ID_REUSED, ONCE_ONLY, REPLY_LOST, TOLD, Once
+from otpy.horde._routing.repeats import (
+    DELETING,
+    ID_REUSED,
+    ONCE_ONLY,
+    OUT_OF_ORDER,
+    REPLY_LOST,
+    TOLD,
+    Once,
+)
 from otpy.horde._storage._machines.books import Receipt
 from otpy.horde._storage.archive import RETENTION
 from otpy.horde._storage.store import Refused
@@ -83,7 +91,7 @@ class KeyReceipts:
         elif once.sender is not None and self.wall() - once.sent_at > RETENTION / 2:
             self._refuse(from_, "too_old")  # its receipt may have expired
         elif not is_in_order:
-            self._refuse(from_, "out_of_order")
+            self._refuse(from_, OUT_OF_ORDER)
         elif once.given_up is not None:
             self._save(once, once.given_up)
             self._answer(HeldReply(from_, (TOLD, once.given_up)))

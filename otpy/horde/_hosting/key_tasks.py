@@ -14,10 +14,12 @@ from otpy.horde._key_values import DELETED
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.table_store import TableStore
 from otpy.horde._storage.trouble import log_dropped
-from otpy.horde._tasks._machines.schedule import Blocked, Schedule
+from otpy.horde._tasks._machines.schedule import Blocked, Lost, Schedule
 from otpy.horde._tasks.methods import request_with
 from otpy.horde._tasks.runner import Run
+from otpy.horde._tasks.traces import is_link, saved_trace, span_of
 from otpy.runtime.process_state import Cast
+from otpy.runtime.traces import Trace, handled
 from otpy.terms.errors import TaskFailed
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import type_of
@@ -34,7 +36,13 @@ class TaskStep(Step):
 class KeyTasks:
     """The tasks of one process, which calls the methods unless they say otherwise."""
 
-    def __init__(self, loop: SavedKeyLoop, store: TableStore) -> None:
+    def __init__(
+        self,
+        loop: SavedKeyLoop,
+        store: TableStore,
+        caused_by: Callable[[str, Callable[[], Any]], Any],
+    ) -> None:
+        self.caused_by = caused_by
         self.loop = loop
         self.store = store
         self.life = loop.life
@@ -43,6 +51,7 @@ class KeyTasks:
         self.runner = loop.horde.runner
         self.schedule = Schedule(loop.life, self.node.entropy.random)
         self.runs: dict[str, Run] = {}
+        self.unhandled: set[str] = set()  # requests that only their present run may have delivered
         self.planned: Books | None = None  # the books for which nothing is left to do
         self.is_notified = False
         self.timer: Ref | None = None
@@ -113,6 +122,7 @@ class KeyTasks:
         if not self.runner.reserve(run):
             return False
         self.runs[tasks[0].id] = run
+        self.unhandled |= {task.id for task in tasks if task.is_unhandled}
         self._after_save(self._start, run)
         return True
 
@@ -130,8 +140,13 @@ class KeyTasks:
             self.schedule.running.discard(id_)
             self._after_save(self.runner.drop, run)  # until then a successor can take it
             for task, outcome in zip(run.tasks, run.outcomes or (), strict=False):
-                if self.schedule.ran(task, outcome, wall) and isinstance(outcome, Blocked):
+                if self.schedule.ran(task, outcome, wall) and isinstance(outcome, Blocked | Lost):
                     self._log_block(task, outcome.error)
+            for request in self.unhandled & run.unhandled:
+                self.schedule.note(request, is_unhandled=True)
+            self.unhandled -= {task.id for task in run.tasks}
+            if run.new_trace is not None:
+                self.schedule.note(id_, trace=run.new_trace)
 
     def _log_block(self, task: Task, error: str) -> None:
         if task.blocks == 0:
@@ -175,7 +190,14 @@ class KeyTasks:
             self.schedule.undeliverable(task, str(error), self.wall())
             return None
         self.schedule.remove(id_)
-        return loop._run(loop.cast_method, request, Cast(request))
+        cast = Cast(request)
+        step = partial(loop._run, loop.cast_method, request, cast)
+        if is_link(trace := task.trace):
+            with span_of(task.name, trace):
+                trace = saved_trace(is_delayed=False)
+        if trace is not None:
+            step = partial(handled, loop.proc, cast, Trace(trace, loop.now()), step)
+        return self.caused_by(id_, step)
 
     def _outcome(self, task: Task, is_success: bool, data: bytes) -> Any:
         ended = self.schedule.results.get(task.id)
@@ -200,11 +222,14 @@ class KeyTasks:
         if self.life.books.is_deleting and not self.life.books.tasks:
             self.loop.stop(DELETED, None)
 
-    def obey(self, command: str, id_: str) -> bool:
-        """Retry or discard a task; return whether the key has it."""
-        task = self.life.books.tasks.get(id_)
-        if task is not None and command == "discard":
+    def obey(self, command: str, id_: str) -> bool | str:
+        """Retry, discard or fail a task; return whether the key has it, or why it refuses."""
+        if (task := self.life.books.tasks.get(id_)) is None:
+            return False
+        if command == "fail":
+            return self.schedule.fail(task, self.wall()) or True
+        if command == "discard":
             self.schedule.remove(id_)
-        elif task is not None:
+        else:
             self.schedule.retry(task, self.wall())
-        return task is not None
+        return True

@@ -20,9 +20,10 @@ FAIL_TASK = "$fail_task"  # otpy 0.5 would take an unknown ``TASK_COMMAND`` for 
 TOLD = "$told"  # begins the answer to a saved request; the reply of its receipt follows
 ID_REUSED = "id_reused"  # the reason if another request has had the same id
 DELETING = "deleting"  # the reason if a key takes no saved requests before its deletion
+OUT_OF_ORDER = "out_of_order"  # the reason if the saved request before it has not been handled
 REPLY_LOST = ("reply_lost", "the request with this id was handled, but its reply was not saved")
 SUPERSEDED = ("shutdown", "superseded")
-MAX_REPEATS = 3  # after a lost node or process; the request itself may be what kills them
+MAX_REPEATS = 3  # after a lost process; the request itself may be what kills it
 
 
 class Once(NamedTuple):
@@ -57,8 +58,11 @@ def word_of(reason: Any) -> Any:
     return reason[0] if is_tuple(reason) and reason else reason
 
 
-def repeating(call: Callable[[float | None], Any], timeout: float | None) -> Any:
-    """Call with the time that is left, again if the key's node, process or save was lost."""
+def repeating(call: Callable[[float | None], Any], timeout: float | None, nodes: int) -> Any:
+    """Call with the time that is left, again if the key's process or its save was lost.
+
+    The call is also repeated after the loss of so many ``nodes``, which it may have killed.
+    """
     now = current().node.clock.now
     began = now()
     doubt: MaybeHandled | None = None
@@ -68,7 +72,9 @@ def repeating(call: Callable[[float | None], Any], timeout: float | None) -> Any
             return call(None if timeout is None else max(0.0, began + timeout - now()))
         except MaybeHandled as error:
             repeats += not same(error.reason, SUPERSEDED)
-            if isinstance(error, CallTimeout) or repeats > MAX_REPEATS or not _passes(error.reason):
+            nodes -= is_node_lost(error.reason)
+            is_last = repeats > MAX_REPEATS or nodes < 0
+            if isinstance(error, CallTimeout) or is_last or not _passes(error.reason):
                 raise
             doubt = error
         except (NotHandled, StartError, ChildError) as error:
@@ -77,7 +83,12 @@ def repeating(call: Callable[[float | None], Any], timeout: float | None) -> Any
             raise doubt from error
 
 
+def is_node_lost(reason: Any) -> bool:
+    """Return whether a call has failed because the node of its key was lost."""
+    return is_word(word_of(reason), "nodedown", "noconnection")
+
+
 def _passes(reason: Any) -> bool:
     """Return whether a failure is one of the key's surroundings, not of its code."""
-    words = "nodedown", "noconnection", "noproc", "killed", "not_saved"
-    return is_shutdown(reason) or is_word(word_of(reason), *words)
+    words = "noproc", "killed", "not_saved"
+    return is_shutdown(reason) or is_node_lost(reason) or is_word(word_of(reason), *words)

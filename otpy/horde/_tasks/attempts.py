@@ -3,16 +3,19 @@
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
-from types import AsyncGeneratorType, GeneratorType
+from traceback import walk_tb
+from types import AsyncGeneratorType, FunctionType, GeneratorType
 from typing import Any
 
 from otpy import process
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
 from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
-from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
+from otpy.horde._tasks._machines.schedule import HAS_RETURNED, Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
+from otpy.horde._tasks.traces import note_error
 from otpy.runtime._current import current
+from otpy.runtime.signatures import signature
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
 from otpy.terms.errors import NotSendable, ReceiveTimeout, TaskFailed
@@ -25,12 +28,35 @@ from otpy.terms.texts import shown, text_of
 
 TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
 MAX_ERROR = 300  # characters of an error that are saved for operators
+MAX_FRAMES = 1_000  # bytes of the traceback of a final failure
 End = tuple[Any, Exception | None]  # a result, or an error
 
 
 def error_text(error: BaseException) -> str:
     """Return an error as the row keeps it."""
     return sendable(redacted(f"{error_name(error)}: {text_of(error)}"))[:MAX_ERROR]
+
+
+def last_frames(error: BaseException) -> str | None:
+    """Return the end of an error's traceback. It has no source lines, which may hold secrets."""
+    text = ""
+    for frame, number in reversed([*walk_tb(error.__traceback__)]):
+        code = frame.f_code
+        line = sendable(f'File "{code.co_filename}", line {number}, in {code.co_qualname}\n')
+        if frame.f_globals is globals() or len((line + text).encode()) > MAX_FRAMES:
+            break
+        text = line + text
+    return text.rstrip() or None
+
+
+def why_unfit(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]) -> str | None:
+    """Return why a plain function does not take these arguments. A decorator may change them."""
+    if type(function) is FunctionType and not hasattr(function, "__wrapped__"):
+        try:
+            signature(function).bind(*args, **keywords)
+        except TypeError as error:
+            return str(error)
+    return None
 
 
 def stored_or_empty(value: Any) -> bytes:
@@ -47,6 +73,11 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
         function, args, keywords = decode_exact(task.work)
     except DecodeError as unreadable:
         return Blocked(str(unreadable))
+    if (why := why_unfit(function, args, keywords)) is not None:
+        return Blocked(
+            f"its saved arguments do not fit this release of {task.name}: {why}; keep the old "
+            "parameters, and give new ones a default"
+        )
     options = options_of(function)
     work = _work_async if is_coroutine_function(function) else _work
     ends: list[End] = []
@@ -61,15 +92,17 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
         pause = None if is_success else options.pause(task, result, error)
     except Exception as mistake:  # noqa: BLE001 - nobody knows whether it may run again
         LOG.error("a policy of the task %s of %s has failed", task.name, key, exc_info=mistake)
-        return Failed(f"a policy in its task_options has raised {error_text(mistake)}", None)
+        why = f"a policy in its task_options has raised {error_text(mistake)}"
+        return Failed(HAS_RETURNED + why if error is None else why, None, last_frames(mistake))
     if is_success:
         return Ended(True, result, stored_or_empty(result) if task.then else b"")
     error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
+    note_error(error)
     sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"
     text = "attempt %d of the task %s of %s has failed, and %s"
     LOG.warning(text, task.failures + 1, task.name, key, sequel, exc_info=error)
     if pause is None:
-        return Ended(False, error, stored_or_empty(error), error_text(error))
+        return Ended(False, error, stored_or_empty(error), error_text(error), last_frames(error))
     return Failed(error_text(error), pause)
 
 

@@ -1,11 +1,13 @@
-"""``horde.task_options``: the time limit of a task's attempts, and when they are repeated."""
+"""``horde.task_options``: the limits of a task's attempts, and when they are repeated."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from otpy import process
 from otpy.horde._storage._machines.books import Task
 from otpy.runtime._current import current
+from otpy.terms.awaitables import is_awaitable
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
@@ -14,8 +16,8 @@ from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds
 if TYPE_CHECKING:
     from tenacity import RetryCallState
 
-    Wait = Callable[[RetryCallState], float]
-    Condition = Callable[[RetryCallState], bool]
+    Wait = Callable[[RetryCallState], Seconds | Awaitable[Seconds]]
+    Condition = Callable[[RetryCallState], bool | Awaitable[bool]]
 
 F = TypeVar("F", bound=Callable[..., Any])
 TIMEOUT = 300.0  # seconds for one attempt
@@ -37,24 +39,42 @@ class Options:
     wait: "Wait | None" = None
     stop: "Condition | None" = None
     retry: "Condition | None" = None
+    concurrency: int | None = None
 
     def is_failure(self, task: Task, result: Any) -> bool:
         """Return whether ``retry`` rejects a result."""
-        return self.retry is not None and self.retry(_state(task, result, None))
+        return self.retry is not None and bool(_ask(self.retry, _state(task, result, None)))
 
     def pause(self, task: Task, result: Any, error: BaseException | None) -> float | None:
         """Return the seconds after a failed attempt, or None if that was the last one."""
+        from tenacity import TryAgain
+
         state = _state(task, result, error)
-        if error is not None and self.retry is not None and not self.retry(state):
+        is_decided = error is None or isinstance(error, TryAgain)
+        if not is_decided and self.retry is not None and not _ask(self.retry, state):
             return None
         number = state.attempt_number
         draw = current().node.entropy.random()
-        pause = PAUSES.pause(number, draw) if self.wait is None else self.wait(state)
+        pause = PAUSES.pause(number, draw)
+        if self.wait is not None:
+            pause = in_seconds(_ask(self.wait, state))
         if not (is_seconds(pause) and pause < INFINITE):
             raise BadArgument(f"wait= has returned {shown(pause)}; expected seconds")
         state.upcoming_sleep = pause
-        is_last = number >= ATTEMPTS if self.stop is None else self.stop(state)
-        return None if is_last else pause
+        is_last = number >= ATTEMPTS if self.stop is None else _ask(self.stop, state)
+        return None if is_last else float(pause)
+
+
+def _ask(policy: "Wait | Condition", state: "RetryCallState") -> Any:
+    """Return the answer of a policy, which may be async."""
+    answer: Any = policy(state)
+    return process.await_coroutine(_awaited(answer)) if is_awaitable(answer) else answer
+
+
+async def _awaited(answer: Any) -> Any:
+    while is_awaitable(answer):
+        answer = await answer
+    return answer
 
 
 def _state(task: Task, result: Any, error: BaseException | None) -> "RetryCallState":
@@ -82,30 +102,40 @@ def task_options(
     wait: "Wait | None" = None,
     stop: "Condition | None" = None,
     retry: "Condition | None" = None,
+    concurrency: int | None = None,
 ) -> Callable[[F], F]:
     """Declare how a function is attempted as a saved task. Direct calls are not affected.
 
-    An attempt that takes longer than ``timeout`` is killed, and fails with ``TimeoutError``. The
-    others are tenacity's policies: ``retry`` says which outcomes are repeated, ``wait`` gives the
-    pause, and ``stop`` ends the attempts. By default each exception is repeated, after pauses that
-    grow from one second to five minutes, for 10 attempts in all. The policies see the number of
-    the attempt, its outcome and the time since the first one, and must not block.
+    An attempt that takes longer than ``timeout`` is killed, and fails with ``TimeoutError``.
+    Three options are tenacity's policies: ``retry`` says which outcomes are repeated, ``wait``
+    gives the pause, and ``stop`` ends the attempts. By default each exception is repeated, after
+    pauses that grow from one second to five minutes, for 10 attempts in all. ``tenacity.TryAgain``
+    is repeated whatever ``retry`` says, until ``stop`` ends the attempts.
+
+    The policies see the number of the attempt, its outcome and the time since the first one,
+    without the time for which the task has waited for room on its present node. They may be async,
+    as those of ``tenacity.asyncio`` are, but must not block.
+
+    ``concurrency`` is the most attempts of this function that run at once on each node, in all of
+    its hordes together. An attempt that has timed out counts until its thread has really ended.
 
     The options are not saved, so a deploy changes them for pending tasks, too. Below
-    ``@gen_server.request``, the policies apply when that method crashes in a ``horde.tell``.
+    ``@gen_server.request`` only the policies apply, when that method crashes in a ``horde.tell``.
 
     Raises ``BadArgument``.
     """
     seconds = in_seconds(timeout)
     if seconds is not None and not (is_seconds(seconds) and seconds > 0):
         raise BadArgument(f"timeout={shown(timeout)}; expected seconds above 0, or None")
+    if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
+        raise BadArgument(f"concurrency={shown(concurrency)}; expected an int above 0, or None")
     for name, policy in {"wait": wait, "stop": stop, "retry": retry}.items():
         _check_policy(name, policy)
 
     def declare(function: F) -> F:
         if not callable(function):
             raise BadArgument("horde.task_options needs a function; put it below other decorators")
-        setattr(function, ATTRIBUTE, Options(seconds, wait, stop, retry))
+        setattr(function, ATTRIBUTE, Options(seconds, wait, stop, retry, concurrency))
         return function
 
     return declare

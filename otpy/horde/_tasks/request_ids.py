@@ -29,7 +29,7 @@ def call_with_id(
     """Make a call that its key handles once, and repeat it where that helps."""
     once = Once(request, _digest(id_), _fingerprint(request)).sent()
     try:
-        return repeating(lambda left: call(horde, child, once, left), timeout)
+        return repeating(lambda left: call(horde, child, once, left), timeout, nodes=1)
     except CallExit as error:
         if is_word(error.reason, ID_REUSED):
             raise RequestIdReused(

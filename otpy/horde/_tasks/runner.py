@@ -15,6 +15,7 @@ from otpy.horde._storage._machines.books import Sender, Task
 from otpy.horde._tasks._machines.schedule import Blocked, Outcome
 from otpy.horde._tasks.attempts import attempt, error_text
 from otpy.horde._tasks.telling import tell
+from otpy.horde._tasks.traces import is_link, saved_trace, span_of
 from otpy.runtime.node import Node
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
@@ -47,6 +48,8 @@ class Run:
     began: float
     pids: list[Pid] = field(default_factory=list[Pid])  # empty until its attempt is saved
     outcomes: list[Outcome] | None = None
+    unhandled: set[str] = field(default_factory=set[str])  # requests that no method has seen
+    new_trace: str | None = None  # the header of the trace that a delayed task has begun
     unclaimed_ticks: int = 0
 
 
@@ -133,11 +136,13 @@ class Runner:
         outcomes: list[Outcome] = []
         try:
             if first.receiver is not None:
-                outcomes.extend(tell(run.tasks, sender, run.began))
+                outcomes.extend(tell(run.tasks, sender, run.began, run.unhandled))
             elif self._count_orphans(first.name) >= self.functions.size:
                 outcomes.append(Blocked(TOO_MANY_ORPHANS))
             else:
-                outcomes.append(attempt(first, key, run.pids.append))
+                with span_of(first.name, first.trace):
+                    run.new_trace = saved_trace(False) if is_link(first.trace) else None
+                    outcomes.append(attempt(first, key, run.pids.append))
         except Exception as error:  # noqa: BLE001 - of a policy; or there is no thread
             LOG.error("the task %s of %s cannot be attempted", first.name, key, exc_info=error)
             outcomes.append(Blocked(error_text(error)))

@@ -9,20 +9,46 @@ from collections.abc import Iterator
 from typing import Any
 
 from otpy import gen_server
-from otpy.behaviours._methods import MethodCall
+from otpy.behaviours._methods import MethodCall, request_name
 from otpy.behaviours._requests import RequestId
-from otpy.behaviours._singleton.handover import call_waiting
+from otpy.behaviours._singleton.handover import call_waiting, is_connected
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
 from otpy.horde._key_values import KeyedChild, identity
-from otpy.horde._routing.repeats import DELETING, TOLD, Once, is_refused_kind, repeating
+from otpy.horde._routing.repeats import (
+    DELETING,
+    OUT_OF_ORDER,
+    TOLD,
+    Once,
+    is_node_lost,
+    is_refused_kind,
+    repeating,
+    word_of,
+)
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._routing.targets import Targets
 from otpy.horde._storage._machines.books import Sender, Task
-from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
+from otpy.horde._tasks._machines.schedule import (
+    MAX_UNFINISHED,
+    Blocked,
+    Ended,
+    Failed,
+    Lost,
+    Outcome,
+)
 from otpy.horde._tasks.attempts import MAX_ERROR, error_text, stored_or_empty
 from otpy.horde._tasks.options import options_of
+from otpy.horde._tasks.traces import span_of
 from otpy.runtime._current import current
-from otpy.terms.errors import CallExit, CallTimeout, MaybeHandled, NotHandled, OtpyError, TaskFailed
+from otpy.terms.errors import (
+    CallExit,
+    CallTimeout,
+    ChildError,
+    MaybeHandled,
+    NotHandled,
+    OtpyError,
+    StartError,
+    TaskFailed,
+)
 from otpy.terms.handover import Failure
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
@@ -31,6 +57,8 @@ from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
 
 TIMEOUT = 30.0  # seconds for one answer
+REFUSALS = ("unknown_request", DELETING, OUT_OF_ORDER)  # no method has seen such a request
+NODE_LOST = "the node of its receiver was lost before the answer"
 NO_IDS = "its receiver needs otpy 0.5, and a horde with store= and without save_interval"
 
 
@@ -51,33 +79,54 @@ class Telling:
             wants_reply=task.then is not None,
         )
         self.sent: RequestId[Any] | None = None
+        self.doubts = 0  # the times that it was sent without a proof that it was not handled
 
     def _known(self) -> Pid | None:
         return current().node.own(Targets).known.get((self.horde, self.child))
 
     def send_ahead(self) -> None:
         """Send the request without waiting, if its receiver is known and has no ``max_queue``."""
-        if self.child[0]._otpy_limit is None and (pid := self._known()) is not None:
-            self.sent = gen_server.send_request(pid, self.once.sent())
+        pid = self._known()
+        # A node that was lost earlier must not count as one that this request has killed.
+        if self.child[0]._otpy_limit is None and pid is not None and is_connected(current(), pid):
+            self.doubts += 1
+            with span_of(request_name(self.once.request), self.task.trace):
+                self.sent = gen_server.send_request(pid, self.once.sent())
+
+    def response(self, timeout: float) -> Any:
+        """Take the response to the request that was sent ahead, if there is such a request."""
+        sent, self.sent = self.sent, None
+        response: Any = None if sent is None else gen_server.receive_response(sent, timeout)
+        if response is not None and response[0] == "error":
+            self.doubts -= is_word(word_of(response[1][0]), *REFUSALS)
+        return response
 
     def outcome(self) -> Outcome:
         """Wait for the answer. After any error, ask again in the way that gives proofs."""
         try:
-            if self.sent is not None:
-                response = gen_server.receive_response(self.sent, TIMEOUT)
-                if response[0] == "reply":
-                    return self._answered(response[1])
-            return self._call_or_give_up()
+            match self.response(TIMEOUT):
+                case ("reply", answer):
+                    return self._answered(answer)
+                case ("error", (reason, _)) if is_node_lost(reason):
+                    return Lost(NODE_LOST)
+                case _:
+                    with span_of(request_name(self.once.request), self.task.trace):
+                        return self._call_or_give_up()
         except OtpyError as error:
+            if isinstance(error, MaybeHandled) and is_node_lost(error.reason):
+                return Lost(NODE_LOST)
             is_unfit = isinstance(error, NotHandled) and is_refused_kind(error)
             return Blocked(NO_IDS if is_unfit else _text(error))
 
     def _call_or_give_up(self) -> Outcome:
+        if self.task.unfinished > MAX_UNFINISHED:
+            cause = TaskFailed(f"{MAX_UNFINISHED} attempts in a row have ended with a lost node")
+            return self._call(encode_stored(Failure(cause)))
         try:
             return self._call(None)
         except CallExit as error:
             has_crashed = isinstance(error, MaybeHandled) and not isinstance(error, CallTimeout)
-            if not (has_crashed or is_word(error.reason, DELETING)):
+            if is_node_lost(error.reason) or not (has_crashed or is_word(error.reason, DELETING)):
                 raise
             cause = TaskFailed(_text(error))
         request = self.once.request
@@ -107,7 +156,13 @@ class Telling:
 
             return call_waiting(gen_server.call, find, once.sent(), left, called)
 
-        return self._answered(repeating(call, TIMEOUT))
+        self.doubts += 1
+        try:
+            answer = repeating(call, TIMEOUT, nodes=0)
+        except (NotHandled, StartError, ChildError):
+            self.doubts -= 1
+            raise
+        return self._answered(answer)
 
     def _answered(self, answer: Any) -> Outcome:
         match answer:
@@ -134,8 +189,13 @@ def _text(error: Exception) -> str:
     ]
 
 
-def tell(tasks: list[Task], sender: Sender, sent_at: float) -> Iterator[Outcome]:
-    """Send requests to one key; yield their outcomes up to the first one that is not final."""
+def tell(
+    tasks: list[Task], sender: Sender, sent_at: float, unhandled: set[str]
+) -> Iterator[Outcome]:
+    """Send requests to one key; yield their outcomes up to the first one that is not final.
+
+    ``unhandled`` gets the ids of the requests that were certainly not handled in this attempt.
+    """
     tellings: list[Telling] = []
     try:
         for previous, task in zip([None, *tasks], tasks, strict=False):
@@ -150,4 +210,7 @@ def tell(tasks: list[Task], sender: Sender, sent_at: float) -> Iterator[Outcome]
         outcome = telling.outcome()
         yield outcome
         if not isinstance(outcome, Ended):
-            return
+            break
+    for telling in tellings:
+        telling.response(0.0)
+    unhandled |= {task.id for task in tasks} - {one.task.id for one in tellings if one.doubts}

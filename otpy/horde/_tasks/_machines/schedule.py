@@ -12,7 +12,8 @@ steps are attempts, which the key puts at its gate. Rules:
 5. A task ends only by its delivery, by a success that nobody waits for, or on request. If it fails
    without ``on_error``, or its deliveries do, it is kept.
 6. Requests to one key are sent in their order, by one attempt at a time. Only the receiver's answer
-   ends one, because the sender cannot know whether it was handled.
+   ends one, because the sender cannot know whether it was handled. The loss of the receiver's node
+   counts as an attempt that did not finish.
 7. An attempt that a graceful move interrupts does not count, and neither does a blocked one.
 """
 
@@ -33,6 +34,7 @@ WINDOW = 50  # requests that one attempt sends
 LEASE = 10.0  # seconds; it is renewed when half of that is left
 PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of attempts that do not finish
 BLOCKED_PAUSES = Backoff(1.0, 30.0)
+HAS_RETURNED = "its function has returned, but "  # begins the error of a task that may be done
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +45,7 @@ class Ended:
     value: Any
     data: bytes
     error: str | None = None
+    frames: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +54,7 @@ class Failed:
 
     error: str
     pause: float | None
+    frames: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +64,14 @@ class Blocked:
     error: str
 
 
-Outcome = Ended | Failed | Blocked
+@dataclass(frozen=True, slots=True)
+class Lost:
+    """An attempt to send a request, during which the node of the receiver was lost."""
+
+    error: str
+
+
+Outcome = Ended | Failed | Blocked | Lost
 
 
 class Holder(Protocol):
@@ -70,9 +81,18 @@ class Holder(Protocol):
 
 
 class Schedule:
-    """The machine of one process. ``draw`` returns a random number from 0 to 1."""
+    """The machine of one process. ``draw`` returns a random number from 0 to 1.
 
-    def __init__(self, holder: Holder, draw: Callable[[], float]) -> None:
+    ``waited`` returns the seconds for which a due task has had no room.
+    """
+
+    def __init__(
+        self,
+        holder: Holder,
+        draw: Callable[[], float],
+        waited: Callable[[Task], float] = lambda _: 0.0,
+    ) -> None:
+        self.waited = waited
         self.holder = holder
         self.draw = draw
         self.running: set[str] = set()  # from the start of the attempt's save
@@ -110,7 +130,37 @@ class Schedule:
             return
         if task.at is None:  # it has left its line, and joins it at the end
             self.holder.books = self.holder.books.with_tasks(removed=[task.id])
-        self._change(task, at=wall, began=wall, failures=0, unfinished=0, blocks=0, deliveries=0)
+        task = replace(task, failures=0, unfinished=0, blocks=0, deliveries=0, frames=None)
+        self._change(task, at=wall, began=wall)
+
+    def fail(self, task: Task, wall: float) -> str | None:
+        """End a task as if its last attempt had failed, or return why that is not safe."""
+        if (why := self._why_not_failed(task, wall)) is not None:
+            return why
+        if task.at is None and task.on_error is None:
+            return "it has already failed, and has no on_error"
+        error = "an operator has ended it" + (
+            f"; its last error: {task.error}" if task.error else ""
+        )
+        task = replace(task, at=wall, unfinished=0, blocks=0, error=error)
+        self.holder.books = self.holder.books.with_tasks([_given_up(task, b"")]).edited()
+        return None
+
+    def _why_not_failed(self, task: Task, wall: float) -> str | None:
+        if not task.work:
+            return "it is a timer, which has no on_error"
+        if task.outcome is not None and not task.outcome[0]:
+            return "it has already failed, and its on_error has yet to succeed"
+        if task.outcome is not None or task.deliveries or task.id in self.results:
+            return "it has succeeded"
+        if (task.error or "").startswith(HAS_RETURNED):
+            return "its function has returned, so it may have succeeded"
+        is_leased = task.unfinished and not task.is_troubled and wall < _time(task)
+        if task.id in self.running or (is_leased and task.receiver is None):
+            return "it is running"
+        if task.receiver is not None and not task.is_unhandled:
+            return "the request may have been handled"
+        return None
 
     def prepare_deletion(self, wall: float) -> list[Task]:
         """Mark the key, and remove and return the tasks for which its deletion does not wait."""
@@ -185,14 +235,19 @@ class Schedule:
     ) -> list[Task]:
         first = line[0]
         count = first.unfinished + 1
-        at = wall + max(LEASE, PAUSES.pause(count, self.draw()))
-        first = replace(first, at=at, unfinished=count, began=first.began or wall)
-        has_failed = first.failures or first.blocks
-        if not reserve([first] if has_failed else [first, *line[1:WINDOW]]):
+        at = wall + self._unfinished_pause(count)
+        has_failed = first.failures or first.blocks or first.unfinished
+        began = first.began + self.waited(first) if first.began and has_failed else wall
+        first = replace(first, at=at, unfinished=count, began=began)
+        tasks = [first] if has_failed else [first, *line[1:WINDOW]]
+        if not reserve(tasks):
             self.lacks_room.add(first.id)
             return []
         self.running.add(first.id)
-        return [first]
+        return [replace(task, is_unhandled=False) for task in tasks]
+
+    def _unfinished_pause(self, count: int) -> float:
+        return max(LEASE, PAUSES.pause(count, self.draw()))
 
     def _begin_delivery(self, task: Task, wall: float) -> Task:
         self.delivering.add(task.id)
@@ -215,17 +270,27 @@ class Schedule:
         task = self.holder.books.tasks.get(attempted.id)
         if task is None or task.outcome is not None or task.refusals != attempted.refusals:
             return False
+        losses = 0 if task.receiver is None else max(0, task.unfinished - 1)  # before this attempt
         task = replace(task, at=wall, unfinished=0, began=task.began or wall)
-        if isinstance(outcome, Blocked):
-            self._block(task, outcome.error, wall)
+        if isinstance(outcome, Lost):
+            at = wall + self._unfinished_pause(losses + 1)
+            self._change(task, at=at, unfinished=losses + 1, blocks=0, error=outcome.error)
+        elif isinstance(outcome, Blocked):  # a receiver is often out of reach between two losses
+            self._block(replace(task, unfinished=losses), outcome.error, wall)
         elif isinstance(outcome, Failed):
             at = None if outcome.pause is None else wall + outcome.pause
-            self._change(task, at=at, failures=task.failures + 1, blocks=0, error=outcome.error)
+            task = replace(task, error=outcome.error, frames=outcome.frames)
+            self._change(task, at=at, failures=task.failures + 1, blocks=0)
         elif outcome.is_success and task.then is None:
             self.holder.books = self.holder.books.with_tasks(removed=[task.id])
         else:
-            self._end(replace(task, blocks=0, error=outcome.error), outcome)
+            self._end(replace(task, blocks=0, error=outcome.error, frames=outcome.frames), outcome)
         return True
+
+    def note(self, id_: str, **facts: Any) -> None:
+        """Save what a run has found out about a task, unless that is gone."""
+        if (task := self.holder.books.tasks.get(id_)) is not None:
+            self._change(task, **facts)
 
     def _block(self, task: Task, error: str, wall: float) -> None:
         count = task.blocks + 1

@@ -1,0 +1,34 @@
+"""The trace of a saved task, which its row keeps as a ``traceparent`` header.
+
+A delayed task may run days later. So it begins a trace of its own, with a link to the saved one.
+"""
+
+from contextlib import AbstractContextManager, nullcontext
+
+from otpy.runtime.traces import TRACING
+
+LINK = "link "  # stands before the header of a task that is to begin a new trace
+
+
+def saved_trace(is_delayed: bool) -> str | None:
+    """Return the present trace as a new task keeps it, or None outside of a trace."""
+    header = None if TRACING.tracer is None else TRACING.tracer.header()
+    return LINK + header if header and is_delayed else header
+
+
+def span_of(name: str, saved: str | None) -> AbstractContextManager[None]:
+    """Return the span of one attempt of a task."""
+    if TRACING.tracer is None:
+        return nullcontext()
+    return TRACING.tracer.resume(name, saved and saved.removeprefix(LINK), is_link(saved))
+
+
+def note_error(error: BaseException) -> None:
+    """Note in the span of the current attempt that it has failed."""
+    if TRACING.tracer is not None:
+        TRACING.tracer.note_error(error)
+
+
+def is_link(saved: str | None) -> bool:
+    """Return whether a task has yet to begin its own trace."""
+    return saved is not None and saved.startswith(LINK)
