@@ -100,7 +100,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     if type(function) is not MethodCall:
         name = _checked_name(function, args, keywords)
         work = encode_stored((function, args, keywords), f"the task {name}")
-        return _add(loop, name, work, then, on_error, at=at)
+        # A time in the past would jump the queue, and make the task look overdue.
+        return _add(loop, name, work, then, on_error, at=max(at, loop.proc.node.clock.wall()))
     is_own = any(base.__name__ == function.owner for base in cls.__mro__)
     if args or then or on_error or not is_own or why_unknown(cls, function):
         raise BadArgument(

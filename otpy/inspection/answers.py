@@ -8,7 +8,7 @@ node ignores an option that it does not know, and answers an unknown question wi
 import os
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from otpy.runtime._current import current
 from otpy.runtime.process_state import Process
@@ -34,6 +34,14 @@ QUESTIONS = {
 }
 
 
+class TaskLoad(NamedTuple):
+    """The saved tasks of one function on one node."""
+
+    running: int
+    waiting: int
+    overdue: float  # the seconds for which the oldest waiting one has been due
+
+
 class Subjects:
     """What the subjects of one node add to its inspection and its metrics."""
 
@@ -43,11 +51,18 @@ class Subjects:
         self.owner_of_table: Callable[[str], Pid | None] = lambda name: None
         self.key_classes: set[tuple[str, str]] = set()  # hordes and classes whose ids are keys
         self.on_time: list[Callable[[str, type, float], None]] = []  # they must not wait
+        self.on_task: list[Callable[[str, tuple[str, str], float], None]] = []  # nor must these
+        self.task_loads: dict[Pid, Callable[[], dict[tuple[str, str], TaskLoad]]] = {}  # by horde
 
     def time(self, what: Literal["save", "alarm_late"], cls: type, seconds: float) -> None:
         """Give the metrics a time of a key. An event would cost a green process another thread."""
         for observe in self.on_time:
             observe(what, cls, seconds)
+
+    def note_task(self, what: str, labels: tuple[str, str], seconds: float) -> None:
+        """Tell the metrics how "late" an attempt of a saved task is, or how it has ended."""
+        for observe in self.on_task:
+            observe(what, labels, seconds)
 
 
 def answer(question: str, options: dict[str, Any]) -> dict[str, Any]:

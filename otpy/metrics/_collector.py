@@ -8,7 +8,7 @@ import otpy
 from otpy.behaviours._internal_server import supervises
 from otpy.behaviours._machines.supervision import Child, Restarts
 from otpy.behaviours._supervision.children import about_child
-from otpy.inspection.answers import Subjects
+from otpy.inspection.answers import Subjects, TaskLoad
 from otpy.inspection.rows import living
 from otpy.inspection.statistics import totals
 from otpy.metrics._series import Metric, Series
@@ -23,6 +23,9 @@ LOG = logger("otpy.metrics")
 GONE_PEER_TIME = 300.0  # seconds for which the series of a peer stay after its session has ended
 DELAY_BUCKETS = (0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0, 3600.0)  # seconds
 SAVE_BUCKETS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)  # seconds
+TASK_BUCKETS = (0.01, 0.05, *DELAY_BUCKETS)  # seconds
+TASK_LABELS = ("horde", "function")
+TASK_OUTCOMES = ("done", "retried", "failed", "blocked")
 KINDS = ("thread", "green", "async")
 CHANGES = (
     "elected",
@@ -88,6 +91,25 @@ METRICS = {
         "Delay between the planned and the real start of an alarm's attempt",
         ("class",),
         DELAY_BUCKETS,
+    ),
+    "otpy_tasks_running": Metric("gauge", "Saved tasks that this node runs", TASK_LABELS),
+    "otpy_tasks_waiting": Metric(
+        "gauge", "Saved tasks that are known to wait for room on this node", TASK_LABELS
+    ),
+    "otpy_task_overdue_seconds": Metric(
+        "gauge", "Time for which the oldest of the waiting tasks has been due", TASK_LABELS
+    ),
+    "otpy_task_late_seconds": Metric(
+        "histogram",
+        "Delay between the planned and the real start of a saved task's attempt",
+        TASK_LABELS,
+        DELAY_BUCKETS,
+    ),
+    "otpy_task_duration_seconds": Metric(
+        "histogram", "Time of a saved task's attempt", TASK_LABELS, TASK_BUCKETS
+    ),
+    "otpy_task_attempts_total": Metric(
+        "counter", "Attempts of saved tasks that have ended", (*TASK_LABELS, "outcome")
     ),
     "otpy_leader": Metric(
         "gauge", "1 if a process of this node leads, 0 if it is a candidate", ("election",)
@@ -173,9 +195,20 @@ class Metrics:
         for event in (*COUNTED, *self._special):
             node.events.attach("otpy.metrics", event, self._count, often=False)
         node.own(Subjects).on_time.append(self._key_timed)
+        node.own(Subjects).on_task.append(self._task_noted)
 
     def _key_timed(self, what: str, cls: type, seconds: float) -> None:
         self.series[f"otpy_key_{what}_seconds"].observe(class_name(cls), value=max(0.0, seconds))
+
+    def _task_noted(self, what: str, labels: tuple[str, str], seconds: float) -> None:
+        if what == "late":
+            self.series["otpy_task_late_seconds"].observe(*labels, value=seconds)
+            for outcome in TASK_OUTCOMES:
+                self._add("otpy_task_attempts_total", *labels, outcome, by=0)
+            return
+        self._add("otpy_task_attempts_total", *labels, what)
+        if what != "blocked":
+            self.series["otpy_task_duration_seconds"].observe(*labels, value=seconds)
 
     def _add(self, name: str, *labels: str | None, by: float = 1) -> None:
         self.series[name].add(*labels, by=by)
@@ -236,6 +269,19 @@ class Metrics:
             pass
         self._read_mesh()
         self._read_problems()
+        self._read_tasks()
+
+    def _read_tasks(self) -> None:
+        """Read the saved tasks. A function that has had some keeps its series, at zero."""
+        series = self.series
+        known = series["otpy_task_late_seconds"].rows()[1]
+        loads = dict.fromkeys(known, TaskLoad(0, 0, 0.0))
+        for read in self.node.own(Subjects).task_loads.copy().values():
+            loads.update(read().items())
+        series["otpy_tasks_running"].replace({key: one.running for key, one in loads.items()})
+        series["otpy_tasks_waiting"].replace({key: one.waiting for key, one in loads.items()})
+        overdue: Found = {key: one.overdue for key, one in loads.items()}
+        series["otpy_task_overdue_seconds"].replace(overdue, merge=max)
 
     def _read_problems(self) -> None:
         problems = self.node.problems.current()

@@ -48,3 +48,11 @@ groups:
         annotations:
           summary: "{{ $labels.subject }} has the problem {{ $labels.kind }}"
           description: "`otpy ls` and the log of {{ $labels.instance }} show the present cause."
+      - alert: OtpyTaskOverdue
+        # A backlog is not an error. Exclude the functions whose tasks may wait, such as a newsletter.
+        expr: otpy_task_overdue_seconds > 300
+        labels:
+          severity: warning
+        annotations:
+          summary: "A task {{ $labels.function }} has waited for room for over five minutes"
+          description: "`otpy tasks` shows the backlog. Raise `concurrency` or `max_running_tasks`, or add a node."

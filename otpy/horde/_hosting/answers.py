@@ -84,6 +84,7 @@ class Answers:
         if identity not in self.askers:
             return STARTING
         local = self.host.local_keys.get(identity)
+        self._expect_request(identity)
         if local is not None and local.failed_starts is not None:
             self._hurry(local, local.failed_starts)
         if children.is_listed(identity):
@@ -97,6 +98,12 @@ class Answers:
         if local.started_as in self.node.procs and not local.is_dismissed:
             self.askers.found(identity, local.started_as)
         return STARTING
+
+    def _expect_request(self, identity: bytes) -> None:
+        """Keep a new process from counting as idle while its first request is on the way."""
+        local = self.host.local_keys.get(identity)
+        if local is not None and not (local.life and local.life.has_had_request):
+            local.is_requested |= any(one.has_request for one in self.askers.get(identity, ()))
 
     def _hurry(self, local: LocalKey, failed: FailedStarts) -> None:
         """Start a failing key without a pause, if its callers are to get the outcome."""

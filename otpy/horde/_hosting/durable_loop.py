@@ -53,7 +53,8 @@ class DurableLoop(TableKeyLoop):
 
     def _look_at_tasks(self) -> None:
         books = self.life.books
-        if books.tasks or books.is_deleting or self.tasks is not None:
+        is_queued = self.horde.runner.room.waiter(self.local.identity) is not None
+        if books.tasks or books.is_deleting or is_queued or self.tasks is not None:
             self.saved_tasks().notify()
 
     def _begin(self) -> None:
@@ -104,6 +105,9 @@ class DurableLoop(TableKeyLoop):
 
     def _handle_own_call(self, call: Call) -> Any:
         request: MethodCall = call.request
+        self.last_request = self.now()
+        self.life.has_had_request = True
+        self.local.is_requested = False
         if self.now() >= self.life.refuses_from or self.lost_lease is not None:
             return self._hold(call)
         if request.name in (TASK_COMMAND, FAIL_TASK):

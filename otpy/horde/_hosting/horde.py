@@ -68,7 +68,7 @@ class Horde(Member):
             key_options.check_validity,
         )
         self.barred: set[str] = set()  # nodes whose servers have, or may have, another database
-        self.runner = Runner(me.node, me.pid, key_options.max_running_tasks)
+        self.runner = Runner(me.node, me.pid, self.name, key_options.max_running_tasks)
         # The keys that have saved their first row, or whose ``has_timer`` has changed.
         self.changed_keys: deque[bytes] = deque()
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test

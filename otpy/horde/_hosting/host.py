@@ -113,6 +113,7 @@ class KeyHost:
             handed_over=None if data is None else decode_exact(data),
             born=born,
             reason=reason,
+            is_requested=any(one.has_request for one in self.askers.get(identity, ())),
             starts_on_thread=of_class.starts_on_thread,
             idle_timeout=self.horde.key_options.idle_timeout,
             has_timer=identity in self.rows.timed and identity in self.rows.active,

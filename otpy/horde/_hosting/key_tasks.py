@@ -14,8 +14,10 @@ from otpy.horde._key_values import DELETED
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.table_store import TableStore
 from otpy.horde._storage.trouble import log_dropped
+from otpy.horde._tasks._machines.pool import Need, waits_of
 from otpy.horde._tasks._machines.schedule import Blocked, Lost, Schedule
 from otpy.horde._tasks.methods import request_with
+from otpy.horde._tasks.room import need_of
 from otpy.horde._tasks.runner import Run
 from otpy.horde._tasks.traces import is_link, saved_trace, span_of
 from otpy.runtime.process_state import Cast
@@ -49,7 +51,8 @@ class KeyTasks:
         self.node = loop.proc.node
         self.wall = self.node.clock.wall
         self.runner = loop.horde.runner
-        self.schedule = Schedule(loop.life, self.node.entropy.random)
+        self.schedule = Schedule(loop.life, self.node.entropy.random, self._waited)
+        self.needs: dict[str, Need] = {}  # of the due tasks that have no outcome yet
         self.runs: dict[str, Run] = {}
         self.unhandled: set[str] = set()  # requests that only their present run may have delivered
         self.planned: Books | None = None  # the books for which nothing is left to do
@@ -74,8 +77,11 @@ class KeyTasks:
         self.node.delivery.put_message(self.loop.proc.pid, TaskStep(lambda: None))
 
     def is_busy_within(self, seconds: float) -> bool:
-        """Return whether a task is under way, or soon will be; from any thread."""
-        is_under_way = bool(self.runs or self.schedule.delivering or self.schedule.lacks_room)
+        """Return whether a task is under way, or soon will be; from any thread.
+
+        One that waits for room does not count, because the waker can wait in place of the key.
+        """
+        is_under_way = bool(self.runs or self.schedule.delivering)
         return is_under_way or self.next_time < self.wall() + seconds
 
     def advance(self) -> None:
@@ -89,14 +95,16 @@ class KeyTasks:
         if life.books.is_deleting:
             self.prepare_deletion()
         if life.ending is None and not life.is_moving:
-            for id_ in self.schedule.begin(wall, self._reserve):
+            for id_ in self._begin(wall):
                 self._queue_delivery(life.books.tasks[id_])
             self._arm(wall)
             if life.books.is_deleting and not life.books.tasks:
                 self._after_save(self.loop.proc.put, Step(self._finish_deletion))
-        elif life.ending is not None and life.is_moving:
-            self.schedule.interrupt(wall)
-            self.kill_runs()
+        elif life.is_moving:
+            self.runner.room.leave(self.loop.local.identity, self)
+            if life.ending is not None:
+                self.schedule.interrupt(wall)
+                self.kill_runs()
         self.planned = life.books
 
     def _after_save(self, function: Callable[..., Any], *arguments: Any) -> None:
@@ -117,11 +125,35 @@ class KeyTasks:
 
     # Runs.
 
+    def _begin(self, wall: float) -> list[str]:
+        """Begin what is due and has room, and queue for the rest. Return the deliveries."""
+        room = self.runner.room
+        key = self.loop.local.identity
+        due = [
+            (task, task.at)
+            for task, *_ in self.life.books.lines
+            if task.outcome is None and task.at is not None and task.at <= wall
+        ]
+        self.needs = {task.id: self.needs.get(task.id) or need_of(task) for task, _ in due}
+        if not due and room.waiter(key) is None:  # this needs no lock
+            return self.schedule.begin(wall, self._reserve)
+        with room.turn_of(key):
+            deliveries = self.schedule.begin(wall, self._reserve)
+            left = self.schedule.lacks_room
+            room.wait(key, self, waits_of((self.needs[x.id], at) for x, at in due if x.id in left))
+        return deliveries
+
+    def _waited(self, task: Task) -> float:
+        return self.runner.room.waited(self.needs[task.id], task.at or 0.0)
+
     def _reserve(self, tasks: list[Task]) -> bool:
-        run = Run(tasks, self, self.wall())
+        id_ = tasks[0].id
+        wall = self.wall()
+        due_at = self.life.books.tasks[id_].at or wall
+        run = Run(tasks, self, self.needs[id_], wall, max(0.0, wall - due_at))
         if not self.runner.reserve(run):
             return False
-        self.runs[tasks[0].id] = run
+        self.runs[id_] = run
         self.unhandled |= {task.id for task in tasks if task.is_unhandled}
         self._after_save(self._start, run)
         return True

@@ -30,6 +30,7 @@ class LocalKey(LocalChild):
     starts_on_thread: bool
     idle_timeout: float | None
     has_timer: bool  # True if a timer kept it running when a process last checked, on any node
+    is_requested: bool = False  # True while a request that has waited for its start is on the way
     has_had_row: bool = False  # in the horde's table
     life: Life | None = field(default=None, repr=False)
     saving: Saving | None = field(default=None, repr=False)

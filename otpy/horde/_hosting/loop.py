@@ -41,6 +41,7 @@ from otpy.terms.reasons import SHUTDOWN, is_shutdown, is_word
 from otpy.terms.values import same, type_of
 
 IDLE = (SHUTDOWN, "idle")
+ARRIVAL_TIME = 30.0  # seconds for which a key waits for the request that has started it
 LONG_IDLE = 5  # multiples of ``idle_timeout`` after which timers that keep a key get a warning
 
 
@@ -201,6 +202,7 @@ class KeyLoop(ChildLoop):
             self._note_local_cast()
         if not self.is_quick:
             self.life.has_had_request = True
+            self.local.is_requested = False
             self.is_blank = False
             if self.watch is not None or not self._is_checked():
                 return self._then(Loop.handle(self, item), self._check_request)
@@ -283,8 +285,14 @@ class KeyLoop(ChildLoop):
             self.horde.changed_keys.append(local.identity)
 
     def _has_work(self) -> bool:
-        """Return whether the process has a message, owes a reply, or waits for a timer."""
-        return self._has_timer() or bool(queue_length(self.proc) or self.proc.deferred)
+        """Return whether the process has or awaits a message, owes a reply, or has a timer."""
+        is_busy = bool(queue_length(self.proc) or self.proc.deferred)
+        return is_busy or self._has_timer() or self._awaits_request()
+
+    def _awaits_request(self) -> bool:
+        """Return whether its first request may be on the way. In a burst that can take long."""
+        is_early = self.now() - self.last_request < ARRIVAL_TIME
+        return self.local.is_requested and not self.life.has_had_request and is_early
 
     def _stop_idle(self) -> Any:
         if not self._has_work():

@@ -74,6 +74,7 @@ class KeySupervision(Supervision):
         self.keep_apart([], [])  # an earlier server may have had another database
         if self.horde.storage.queue is not None:
             self.horde.replica.keys = self
+            self.horde.runner.open()
         super().begin()
         self.stray_rows.start()
         self.waker.start()
@@ -241,6 +242,7 @@ class KeySupervision(Supervision):
             data=child.data,
             handed_over=child.handed_over,
             reason="request" if entry.is_new else "recovery" if entry.was_lost else "move",
+            is_requested=entry.is_new,
             starts_on_thread=self.host.class_of(child.spec.start[1][1]).starts_on_thread,
             idle_timeout=self.horde.key_options.idle_timeout,
             has_timer=not entry.is_new and key in self.horde.rows.timed,
@@ -253,7 +255,10 @@ class KeySupervision(Supervision):
 
     def forget(self, key: Key) -> None:
         super().forget(key)
+        local = self.local_keys.get(key)
         self.host.forgotten(key)
+        if local is not None:
+            self.waker.key_ended(local)
 
     # Moving.
 

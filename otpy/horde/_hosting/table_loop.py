@@ -73,6 +73,10 @@ class TableKeyLoop(SavedKeyLoop):
 
     def _begin(self) -> None:
         SavedKeyLoop._begin(self)
+        # An entry does not say why its key starts. If the row is due, it was probably the waker.
+        soon = self.proc.node.clock.wall() + ALARM_IS_NEAR
+        if self.local.identity not in self.horde.keys and self.life.gate.is_due(soon):
+            self.local.is_requested = False
         if self.life.reason != "deletion":  # if its caller is gone, the waker asks for the alarm
             self._arm_alarm()
 

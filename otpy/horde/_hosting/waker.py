@@ -1,54 +1,44 @@
-"""The process that starts stored keys for their alarms and tasks, and reports those that fail.
+"""The process that starts stored keys for their alarms and tasks.
 
 A key that runs has a timer for its alarm. For the others, each node asks the table once a second
-which alarms are nearly due, and starts its share of those keys. It also takes care of any alarm
+which rows are nearly due, and takes care of its share of those keys. It also takes care of any row
 that stays due, because another node may lack the class or the database.
+
+A key whose due tasks all need room is not started at once. The waker puts it into the queues of
+``_tasks/room.py``, and starts it when a place is held for it, or when its next alarm or timer is
+due. Such rows stay due in the table. So while there is a backlog, a poll reads only the rows that
+have just become due or need attention, and a *sweep* through all due rows is rare.
 """
 
 import logging
-from contextlib import suppress
-from dataclasses import dataclass
+from collections import deque
+from collections.abc import Iterator
+from functools import partial
+from math import inf
 from operator import methodcaller
 
-from otpy import process, task
-from otpy.horde._hosting._machines.life import ALARM_PAUSES
+from otpy import process
 from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
-from otpy.horde._key_values import Displaced
-from otpy.horde._routing.request import KeyRequest
+from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS, TableWatch, failing_text
+from otpy.horde._hosting.waking import Waking, Wakings, plan_of
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
-from otpy.horde._storage.task_rows import first_troubled
-from otpy.horde._storage.trouble import trouble_text
-from otpy.horde._tasks.expiry import expire_receipts
+from otpy.horde._storage.table_store import TableStore
 from otpy.runtime.problems import Problem
-from otpy.terms.backoff import Backoff
-from otpy.terms.errors import OtpyError, ReceiveTimeout, StoreError
+from otpy.terms.errors import ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
-from otpy.terms.texts import text_of
 
 POLL_INTERVAL = 1.0  # seconds; a key starts up to this long before its alarm
-PAGE = 200  # alarms that are read, and keys that are started, at a time
-START_TIME = 2.0  # seconds for which the start of a key holds up the next page
-OTHERS_DELAY = 5.0  # seconds for which an alarm is left to the node whose share it is
+PAGE = 200  # due rows that are read at a time
+STATES = 50  # the same for their states, which may be large
+OTHERS_DELAY = 5.0  # seconds for which a row is left to the node whose share it is
 MEETING_TIME = 5.0  # seconds in which a new node may not know yet of others that run the keys
-PAUSES = Backoff(1.0, 60.0)  # seconds between the attempts to wake a key whose alarm stays due
-FAILING_INTERVAL = 10.0  # seconds between two searches for an alarm that keeps failing
-FAILING_ATTEMPTS = 3  # from this attempt on, an alarm is a problem
-EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
-
-
-@dataclass(slots=True)
-class Waking:
-    """An alarm that is due."""
-
-    next_at: float
-    attempts: int = 0
-    starts: int = 0  # attempts that have not found the same process as the one before
-    pid: Pid | None = None
-    failure: str | None = None
+SWEEP_PAUSE = 10.0  # seconds between two sweeps through a backlog, at least
+SWEEP_PAUSE_PER_ROW = 0.002  # seconds, so that sweeps take a small share of the time
 
 
 class Waker:
@@ -57,15 +47,24 @@ class Waker:
     def __init__(self, horde: Horde) -> None:
         self.horde = horde
         self.node = horde.node
+        self.clock = horde.node.clock
+        self.room = horde.runner.room
         self.problem = Problem(self.node, LOG, "horde_alarms", horde.name, owner=horde.pid)
-        self.waits_until = self.node.clock.now() + (0 if self.node.router is None else MEETING_TIME)
+        self.failure: str | None = None
+        self.waits_until = self.clock.now() + (0 if self.node.router is None else MEETING_TIME)
         self.pid: Pid | None = None
-        self.wakings: dict[Due, Waking] = {}
-        self.searches_failing_at = 0.0
-        self.trouble = Problem(self.node, LOG, "horde_tasks", horde.name, owner=horde.pid)
-        self.searches_trouble_at = 0.0
-        self.expiry: Pid | None = None
-        self.expires_at = self.waits_until
+        self.watch = TableWatch(horde, self.waits_until, self._report)
+        self.wakings = Wakings(horde)
+        self.rows: dict[object, Waking] = {}  # the due rows, by their ids
+        self.unseen: set[object] = set()  # those that the present sweep has not found again
+        self.ended: deque[tuple[bytes, bool]] = deque()  # see ``key_ended``
+        self.polls_at = -inf
+        self.read_until = self.clock.wall()  # rows that were due before this have been read
+        self.swept_at = -inf
+        self.servers = self._servers()
+        self.servers_since = -inf
+
+    # The server calls these.
 
     def start(self) -> None:
         """Start the process that polls the table, if that is needed and does not run."""
@@ -77,135 +76,183 @@ class Waker:
 
     def stop(self) -> None:
         """End that process, because the horde stops."""
+        self.wakings.starts.close()
         if self.pid is not None:
             process.exit(self.pid, KILL)
 
+    def key_ended(self, local: LocalKey) -> None:
+        """Take over from the process of a key, whose row a poll may no longer reach."""
+        saving = local.saving
+        if saving is None or not isinstance(saving.store, TableStore):
+            return
+        waiter = self.room.waiter(local.identity)
+        has_waited = waiter is not None and not isinstance(waiter, Waking)
+        self.room.leave(local.identity, waiter if has_waited else None)
+        is_due = saving.life.gate.is_due(self.clock.wall())
+        if is_due and not local.is_deleted and self.pid is not None:
+            self.ended.append((saving.store.identity, has_waited))
+            process.send(self.pid, "ended")
+
+    # Reading the table.
+
     def _run(self, queue: TableQueue) -> None:
         process.monitor(self.horde.pid)
+        process.spawn_link(self.watch.run, queue, green=True)
         while True:
             try:
-                # This comes first, because the alarm that it reports may end this node.
-                if (failing := self._find_failing(queue)) is not None:
-                    self._report(failing)
-                self._find_trouble(queue)
-                self._report(self._poll(queue) or failing)
-                self._expire_receipts(queue)
+                self._read_ended(queue)
+                if self.clock.now() >= self.polls_at:
+                    self._poll(queue)
             except StoreError as error:
-                self._report(f"cannot read its alarms: {error}")
-            with suppress(ReceiveTimeout):
-                process.receive(Down, timeout=POLL_INTERVAL)
-                return
+                self.wakings.is_store_away = True
+                self.swept_at = -inf  # a save that was held up may be due at any earlier time
+                self.polls_at = self.clock.now() + POLL_INTERVAL
+                self.failure = f"cannot read its alarms: {error}"
+                self._report()
+            try:
+                message = process.receive(timeout=max(0.0, self.polls_at - self.clock.now()))
+            except ReceiveTimeout:
+                self.polls_at = -inf
+                continue
+            if isinstance(message, Down):
+                self.wakings.starts.close()
+                process.exit("shutdown")
 
-    def _report(self, failure: str | None) -> None:
-        if failure is None:
+    def _poll(self, queue: TableQueue) -> None:
+        now = self.clock.now()
+        if (servers := self._servers()) != self.servers:
+            self.servers = servers
+            self.servers_since = now
+            self.wakings.forget_owners()
+        has_backlog = len(self.rows) > PAGE or any(x.is_waiting for x in self.rows.values())
+        self.watch.has_backlog = has_backlog
+        pause = max(SWEEP_PAUSE, len(self.rows) * SWEEP_PAUSE_PER_ROW) if has_backlog else 0.0
+        # For a while after a node has come or gone, keys change hands.
+        pause = min(pause, self.swept_at - self.servers_since) if self.swept_at > -inf else 0.0
+        if now >= self.swept_at + pause and not self._is_meeting():
+            self._sweep(queue)
+        else:
+            self._read_news(queue)
+        self.failure = next(filter(None, map(_failure, self.rows.values())), None)
+        self._report()
+
+    def _servers(self) -> object:
+        return {*self.horde.directory.servers}, {*self.horde.members()}
+
+    def _is_meeting(self) -> bool:
+        return self.clock.now() < self.waits_until and len(self.horde.members()) == 1
+
+    def _sweep(self, queue: TableQueue) -> None:
+        """Read all due rows. What becomes due meanwhile does not wait for the end of that."""
+        self.unseen = {*self.rows}
+        self.read_until = self.clock.wall()
+        self.polls_at = self.clock.now() + POLL_INTERVAL
+        for page in self._pages(queue, None):
+            self._consider(queue, page)
+            self._read_ended(queue)
+            if len(page) == PAGE and self.clock.now() >= self.polls_at:
+                self._read_news(queue)
+        for id_ in self.unseen:
+            self._forget(id_)
+        self.swept_at = self.clock.now()
+        self.polls_at = self.swept_at + POLL_INTERVAL
+
+    def _read_news(self, queue: TableQueue) -> None:
+        """Read the rows that have become due since the last poll, and those that need a look."""
+        wall = self.clock.wall()
+        since = min(wall, self.read_until) - POLL_INTERVAL  # a save takes a moment to be seen
+        for page in self._pages(queue, since):
+            self._consider(queue, page)
+        self.read_until = wall
+        now = self.clock.now()
+        rows = [one for one in self.rows.values() if one.rests_until <= wall + POLL_INTERVAL]
+        rows = [one for one in rows if one.is_ready(now) and one.due.identity]
+        self._read_rows(queue, {one.due.identity: False for one in rows if one.due.alarm < since})
+        self.polls_at = self.clock.now() + POLL_INTERVAL
+
+    def _read_ended(self, queue: TableQueue) -> None:
+        ended = dict(self.ended.popleft() for _ in range(len(self.ended)))
+        if not self.wakings.is_store_away:  # else a sweep follows
+            self._read_rows(queue, ended)
+
+    def _read_rows(self, queue: TableQueue, has_waited: dict[bytes, bool]) -> None:
+        """Read single rows. For each identity the dict says whether its key has waited here."""
+        identities = [*has_waited]
+        for first in range(0, len(identities), PAGE):
+            part = identities[first : first + PAGE]
+            until = self.clock.wall() + POLL_INTERVAL
+            page: list[Due] = queue.query(methodcaller("due_among", until, part))
+            for identity in sorted({*part} - {due.identity for due in page}):
+                self._forget(queue.table._id(identity))
+            for due in page:
+                if has_waited.get(due.identity):
+                    self._waking(due).take_over()
+            self._consider(queue, page)
+
+    def _pages(self, queue: TableQueue, since: float | None) -> Iterator[list[Due]]:
+        until = self.clock.wall() + POLL_INTERVAL
+        for troubled in (False, True) if self.watch.may_have_trouble else (False,):
+            last = None
+            while True:
+                read = methodcaller("due", until, last, PAGE, troubled, since)
+                page: list[Due] = queue.query(read)
+                self.wakings.is_store_away = False
+                yield page
+                if len(page) < PAGE:
+                    break
+                last = page[-1]
+
+    # What becomes of the due rows.
+
+    def _waking(self, due: Due) -> Waking:
+        id_ = due.cursor[1]
+        self.unseen.discard(id_)
+        waking = self.rows.get(id_)
+        if waking is None or not waking.update(due):
+            self._forget(id_)
+            waking = self.rows[id_] = Waking(self.wakings, due)
+            if self.horde.directory.owner(waking.identity) != self.horde.pid:
+                waking.next_at = self.clock.now() + OTHERS_DELAY
+        return waking
+
+    def _forget(self, id_: object) -> None:
+        if (waking := self.rows.pop(id_, None)) is not None:
+            waking.is_forgotten = True
+            self.room.leave(waking.identity, waking)
+
+    def _consider(self, queue: TableQueue, page: list[Due]) -> None:
+        wanted = [*filter(self._is_wanted, map(self._waking, page))]
+        until = self.clock.wall() + POLL_INTERVAL
+        unread = [one for one in wanted if one.needs_plan(until)]
+        plan = partial(plan_of, self.horde.storage.names, until)
+        for first in range(0, len(unread), STATES):
+            part = unread[first : first + STATES]
+            rows = queue.query(methodcaller("load", [one.due.identity for one in part]))
+            for waking, row in zip(part, rows, strict=True):
+                waking.plan = plan(waking.due, row)
+        for waking in wanted:
+            if waking.due.failures >= FAILING_ATTEMPTS and not self.problem.is_open:
+                self.failure = _failure(waking)
+                self._report()  # this comes first, because the alarm may end this node
+            self.wakings.attend(waking, until)
+
+    def _is_wanted(self, waking: Waking) -> bool:
+        if not waking.is_ready(self.clock.now()) or (self._is_meeting() and not waking.was_here):
+            return False
+        is_overdue = self.clock.wall() >= waking.due.alarm + POLL_INTERVAL
+        return is_overdue or not self.wakings.runs(waking.identity)
+
+    def _report(self) -> None:
+        if (failure := self.failure or self.watch.failing) is None:
             self.problem.clear()
         else:
             self.problem.report(f"the horde {self.horde.name} {failure}", logging.ERROR)
 
-    def _find_failing(self, queue: TableQueue) -> str | None:
-        """Describe an alarm that keeps failing. This may read all alarms of the next minutes."""
-        now = self.node.clock.now()
-        if now < self.searches_failing_at:
-            return None
-        until = self.node.clock.wall() + ALARM_PAUSES.longest + FAILING_INTERVAL
-        found = queue.query(lambda table: table.failing(until, FAILING_ATTEMPTS))
-        if found is None:
-            self.searches_failing_at = now + FAILING_INTERVAL
-            return None
-        return (
-            f"has an alarm that keeps failing: {found}. Its handle_alarm raises, as the log would "
-            "show, or ends its node. It is repeated after pauses of up to five minutes"
-        )
 
-    def _find_trouble(self, queue: TableQueue) -> None:
-        """Report a saved task that has failed or makes no progress."""
-        now = self.node.clock.now()
-        if now < self.searches_trouble_at and not queue.has_saved_trouble:
-            return
-        queue.has_saved_trouble = False
-        found = queue.query(first_troubled)
-        self.searches_trouble_at = now + FAILING_INTERVAL
-        if found is None:
-            self.trouble.clear()
-        else:
-            self.trouble.report(
-                f"the horde {self.horde.name} {trouble_text(*found)}", logging.ERROR
-            )
-
-    def _expire_receipts(self, queue: TableQueue) -> None:
-        now = self.node.clock.now()
-        if now >= self.expires_at and self.expiry not in self.node.procs:
-            self.expires_at = now + EXPIRY_INTERVAL
-            if self.horde.pid == min(self.horde.members()):
-                self.expiry = process.spawn_link(expire_receipts, queue, green=True)
-
-    def _poll(self, queue: TableQueue) -> str | None:
-        """Wake the keys that need it; return why one of them does not start."""
-        due = self._wake_due(queue, troubled=False)
-        if self.trouble.is_open:
-            due += self._wake_due(queue, troubled=True)
-        self.wakings = {one: self.wakings[one] for one in due}
-        for one, waking in self.wakings.items():
-            if waking.failure is not None:
-                return f"cannot wake {one.text} for its alarm: {waking.failure}"
-        return None
-
-    def _wake_due(self, queue: TableQueue, troubled: bool) -> list[Due]:
-        until = self.node.clock.wall() + POLL_INTERVAL
-        due: list[Due] = []
-        while True:
-            page: list[Due] = queue.query(
-                methodcaller("due", until, due[-1] if due else None, PAGE, troubled)
-            )
-            page = [*map(self.horde.storage.names.as_known_here, page)]
-            due += page
-            wanted = [one for one in page if self._is_wanted(one)]
-            tasks = [task.async_(self._wake, one, green=True) for one in wanted]
-            task.yield_many(tasks, START_TIME, on_timeout="kill_task")
-            if len(page) < PAGE:
-                return due
-
-    def _is_wanted(self, due: Due) -> bool:
-        now = self.node.clock.now()
-        if due not in self.wakings:
-            is_mine = self.horde.directory.owner(due.identity) == self.horde.pid
-            self.wakings[due] = Waking(now if is_mine else now + OTHERS_DELAY)
-        if now < self.waits_until and len(self.horde.members()) == 1:
-            return False
-        is_overdue = self.node.clock.wall() >= due.alarm + POLL_INTERVAL
-        return now >= self.wakings[due].next_at and (is_overdue or not self._runs(due))
-
-    def _runs(self, due: Due) -> bool:
-        horde = self.horde
-        entry = horde.children.entry(due.identity)
-        is_known = due.identity in horde.keys or bool(horde.directory.hosts(due.identity))
-        return is_known or (entry is not None and entry.state == "running")
-
-    def _wake(self, due: Due) -> None:
-        waking = self.wakings[due]
-        waking.attempts += 1
-        waking.failure = None
-        # This stays if the task is killed because the key is slow to start or move.
-        waking.next_at = self.node.clock.now() + START_TIME + OTHERS_DELAY
-        try:
-            pid = self._find(due)
-        except OtpyError as error:
-            waking.failure = text_of(error)
-        else:
-            waking.starts += pid is None or pid != waking.pid
-            waking.pid = pid
-            if waking.starts >= FAILING_ATTEMPTS:
-                waking.failure = "its process ends before the alarm"
-        pause = PAUSES.pause(waking.attempts, self.node.entropy.random())
-        waking.next_at = self.node.clock.now() + pause
-
-    def _find(self, due: Due) -> Pid | None:
-        name = self.horde.name
-        child = self.horde.storage.names.child_of(due)
-        has_run = self._runs(due)
-        called = "horde", "call", (name, child, None)
-        pid = KeyRequest(self.node, (name, due.identity), child, called, 0.0, None).find("alarm")
-        # The clock may have jumped, or the other side of a split may have set the alarm.
-        if pid is not None and has_run:
-            process.send(pid, Displaced(0, None))
-        return pid
+def _failure(waking: Waking) -> str | None:
+    due = waking.due
+    if waking.failure is not None:
+        return f"cannot wake {due.text} for its alarm: {waking.failure}"
+    if due.failures >= FAILING_ATTEMPTS:
+        return failing_text(f"{due.text}, with {due.failures} attempts")
+    return None

@@ -68,6 +68,8 @@ class Due(NamedTuple):
     text: str  # the class and the key, for messages
     cursor: tuple[Any, Any]
     marks: frozenset[str]  # of the script that defines the class
+    tag: Any
+    failures: int
 
 
 class Table:
@@ -193,40 +195,43 @@ class Table:
         with self._request() as sql:
             sql.ask(f"DELETE FROM otpy_keys WHERE id = '{self._id(identity)}'")
 
-    def due(self, until: float, after: Due | None, limit: int, troubled: bool = False) -> list[Due]:
+    def due(
+        self,
+        until: float,
+        after: Due | None,
+        limit: int,
+        troubled: bool = False,
+        since: float | None = None,
+    ) -> list[Due]:
         """Return a page of the alarms up to a time, the earliest first."""
         with self._request() as sql:
-            horde = self.troubled_id if troubled else self._horde_id
-            values = {"horde": horde, "until": _timestamp(until, -1) + sql.zone}
-            where = "horde_id = :horde AND alarm <= :until"
+            values = {"horde": self.troubled_id if troubled else self._horde_id}
+            where = "horde_id = :horde"
             if after is not None:
                 values["alarm"], values["id"] = after.cursor
                 where += f" AND {sql.after_cursor}"
-            rows = sql.ask(
-                f"SELECT identity, {sql.alarm}, class_name, key_text, id, tag FROM otpy_keys "
-                f"{sql.by_alarm} WHERE {where} ORDER BY alarm, id LIMIT {limit:d}",
-                **values,
+            elif since is not None:
+                values["since"] = _timestamp(since, -1) + sql.zone
+                where += " AND alarm >= :since"
+            return _due(
+                sql, sql.by_alarm, until, f"{where} ORDER BY alarm, id LIMIT {limit:d}", values
             )
-        return [
-            Due(
-                _intact(identity, id_),
-                _seconds(at) or 0.0,
-                f"{cls} {key}",
-                (at, id_),
-                owner_marks(tag),
-            )
-            for identity, at, cls, key, id_, tag in rows
-        ]
 
-    def failing(self, until: float, attempts: int) -> str | None:
-        """Describe an alarm up to a time that has had at least so many attempts, if any has."""
+    def due_among(self, until: float, identities: Sequence[bytes]) -> list[Due]:
+        """Return the alarms up to a time that some keys have."""
+        with self._request() as sql:
+            return _due(sql, "", until, listed(map(self._id, identities)), {})
+
+    def failing(self, until: float, attempts: int, since: float = 0.0) -> str | None:
+        """Describe an alarm between two times that has had so many attempts or more, if any has."""
         with self._request() as sql:
             rows = sql.ask(
                 f"SELECT class_name, key_text, failures FROM otpy_keys {sql.by_alarm} WHERE "
-                "horde_id IN (:horde, :troubled) AND alarm <= :until "
+                "horde_id IN (:horde, :troubled) AND alarm BETWEEN :since AND :until "
                 f"AND failures >= {attempts:d} LIMIT 1",
                 troubled=self.troubled_id,
                 horde=self._horde_id,
+                since=_timestamp(since, -1) + sql.zone,
                 until=_timestamp(until, -1) + sql.zone,
             )
         return next((f"{cls} {key}, with {count} attempts" for cls, key, count in rows), None)
@@ -246,6 +251,27 @@ class Table:
         if damaged := [id_ for identity, id_ in rows if not _intact(identity, id_)]:
             raise RowRefused(f"the table otpy_keys has a damaged identity where {listed(damaged)}")
         return [identity for identity, _ in rows]
+
+
+def _due(sql: Dialect, hint: str, until: float, rest: str, values: dict[str, str]) -> list[Due]:
+    rows = sql.ask(
+        f"SELECT identity, {sql.alarm}, class_name, key_text, id, tag, failures FROM otpy_keys "
+        f"{hint} WHERE alarm <= :until AND {rest}",
+        until=_timestamp(until, -1) + sql.zone,
+        **values,
+    )
+    return [
+        Due(
+            _intact(identity, id_),
+            _seconds(at) or 0.0,
+            f"{cls} {key}",
+            (at, id_),
+            owner_marks(tag),
+            tag,
+            failures if type(failures) is int else 0,
+        )
+        for identity, at, cls, key, id_, tag, failures in rows
+    ]
 
 
 def _intact(identity: object, id_: object) -> bytes:

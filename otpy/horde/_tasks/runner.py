@@ -1,29 +1,32 @@
-"""The runs of saved tasks on one node, and their limit.
+"""The runs of saved tasks on one node. ``room.py`` limits their number.
 
 A run is not linked to its key. So it survives a crash or a restart of that process, and the next
 process on this node takes its outcome.
 """
 
-import threading
-from collections import OrderedDict
+from collections import Counter
 from dataclasses import dataclass, field
+from math import inf
 from typing import Protocol
 
 from otpy import process
 from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Sender, Task
-from otpy.horde._tasks._machines.schedule import Blocked, Outcome
+from otpy.horde._tasks._machines.pool import Name, Need
+from otpy.horde._tasks._machines.schedule import Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.attempts import attempt, error_text
+from otpy.horde._tasks.room import Room
 from otpy.horde._tasks.telling import tell
 from otpy.horde._tasks.traces import is_link, saved_trace, span_of
+from otpy.inspection.answers import Subjects, TaskLoad
 from otpy.runtime.node import Node
+from otpy.runtime.problems import duration_text
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
-MAX_TELLING = 1_000  # runs that send requests; slow functions do not hold these up
-# With a longer queue at the receiver, all attempts could time out and refill it with their repeats.
-MAX_TO_ONE_KEY = 100  # requests under way at which further runs wait
+OVERDUE = 60.0  # seconds for which a task may wait for room without a warning
+WARNING_INTERVAL = 600.0  # seconds between two such warnings for one function
 UNCLAIMED_TICKS = 30  # seconds for which a run outlives the process of its key
 TOO_MANY_ORPHANS = (
     "too many killed attempts of its function still block their threads; give its blocking calls "
@@ -45,7 +48,9 @@ class Run:
 
     tasks: list[Task]
     owner: Owner
+    need: Need
     began: float
+    delay: float  # the seconds for which its first task had been due
     pids: list[Pid] = field(default_factory=list[Pid])  # empty until its attempt is saved
     outcomes: list[Outcome] | None = None
     unhandled: set[str] = field(default_factory=set[str])  # requests that no method has seen
@@ -53,83 +58,47 @@ class Run:
     unclaimed_ticks: int = 0
 
 
-class Pool:
-    """The runs of one kind that have not ended, and the keys that wait for room among them."""
-
-    def __init__(self, size: int) -> None:
-        self.size = size
-        self.runs: set[Run] = set()
-        self.waiting: OrderedDict[Owner, None] = OrderedDict()
-
-    @property
-    def room(self) -> int:
-        """How many more runs may begin, at most."""
-        return self.size - len(self.runs)
-
-
-class ReceiverPool(Pool):
-    """The runs that send requests to one key. Its size counts the requests."""
-
-    @property
-    def room(self) -> int:
-        return self.size - sum(len(run.tasks) for run in self.runs)
-
-
 class Runner:
     """The runner of one horde. Any process of the node may call the methods."""
 
-    def __init__(self, node: Node, server: Pid, max_functions: int) -> None:
+    def __init__(self, node: Node, server: Pid, horde: str, max_functions: int) -> None:
         self.node = node
         self.server = server
-        self.lock = threading.RLock()
-        self.functions = Pool(max_functions)
-        self.requests = Pool(MAX_TELLING)
-        self.receivers: dict[bytes, Pool] = {}
+        self.horde = horde
+        self.max_functions = max_functions
+        self.room = Room(node, max_functions)
+        self.lock = self.room.lock
+        self.orphans = self.room.shared.orphans
         self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
-        self.watches_server = False
-        self.is_stopping = False
-        self.orphans: dict[Pid, str] = {}  # killed attempts whose threads go on, with their names
+        self.subjects = node.own(Subjects)
+        self.warned_at: dict[Name, float] = {}
+
+    def open(self) -> None:
+        """Join the node's limits and metrics, until the horde's server ends."""
+        self.room.open()
+        self.subjects.task_loads[self.server] = self.load
+        self.node.make("green", self._end_with_server).start()
 
     def begin_stop(self) -> None:
         """Let no further function begin, because the horde is about to stop."""
-        self.is_stopping = True
+        self.room.close()
 
     def running_functions(self) -> list[Run]:
         """Return the runs of functions whose outcomes are not saved yet."""
         return [run for run in self.runs.copy().values() if run.tasks[0].receiver is None]
 
-    def _pools(self, run: Run) -> tuple[Pool, ...]:
-        """Return the pools in which a run needs room. The caller has the lock."""
-        receiver = run.tasks[0].receiver
-        if receiver is None:
-            return (self.functions,)
-        if receiver not in self.receivers:
-            self.receivers[receiver] = ReceiverPool(MAX_TO_ONE_KEY)
-        return self.receivers[receiver], self.requests
-
     def reserve(self, run: Run) -> bool:
-        """Make room for a run, or return False and notify its owner when there may be room."""
-        with self.lock:
-            if self.is_stopping and run.tasks[0].receiver is None:
-                return False
-            pools = self._pools(run)
-            for pool in pools:
-                if pool.room <= 0:
-                    pool.waiting[run.owner] = None
-                    return False
-            for pool in pools:
-                pool.runs.add(run)
+        """Take a place for a run if there is room. It must be the turn of its key."""
+        has_room = self.room.take(run.need, len(run.tasks))
+        if has_room:
             self.runs[run.tasks[0].id] = run
-        return True
+        return has_room
 
     def start(self, run: Run, sender: Sender, key: str) -> None:
         """Start a run whose attempt is saved. ``key`` names its key in the log."""
         proc = self.node.make("green", self._run, (run, sender, key))
         run.pids.append(proc.pid)
         proc.start()
-        if not self.watches_server:
-            self.watches_server = True
-            self.node.make("green", self._end_with_server).start()
 
     def _run(self, run: Run, sender: Sender, key: str) -> None:
         first = run.tasks[0]
@@ -137,45 +106,36 @@ class Runner:
         try:
             if first.receiver is not None:
                 outcomes.extend(tell(run.tasks, sender, run.began, run.unhandled))
-            elif self._count_orphans(first.name) >= self.functions.size:
+            elif [*self.orphans.copy().values()].count(run.need.name) >= self.max_functions:
                 outcomes.append(Blocked(TOO_MANY_ORPHANS))
             else:
-                with span_of(first.name, first.trace):
-                    run.new_trace = saved_trace(False) if is_link(first.trace) else None
-                    outcomes.append(attempt(first, key, run.pids.append))
+                outcomes.append(self._attempt(run, key))
         except Exception as error:  # noqa: BLE001 - of a policy; or there is no thread
             LOG.error("the task %s of %s cannot be attempted", first.name, key, exc_info=error)
             outcomes.append(Blocked(error_text(error)))
         self._ended(run, outcomes)
 
-    def _count_orphans(self, name: str) -> int:
-        """Return how many threads a function has kept. They do not hold up other functions."""
-        with self.lock:
-            self.orphans = dict(x for x in self.orphans.items() if x[0] in self.node.orphans)
-            return [*self.orphans.values()].count(name)
+    def _attempt(self, run: Run, key: str) -> Outcome:
+        (task,) = run.tasks
+        labels = self.horde, str(run.need.name)
+        began = self.node.clock.now()
+        self.subjects.note_task("late", labels, run.delay)
+        with span_of(task.name, task.trace):
+            run.new_trace = saved_trace(is_delayed=False) if is_link(task.trace) else None
+            outcome = attempt(task, key, run.pids.append)
+        self.subjects.note_task(_word_for(outcome), labels, self.node.clock.now() - began)
+        return outcome
 
     def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
-        orphans = {pid: run.tasks[0].name for pid in run.pids if pid in self.node.orphans}
+        """Free the place of a run. A thread that goes on still counts for its own function."""
+        orphans = {pid: run.need.name for pid in run.pids if pid in self.node.orphans}
         with self.lock:
-            self.orphans |= orphans
-        run.outcomes = outcomes
-        self._free(run)
+            if run.outcomes is not None:
+                return
+            run.outcomes = outcomes
+            self.orphans.update(orphans)
+        self.room.free(run.need.name, 1, len(run.tasks) - len(orphans))
         run.owner.notify()
-
-    def _free(self, run: Run) -> None:
-        with self.lock:
-            pools = self._pools(run)
-            for pool in pools:
-                pool.runs.discard(run)
-        for pool in pools:
-            self._offer_room(pool)
-
-    def _offer_room(self, pool: Pool) -> None:
-        with self.lock:
-            count = min(len(pool.waiting), pool.room)
-            owners = list(pool.waiting.popitem(last=False)[0] for _ in range(count))
-        for owner in owners:
-            owner.notify()
 
     def adopt(self, id_: str, owner: Owner) -> Run | None:
         """Return the run that an earlier process of a key has started for a task, if any."""
@@ -211,16 +171,54 @@ class Runner:
                     self.drop(run)
             elif run.pids and run.pids[0] not in self.node.procs and run.outcomes is None:
                 self._kill(run)
-        with self.lock:
-            for receiver, pool in [*self.receivers.items()]:
-                if not (pool.runs or pool.waiting):
-                    del self.receivers[receiver]
-            pools = [self.functions, self.requests, *self.receivers.values()]
-        for pool in pools:
-            self._offer_room(pool)
+        for pid, name in self.orphans.copy().items():
+            if pid not in self.node.orphans and self.orphans.pop(pid, None) is not None:
+                self.room.free(name, 0, 1)
+        self.room.tick()
+        self._warn_of_overdue()
+
+    def _warn_of_overdue(self) -> None:
+        now = self.node.clock.now()
+        for (name, limit), since, count in self.room.backlog():
+            seconds = self.node.clock.wall() - since
+            if seconds < OVERDUE or now < self.warned_at.get(name, -inf) + WARNING_INTERVAL:
+                continue
+            self.warned_at[name] = now
+            is_own_limit = self.room.shared.used[name] >= limit
+            LOG.warning(
+                "a task %s of the horde %s is overdue by %s, because this node has no room under "
+                "%s. Tasks of this function that are known to wait here: %d. They are kept, and "
+                "run as places become free",
+                name,
+                self.horde,
+                duration_text(seconds),
+                f"concurrency={limit}"
+                if is_own_limit
+                else f"max_running_tasks={self.max_functions}",
+                count,
+            )
+
+    def load(self) -> dict[tuple[str, str], TaskLoad]:
+        """Return the tasks that run or wait, by horde and function."""
+        running = Counter(x.need.name for x in self.running_functions() if x.outcomes is None)
+        loads = {name: TaskLoad(count, 0, 0.0) for name, count in running.items()}
+        for (name, _), since, count in self.room.backlog():
+            loads[name] = TaskLoad(running[name], count, max(0.0, self.node.clock.wall() - since))
+        return {(self.horde, str(name)): load for name, load in loads.items()}
 
     def _end_with_server(self) -> None:
         process.monitor(self.server)
         process.receive(Down)
+        del self.subjects.task_loads[self.server]
+        self.room.close()
         for run in [*self.runs.copy().values()]:
             self.drop(run)
+
+
+def _word_for(outcome: Outcome) -> str:
+    """Return what the metrics call the end of an attempt."""
+    if isinstance(outcome, Ended):
+        return "done" if outcome.is_success else "failed"
+    if isinstance(outcome, Failed):
+        return "failed" if outcome.pause is None else "retried"
+    return "blocked"

@@ -52,6 +52,11 @@ class Gate:
         """Return all that waits."""
         return [waiter for snapshot in self.unsaved for waiter in snapshot.waiters]
 
+    def is_due(self, wall: float) -> bool:
+        """Return whether the saved alarm or a saved task is due at a time."""
+        times = self.saved_alarm.at, self.saved_books.wakes_at
+        return any(at is not None and at <= wall for at in times)
+
     def has_saved(self, digest: bytes | None, alarm: Alarm, books: Books) -> bool:
         """Return whether nothing is unsaved, and the store has all three."""
         is_same = digest == self.saved_digest and alarm == self.saved_alarm

@@ -1,0 +1,103 @@
+"""The process that searches the table for failing alarms and tasks, and expires old receipts.
+
+These queries can be slow, so they run beside the waker, and their errors do not concern it.
+"""
+
+import logging
+from collections.abc import Callable
+from contextlib import suppress
+
+from otpy import process
+from otpy.horde._hosting._machines.life import ALARM_PAUSES
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.task_rows import first_troubled
+from otpy.horde._storage.trouble import trouble_text
+from otpy.horde._tasks.expiry import expire_receipts
+from otpy.runtime.problems import Problem
+from otpy.terms.errors import StoreError
+from otpy.terms.pid import Pid
+
+CHECK_INTERVAL = 1.0  # seconds between two searches while there is news or a failing alarm
+FAILING_INTERVAL = 10.0  # seconds between two searches otherwise
+FAILING_ATTEMPTS = 3  # from this attempt on, an alarm is a problem
+PAUSE_PER_SECOND = 5  # seconds without searches for each one that they have kept a connection
+EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
+
+
+def failing_text(alarm: str) -> str:
+    """Describe an alarm that keeps failing, in a sentence that the horde begins."""
+    return (
+        f"has an alarm that keeps failing: {alarm}. Its handle_alarm raises, as the log would "
+        "show, or ends its node. It is repeated after pauses of up to five minutes"
+    )
+
+
+class TableWatch:
+    """The searches of one horde on one node. ``report`` is called when ``failing`` may be new."""
+
+    def __init__(self, horde: Horde, expires_at: float, report: Callable[[], None]) -> None:
+        self.horde = horde
+        self.node = horde.node
+        self.report = report
+        self.failing: str | None = None
+        self.has_backlog = False  # while this is True, the overdue rows are left to the waker
+        self.searches_failing_at = 0.0
+        self.trouble = Problem(self.node, LOG, "horde_tasks", horde.name, owner=horde.pid)
+        self.searches_trouble_at = 0.0
+        self.expiry: Pid | None = None
+        self.expires_at = expires_at
+
+    @property
+    def may_have_trouble(self) -> bool:
+        """True unless a recent search has found no row with a troubled task."""
+        is_late = self.node.clock.now() > self.searches_trouble_at + 2 * CHECK_INTERVAL
+        return self.trouble.is_open or is_late
+
+    def run(self, queue: TableQueue) -> None:
+        """Search until the waker ends. That reports an outage of the database."""
+        now = self.node.clock.now
+        while True:
+            began = now()
+            for search in (self._find_trouble, self._find_failing):
+                with suppress(StoreError):
+                    search(queue)
+            self._expire_receipts(queue)
+            pause = min(EXPIRY_INTERVAL, PAUSE_PER_SECOND * (now() - began))
+            process.sleep(max(CHECK_INTERVAL, pause))
+
+    def _find_failing(self, queue: TableQueue) -> None:
+        """Find an alarm that keeps failing. This may read all alarms of the next minutes."""
+        now = self.node.clock.now()
+        if now < self.searches_failing_at and self.failing is None:
+            return
+        self.searches_failing_at = now + FAILING_INTERVAL
+        wall = self.node.clock.wall()
+        since = wall if self.has_backlog else 0.0
+        until = wall + ALARM_PAUSES.longest + FAILING_INTERVAL
+        found = queue.query(lambda table: table.failing(until, FAILING_ATTEMPTS, since))
+        self.failing = found and failing_text(found)
+        self.report()
+
+    def _find_trouble(self, queue: TableQueue) -> None:
+        """Report a saved task that has failed or makes no progress."""
+        now = self.node.clock.now()
+        if now < self.searches_trouble_at and not queue.has_saved_trouble:
+            return
+        queue.has_saved_trouble = False
+        found = queue.query(first_troubled)
+        self.searches_trouble_at = now + FAILING_INTERVAL
+        if found is None:
+            self.trouble.clear()
+        else:
+            self.trouble.report(
+                f"the horde {self.horde.name} {trouble_text(*found)}", logging.ERROR
+            )
+
+    def _expire_receipts(self, queue: TableQueue) -> None:
+        now = self.node.clock.now()
+        if now >= self.expires_at and self.expiry not in self.node.procs:
+            self.expires_at = now + EXPIRY_INTERVAL
+            if self.horde.pid == min(self.horde.members()):
+                self.expiry = process.spawn_link(expire_receipts, queue, green=True)

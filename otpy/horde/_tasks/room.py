@@ -1,0 +1,145 @@
+"""The room that one horde has for saved tasks on one node: it carries out ``_machines/pool.py``."""
+
+import threading
+from collections import Counter
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager
+from math import inf
+
+import msgspec
+
+from otpy.distribution.codec import DecodeError, decode_exact
+from otpy.distribution.codec.format import TUPLE, array_head, write
+from otpy.horde._storage._machines.books import Task
+from otpy.horde._tasks._machines.pool import Name, Need, Pool, Wait, Waiter
+from otpy.horde._tasks.options import options_of
+from otpy.runtime.node import Node
+from otpy.terms.pid import Pid
+from otpy.terms.plain import class_name
+
+MAX_TELLING = 1_000  # runs that send requests; slow functions do not hold these up
+# With a longer queue at the receiver, all attempts could time out and refill it with their repeats.
+MAX_TO_ONE_KEY = 100  # requests under way at which further runs wait
+_PLAIN = array_head(4) + write(TUPLE)  # begins a task's work, unless that shares objects
+_PARTS = msgspec.msgpack.Decoder(list[msgspec.Raw])  # a type code, the function, its arguments
+
+
+def need_of(task: Task) -> Need:
+    """Return the queue of a task and its limit in this release."""
+    if task.receiver is not None:
+        return Need(task.receiver, MAX_TO_ONE_KEY)
+    try:
+        if task.work.startswith(_PLAIN):  # the arguments need not be decoded
+            function = decode_exact(bytes(_PARTS.decode(task.work)[1]))
+        else:
+            function = decode_exact(task.work)[0]
+    except (DecodeError, msgspec.DecodeError):  # its attempt will report that
+        return Need(task.name, inf)
+    return Need(class_name(function), options_of(function).concurrency or inf)
+
+
+class NodeRoom:
+    """What the hordes of a node share, because ``concurrency`` limits them together."""
+
+    def __init__(self) -> None:
+        self.lock = threading.RLock()
+        self.used = Counter[Name]()
+        self.pools: dict[Pool, None] = {}  # those for functions
+        self.orphans: dict[Pid, Name] = {}  # killed attempts whose threads go on
+
+
+class Room:
+    """The room of one horde. Any process of the node may call the methods."""
+
+    def __init__(self, node: Node, max_functions: int) -> None:
+        self.wall = node.clock.wall
+        self.shared = node.own(NodeRoom)
+        self.lock = self.shared.lock
+        self.functions = Pool(max_functions, self.shared.used)
+        self.requests = Pool(MAX_TELLING, Counter())
+        self.pools = self.functions, self.requests
+
+    def _pool(self, name: Name) -> Pool:
+        return self.requests if isinstance(name, bytes) else self.functions
+
+    @contextmanager
+    def _changing(self, *others: Pool) -> Generator[None]:
+        """Change the pools, and then offer the free places, first in those of other hordes."""
+        waiters: list[Waiter] = []
+        with self.lock:
+            yield
+            for pool in (*others, *self.pools):
+                waiters += pool.offer()
+        for waiter in waiters:
+            waiter.notify()
+
+    @contextmanager
+    def turn_of(self, key: bytes) -> Generator[None]:
+        """Let a key leave its queues, and call ``take`` and ``wait`` before any other key does."""
+        with self._changing():
+            for pool in self.pools:
+                pool.leave(key)
+            yield
+
+    def take(self, need: Need, tasks: int) -> bool:
+        """Take a place for a run of so many tasks, if there is room."""
+        return self._pool(need.name).take(need, tasks)
+
+    def wait(self, key: bytes, waiter: Waiter, waits: Iterable[Wait]) -> None:
+        """Put a key into queues. ``waiter`` is notified when a place is held for it."""
+        for wait in waits:
+            self._pool(wait.need.name).wait(key, waiter, wait, self.wall())
+
+    def leave(self, key: bytes, waiter: Waiter | None) -> None:
+        """Take a key out of its queues, if that waiter has put it there."""
+        if waiter is None or self.waiter(key) is not waiter:
+            return
+        with self._changing():
+            for pool in self.pools if self.waiter(key) is waiter else ():
+                pool.leave(key)
+
+    def free(self, name: Name, places: int, tasks: int) -> None:
+        """Give back what ``take`` has taken."""
+        others = [pool for pool in self.shared.pools.copy() if pool is not self.functions]
+        with self._changing(*others):
+            self._pool(name).free(name, places, tasks)
+            for pool in others:
+                pool.give_turn(name)
+
+    def waiter(self, key: bytes) -> Waiter | None:
+        """Return who waits for a key, if it is in a queue."""
+        tickets = self.functions.tickets.get(key) or self.requests.tickets.get(key)
+        return tickets[0].waiter if tickets else None
+
+    def has_offer(self, key: bytes) -> bool:
+        """Return whether a place is held for a key."""
+        return key in self.functions.offered or key in self.requests.offered
+
+    def waited(self, need: Need, due_at: float) -> float:
+        """Return the seconds for which a due task has had no room."""
+        queue = self._pool(need.name).queues.get(need.name)
+        return 0.0 if queue is None else max(0.0, self.wall() - max(due_at, queue.full_since))
+
+    def backlog(self) -> list[Wait]:
+        """Return for each function how many tasks wait, and since when the oldest one is due."""
+        with self.lock:
+            queues = self.functions.queues.values()
+            return list(Wait(one.need, one.first()[0], one.tasks) for one in queues if one.tasks)
+
+    def tick(self) -> None:
+        """Do what is due once a second."""
+        with self._changing():
+            for pool in self.pools:
+                pool.tick()
+
+    def open(self) -> None:
+        """Let the places that other hordes free under a function's limit be offered here, too."""
+        self.shared.pools[self.functions] = None
+
+    def close(self) -> None:
+        """Let no further function begin, and give back the places that are held for some."""
+        with self.lock:
+            self.shared.pools.pop(self.functions, None)
+            self.functions.size = 0
+            for key in [*self.functions.offered]:
+                self.functions.leave(key)
