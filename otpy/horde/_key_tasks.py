@@ -7,8 +7,6 @@ from types import MethodType
 from typing import Any, ParamSpec, TypeVar, TypeVarTuple, overload
 from uuid import UUID
 
-from msgspec.structs import replace
-
 from otpy import process
 from otpy.behaviours._methods import MethodCall, request_name
 from otpy.behaviours._requests import Request, Untyped
@@ -92,6 +90,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     loop = _loop("start_task")
     cls = type_of(loop.module)
     at = timestamp(after, "horde.start_task(after={})")
+    now = loop.proc.node.clock.wall()
+    trace = saved_trace(is_delayed=at > now if isinstance(after, datetime) else after > 0)
     function, bound, keywords = unwrapped(function)
     args = (*bound, *args)
     if (method := method_of(cls, function)) is not None:
@@ -101,7 +101,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
         name = _checked_name(function, args, keywords)
         work = encode_stored((function, args, keywords), f"the task {name}")
         # A time in the past would jump the queue, and make the task look overdue.
-        return _add(loop, name, work, then, on_error, at=max(at, loop.proc.node.clock.wall()))
+        return _add(loop, name, work, then, on_error, at=max(at, now), trace=trace)
     is_own = any(base.__name__ == function.owner for base in cls.__mro__)
     if args or then or on_error or not is_own or why_unknown(cls, function):
         raise BadArgument(
@@ -111,7 +111,7 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     outcome = True, encode_stored(None)
     name = request_name(function)
     request = saved_request(function)
-    timer = Task(_new_id(loop, request), name, b"", request, None, at, outcome=outcome)
+    timer = Task(_new_id(loop, request), name, b"", request, None, at, outcome=outcome, trace=trace)
     return _save(loop, timer)
 
 
@@ -181,7 +181,10 @@ def tell(
     work = encode_stored((name, child, request), f"the request {title}")
     at = loop.proc.node.clock.wall()
     receiver = _digest_of_key(name, identity)
-    _add(loop, title, work, then, on_error, at=at, receiver=receiver, is_unhandled=True)
+    trace = saved_trace(is_delayed=False)
+    _add(
+        loop, title, work, then, on_error, at=at, receiver=receiver, is_unhandled=True, trace=trace
+    )
 
 
 def _digest_of_key(horde: str, identity: bytes) -> bytes:
@@ -295,8 +298,6 @@ def _add(loop: DurableLoop, name: str, work: bytes, then: Any, on_error: Any, **
 
 
 def _save(loop: DurableLoop, task: Task) -> str:
-    if trace := saved_trace(is_delayed=(task.at or 0.0) > loop.proc.node.clock.wall()):
-        task = replace(task, trace=trace)
     if loop.life.counts_changes and not loop.saved_tasks().schedule.add(task):
         raise TooManyTasks(
             f"{loop.local.title} cannot save {task.name}: a key can have {MAX_TASKS:,} tasks with "

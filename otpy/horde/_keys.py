@@ -82,8 +82,9 @@ def call(
     A stored key handles a request with a ``request_id`` once. For at least 24 hours, a repeat gets
     the first reply or declared exception, even if the key was deleted. Another request with that id
     raises ``RequestIdReused``; the order of a dict's items counts. Within ``timeout``, otpy itself
-    repeats the call after a superseded save, and up to three times after the loss of a node. If the
-    first reply was never given, is not sendable or exceeds 2 MiB, a repeat raises ``MaybeHandled``.
+    repeats the call after a graceful move or a superseded save. After the loss of a node it does so
+    only once, because the request itself may have killed that node. If the first reply was never
+    given, is not sendable or exceeds 2 MiB, a repeat raises ``MaybeHandled``.
 
     Raises ``MaybeHandled`` if the process crashed, lost its connection or did not reply within
     ``timeout`` after it may have taken the request. All other errors mean that the request was not

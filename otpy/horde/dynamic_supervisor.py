@@ -192,8 +192,11 @@ def start_link(
       unless their class has ``every=``, ``backoff=`` or ``restart="transient"``. Other nodes then
       need not know of a key, which makes it cheaper.
     - This node runs at most ``max_running_tasks`` functions of ``horde.start_task`` at a time.
-      A function also waits while as many of its killed attempts still block their threads.
+      Each function has a queue for these places, and the queues are served in turn. A function
+      also waits while as many of its killed attempts still block their threads.
     - A process stops when it has had no request for ``idle_timeout``, and has no timer pending.
+      A saved task keeps it running while that task runs, but not while it waits for a place. A new
+      process first waits up to 30 seconds for the request that has started it.
     - If this node runs more than ``max_running_keys``, the least recently used ones stop as if they
       were idle. Keys without a saved state count, but do not stop.
 

@@ -46,7 +46,7 @@ def batches(monkeypatch):
 
         return request
 
-    for name in ("tags", "load", "write", "due", "failing", "keys"):
+    for name in ("tags", "load", "write", "due", "due_among", "failing", "keys"):
         monkeypatch.setattr(Table, name, faulty(name, getattr(Table, name)))
     return sizes
 

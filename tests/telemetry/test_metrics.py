@@ -129,7 +129,8 @@ def test_met_02_names_have_the_prefix_and_their_kind_shows():
     for name, metric in metrics.METRICS.items():
         assert re.fullmatch(r"otpy_[a-z_]+", name)
         assert name.endswith("_total") == (metric.kind == "counter")
-        assert name.endswith(("_late_seconds", "_save_seconds")) == (metric.kind == "histogram")
+        is_timed = name.endswith(("_late_seconds", "_save_seconds", "_duration_seconds"))
+        assert is_timed == (metric.kind == "histogram")
 
 
 def test_met_02_the_table_of_events_names_these_metrics():
@@ -368,6 +369,14 @@ tests:
       - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
         eval_time: 0s
         exp_samples: [{labels: '{alertname="OtpyOrphanRuns",severity="critical"}', value: 1}]
+  - interval: 30s
+    input_series:
+      - {series: 'otpy_task_overdue_seconds{function="charge"}', values: '0+30x20'}
+      - {series: 'otpy_task_overdue_seconds{function="mail"}', values: '20x20'}
+    promql_expr_test:
+      - expr: count by (alertname, function) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="OtpyTaskOverdue",function="charge"}', value: 1}]
 """
 
 
