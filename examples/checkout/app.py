@@ -7,8 +7,11 @@
     curl -X POST -H 'Idempotency-Key: c' localhost:8000/orders/b/refund
     curl localhost:8000/stock/tea
 
-A real client makes a random key for each request. The card ``expired`` is declined. The data is in
-the SQLite file ``checkout.db``, unless ``CHECKOUT_STORE`` has the URL of another database.
+A real client makes a random key for each request. The card ``expired`` is declined. If a charge
+keeps failing for any other reason, the customer may have paid all the same. The order then gets the
+status ``payment unknown`` and keeps its item, and the log names the charge for you to look up.
+
+The data is in the SQLite file ``checkout.db``, unless ``CHECKOUT_STORE`` has another URL.
 To run it on several hosts, set ``OTPY_CLUSTER`` to that URL too.
 """
 

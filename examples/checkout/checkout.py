@@ -3,18 +3,30 @@
 Each method saves its next step together with its change, so no order stops halfway.
 """
 
+import logging
 import os
 from dataclasses import dataclass
 from typing import Literal
 
-from tenacity import retry_if_not_exception_type, stop_never
+from tenacity import retry_if_not_exception_type
 
 from examples.checkout import payments
 from otpy import GenServer, Ok, gen_server, horde
 
+LOG = logging.getLogger(__name__)
 STORE = os.environ.get("CHECKOUT_STORE", "sqlite:///checkout.db")
 children = [horde.child_spec(name="shop", store=STORE, idle_timeout=60)]
-Status = Literal["unknown", "placed", "sold out", "declined", "paid", "refunding", "refunded"]
+Status = Literal[
+    "unknown",  # nobody has placed this order
+    "placed",
+    "sold out",
+    "failed",  # the stock could not handle the request, so nothing was taken or charged
+    "declined",
+    "payment unknown",  # the card may have been charged, so somebody must ask the provider
+    "paid",
+    "refunding",
+    "refunded",
+]
 
 
 @dataclass
@@ -28,16 +40,15 @@ class Purchase:
     item: str = ""
     card: str = ""
     payment: str = ""
+    idempotency_key: str = ""  # the provider can find the charge by this key
 
 
 class SoldOut(Exception):
     pass
 
 
-# After any other error the card may have been charged, so only a refusal ends the attempts.
-@horde.task_options(
-    timeout=30, retry=retry_if_not_exception_type(payments.CardDeclined), stop=stop_never
-)
+# A declined card is final. After any other error, the charge is repeated for about ten minutes.
+@horde.task_options(timeout=30, retry=retry_if_not_exception_type(payments.CardDeclined))
 async def charge(card: str) -> str:
     return await payments.charge(card, idempotency_key=horde.task_id())
 
@@ -69,15 +80,17 @@ class Order(GenServer[Purchase], green=True):
             order.item = item
             order.card = card
             take = Stock.add(-1)
-            horde.tell("shop", (Stock, item), take, then=Order.pay, on_error=Order.sold_out)
+            horde.tell("shop", (Stock, item), take, then=Order.pay, on_error=Order.not_taken)
 
     @gen_server.request
-    def sold_out(self, order: Purchase) -> None:
-        order.status = "sold out"
+    def not_taken(self, order: Purchase, error: Exception) -> None:
+        order.status = "sold out" if isinstance(error, SoldOut) else "failed"
 
     @gen_server.request
     def pay(self, order: Purchase) -> None:
-        horde.start_task(charge, order.card, then=Order.paid, on_error=Order.put_back)
+        order.idempotency_key = horde.start_task(
+            charge, order.card, then=Order.paid, on_error=Order.charge_failed
+        )
 
     @gen_server.request
     def paid(self, order: Purchase, payment: str) -> None:
@@ -85,16 +98,26 @@ class Order(GenServer[Purchase], green=True):
         order.payment = payment
 
     @gen_server.request
+    def charge_failed(self, order: Purchase, error: Exception) -> None:
+        if isinstance(error, payments.CardDeclined):
+            order.status = "declined"
+            horde.tell("shop", (Stock, order.item), Stock.add(1))
+        else:
+            # After a timeout or a crash the customer may have paid, so the item stays reserved.
+            order.status = "payment unknown"
+            LOG.error("ask the provider about the charge %s: %r", order.idempotency_key, error)
+
+    @gen_server.request
     def refund(self, order: Purchase) -> bool:
         if order.status != "paid":
             return False
         order.status = "refunding"
-        horde.start_task(pay_back, order.payment, then=Order.put_back)
+        horde.start_task(pay_back, order.payment, then=Order.refunded)
         return True
 
     @gen_server.request
-    def put_back(self, order: Purchase) -> None:
-        order.status = "refunded" if order.payment else "declined"
+    def refunded(self, order: Purchase) -> None:
+        order.status = "refunded"
         horde.tell("shop", (Stock, order.item), Stock.add(1))
 
     @gen_server.request

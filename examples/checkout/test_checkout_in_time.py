@@ -1,5 +1,6 @@
 """Orders in simulated time. The store is a table in memory there, whatever its URL."""
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -69,3 +70,54 @@ def test_a_payment_keeps_its_key_through_an_outage_of_the_provider(
     sim.let_pass(minutes(1))
     assert sim.run(ask, "ann", Order.status()) == "paid"
     assert keys == 4 * keys[:1]
+
+
+@pytest.mark.parametrize("error", [ConnectionError, TimeoutError, TypeError])
+def test_any_other_error_leaves_the_payment_unknown_and_the_item_reserved(
+    sim: ClusterSimulation,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    error: type[Exception],
+) -> None:
+    keys: list[str] = []
+
+    async def broken(card: str, idempotency_key: str) -> str:
+        keys.append(idempotency_key)
+        raise error
+
+    monkeypatch.setattr(payments, "charge", broken)
+    sim.run(ask, "ann", Order.place("tea", "visa"))
+    sim.let_pass(minutes(15))
+    assert sim.run(ask, "ann", Order.status()) == "payment unknown"
+    assert sim.run(add_tea, 0) == 0
+    assert f"ask the provider about the charge {keys[0]}" in caplog.text
+
+
+def test_a_charge_that_is_killed_in_every_attempt_is_not_declined(
+    sim: ClusterSimulation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts: list[str] = []
+
+    async def hanging(card: str, idempotency_key: str) -> None:
+        attempts.append(idempotency_key)
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(payments, "charge", hanging)
+    sim.run(ask, "ann", Order.place("tea", "visa"))
+    while sim.run(ask, "ann", Order.status()) == "placed":
+        if attempts:
+            attempts.clear()
+            sim.kill(NODE)
+            sim.restart(NODE)
+        sim.let_pass(10)
+    assert sim.run(ask, "ann", Order.status()) == "payment unknown"
+    assert sim.run(add_tea, 0) == 0
+
+
+def test_a_stock_that_crashes_is_not_reported_as_sold_out(
+    sim: ClusterSimulation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("examples.checkout.checkout.SoldOut", RuntimeError)
+    sim.run(ask, "ann", Order.place("milk", "visa"))
+    sim.let_pass(minutes(15))
+    assert sim.run(ask, "ann", Order.status()) == "failed"
