@@ -174,9 +174,7 @@ class PostgresTable(NodeTable):
     AGE = "EXTRACT(epoch FROM now() - seen_at)"
     OR_UPDATE = "ON CONFLICT (public_key) DO UPDATE SET"
     # A row that a crash loses is written again within seconds, so no commit waits for the disk.
-    BEGIN: LiteralString = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
-    SET LOCAL statement_timeout = '4s'; SET LOCAL synchronous_commit = off;
-    """
+    BEGIN: LiteralString = "SET LOCAL statement_timeout = '4s'; SET LOCAL synchronous_commit = off;"
 
     def __init__(self, url: object, cluster: str, creates: bool) -> None:
         self.database = postgres.database_of(url)

@@ -94,7 +94,7 @@ def _parse(conninfo: str) -> Conninfo:
         {
             **DEFAULTS,
             **given,
-            "target_session_attrs": "read-write",  # a standby would refuse, and know old rows only
+            "target_session_attrs": "any",  # ``Connection.check_primary`` refuses a standby
             **{name: item for name, found in lists.items() if (item := found[at % len(found)])},
         }
         for at in range(count)

@@ -17,7 +17,7 @@ from pymysql.constants import CLIENT
 
 from otpy._stores.address import Changing
 from otpy._stores.dialer import Dialer, seconds_until
-from otpy._stores.mysql import MySQLUrl
+from otpy._stores.mysql import IS_READ_ONLY, MySQLUrl
 from otpy._stores.route import is_socket_path
 from otpy.terms.errors import StoreError, StoreRefused
 
@@ -28,7 +28,6 @@ SESSION = (
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION,PIPES_AS_CONCAT', "
     f"innodb_lock_wait_timeout = {LOCK_TIMEOUT}, lock_wait_timeout = {LOCK_TIMEOUT}"
 )
-IS_READ_ONLY = "SELECT @@read_only, @@innodb_read_only"
 OFF = ("0", "OFF")
 SETTINGS = """SHOW VARIABLES WHERE Variable_name IN ('innodb_flush_log_at_trx_commit', 'log_bin',
 'sync_binlog', 'wsrep_on', 'group_replication_single_primary_mode')"""
@@ -152,9 +151,13 @@ class Primary:
             )
         except pymysql.Error as error:
             raise self.error(error) from error
-        if _is_read_only(flags):  # the rows may be those of a former primary
-            raise StoreError(self.dialer.failed("it is read-only"))
+        self.check(flags)
         return results
+
+    def check(self, flags: Result) -> None:
+        """Leave the server and raise if the result of ``IS_READ_ONLY`` shows a replica."""
+        if _is_read_only(flags):  # its rows may be outdated
+            raise StoreError(self.dialer.failed("it is read-only"))
 
     def error(self, error: Exception) -> StoreError:
         """Return what to raise for an error of PyMySQL, and leave a server that has failed."""

@@ -1,7 +1,7 @@
 """What is known of PostgreSQL without its driver, which is imported for the first connection."""
 
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from otpy._stores.server_url import needing
 from otpy.terms.secrets import trimmed
@@ -12,6 +12,16 @@ if TYPE_CHECKING:
 SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
 CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
 NO_RIGHT, NO_TABLE = "42501", "42P01"  # SQLSTATEs
+
+READ_COMMITTED: Final = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
+# A pooler may give each transaction to another server, so each one begins with these statements.
+# They fail on a standby, and on a former primary that has been made read-only, because PostgreSQL
+# refuses to make a read-only transaction writable after its first query. Merely asking for the
+# server's role would not do: that answer is lost if a later statement fails, as it does when the
+# standby lacks a new table.
+BEGIN_ON_PRIMARY: Final = f"{READ_COMMITTED}; SELECT; SET TRANSACTION READ WRITE"
+READ_ONLY = ("25001", "25006")  # the SQLSTATEs of that refusal, and of a refused write
+NO_PRIMARY = "the session is read-only, so the server may be a standby"
 
 
 def is_postgres_url(text: str) -> bool:

@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, LiteralString, TypeVar, cast
 
 import psycopg
-from psycopg import errors, pq
+from psycopg import pq
 from psycopg.abc import PQGen
 from psycopg.rows import tuple_row
 
@@ -24,6 +24,7 @@ from otpy._stores.address import checked_address
 from otpy._stores.conninfo import Conninfo, Params, conninfo_of
 from otpy._stores.dialer import Dialer, wait
 from otpy._stores.owner import own_socket
+from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, READ_COMMITTED, READ_ONLY
 from otpy._stores.route import is_socket_path
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
@@ -33,7 +34,7 @@ T = TypeVar("T")
 Row = tuple[Any, ...]
 
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
-READ_ONLY = (b"default_transaction_read_only", b"in_hot_standby")  # reported since PostgreSQL 14
+READ_ONLY_FLAGS = (b"default_transaction_read_only", b"in_hot_standby")  # since PostgreSQL 14
 
 
 class _Cursor(psycopg.Cursor[Row]):
@@ -75,10 +76,19 @@ class Connection(psycopg.Connection[Row]):
         connection.cursor_factory = _Cursor
         return connection
 
-    @property
-    def is_read_only(self) -> bool:
-        """True if the server has said that this session takes no writes any more."""
-        return any(self.pgconn.parameter_status(name) == b"on" for name in READ_ONLY)
+    def check_primary(self, until: float) -> None:
+        """Close a new connection and raise psycopg's error if the server takes no writes.
+
+        A greeting that names a standby is no proof, because PgBouncer goes on repeating it after
+        that server has been promoted.
+        """
+        if all(self.pgconn.parameter_status(name) == b"off" for name in READ_ONLY_FLAGS):
+            return
+        try:
+            self.ask(BEGIN_ON_PRIMARY, {}, until)
+        except BaseException:
+            self.close()
+            raise
 
     def close(self) -> None:
         """Close the connection."""
@@ -159,8 +169,12 @@ class Database(Dialer[Conninfo, Connection]):
         values: Mapping[str, Any],
         timeout: float,
         once: bool = False,
+        is_write: bool = False,
     ) -> list[list[Row]]:
         """Run statements on a server that takes writes, as ``Connection.ask`` does.
+
+        Their transaction has the isolation level READ COMMITTED. With ``is_write`` the server is
+        not checked first, because a standby refuses such statements by itself.
 
         If a connection that was kept turns out to be closed or read-only, they run once more on a
         new one, unless ``once`` is true. Raises ``StoreError`` without an answer, and the next call
@@ -172,33 +186,32 @@ class Database(Dialer[Conninfo, Connection]):
             kept = self.connection
             connection = self.connected(until)
             try:
-                rows = connection.ask(statements, values, until)
+                if is_write:
+                    return connection.ask(f"{READ_COMMITTED}; {statements}", values, until)
+                return connection.ask(f"{BEGIN_ON_PRIMARY}; {statements}", values, until)[1:]
             except TimeoutError as error:
                 raise StoreError(self.failed(error)) from None
             except psycopg.Error as error:
-                is_read_only = isinstance(error, errors.ReadOnlySqlTransaction)
+                is_read_only = error.sqlstate in READ_ONLY
                 if not (connection.closed or is_read_only):
                     refused = isinstance(error, LASTING)
                     raise (StoreRefused if refused else StoreError)(str(error)) from error
-                why = self.failed(error)
+                why = self.failed(NO_PRIMARY if is_read_only else error)
                 if once or connection is not kept:
                     raise StoreError(why) from error
-                continue
-            if connection is not kept or not connection.is_read_only:
-                return rows
-            why = self.failed("read-only")  # the rows may be those of a former primary
-            if once:
-                raise StoreError(why)
 
     def _log_in(self, address: str, until: float) -> Connection:
         params = self.url.params[self.index]
         if address and not is_socket_path(address):
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
         try:
-            return Connection.to(params, until)
+            connection = Connection.to(params, until)
+            connection.check_primary(until)
         except psycopg.Error as error:
             is_refused = isinstance(error, libpq.ConnectionRefusal)
-            raise (StoreRefused if is_refused else StoreError)(str(error)) from None
+            why = NO_PRIMARY if error.sqlstate in READ_ONLY else str(error)
+            raise (StoreRefused if is_refused else StoreError)(why) from None
+        return connection
 
     def notices(self, until: float) -> list[str]:
         """Do what ``Connection.notices`` does. Raises ``StoreError`` if the connection is lost."""

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron.database import (
     SCHEMA,
@@ -32,13 +32,13 @@ from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.values import INFINITE
 
 if TYPE_CHECKING:
-    from otpy._stores.mysql_connection import Connection, Result
+    from otpy._stores.mysql_connection import Connection, Primary, Result
 
 LOG = logger("otpy.cron")
 
 # Seconds. A node that waits for the lock outlasts a silent holder.
 IDLE_TIMEOUT = 3  # seconds for which the server waits for the holder of the ledger's locks
-CHECK_INTERVAL = 0.5  # seconds for which a server is taken for the primary without a check
+CHECK_INTERVAL = 0.5  # seconds for which a connection that has answered is used without a check
 HEARTBEAT_INTERVAL = 1.0  # seconds between two signs of life in a job's transaction
 
 MAX_UNSENT = 1 << 20  # characters of statements that wait for the next round trip
@@ -59,8 +59,12 @@ CONNECTION_ENDED = (1053, 1927, 4031)  # numbers of errors
 class MySQLTransaction:
     """A transaction. Each round trip has a deadline of its own."""
 
-    def __init__(self, connection: "Connection", timeout: float) -> None:
+    def __init__(
+        self, connection: "Connection", timeout: float, unchecked: "Primary | None" = None
+    ) -> None:
         self.connection, self.timeout = connection, timeout
+        # A proxy may give the transaction to a replica, so the first round trip checks the server.
+        self.unchecked = unchecked
         self.unsent: list[str] = []
 
     def rows(self, sql: str, *values: Any) -> list[Row]:
@@ -82,7 +86,13 @@ class MySQLTransaction:
     def send(self) -> "Result":
         """Run the statements that wait; return the result of the last one."""
         message, self.unsent = ";\n".join(self.unsent), []
-        return self.connection.ask(message, time.monotonic() + self.timeout)[-1]
+        until = time.monotonic() + self.timeout
+        if self.unchecked is None:
+            return self.connection.ask(message, until)[-1]
+        *_, result, flags = self.connection.ask(f"{message};\n{IS_READ_ONLY}", until)
+        self.unchecked.check(flags)
+        self.unchecked = None
+        return result
 
 
 class JobTransaction(MySQLTransaction):
@@ -227,7 +237,7 @@ class MySQLDatabase(Database):
     def reading(self) -> Generator[MySQLTransaction, None, None]:
         import pymysql
 
-        made = MySQLTransaction(self._connected(), self.request_timeout)
+        made = MySQLTransaction(self._connected(), self.request_timeout, self._primary)
         made.unsent += BEGIN
         try:
             yield made

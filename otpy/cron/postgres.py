@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
 from otpy._stores.dialer import has_ended
-from otpy._stores.postgres import NO_RIGHT, database_of
+from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY, database_of
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron.database import (
     SCHEMA,
@@ -57,7 +57,6 @@ HEARTBEAT_INTERVAL = 1.0  # seconds between two signs of life in a job's transac
 LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 # SQLSTATEs.
-READ_ONLY = "25006"
 NO_SCHEMA = "3F000"
 RAISED_BY_TRIGGER = "P0001"
 LOCK_NOT_AVAILABLE = "55P03"
@@ -346,7 +345,7 @@ class PostgresDatabase(Database):
 
         connection = self._connected()
         made = PostgresTransaction(self, connection)
-        made.write("BEGIN ISOLATION LEVEL READ COMMITTED")
+        made.write(f"BEGIN; {BEGIN_ON_PRIMARY}")
         made.limit(
             idle_in_transaction_session_timeout=IDLE_TIMEOUT,
             lock_timeout=LOCK_TIMEOUT,
@@ -373,8 +372,8 @@ class PostgresDatabase(Database):
     def _error(self, error: Exception) -> StoreError:
         """Give up the connection after an error, and return what to raise."""
         state, why = _state(error), str(error).strip()
-        if state in (None, READ_ONLY):  # the next connection may lead to another server
-            return StoreError(self._connections.failed(why))
+        if state in (None, *READ_ONLY):  # the next connection may lead to another server
+            return StoreError(self._connections.failed(NO_PRIMARY if state else why))
         self._connections.close()
         if state == NO_RIGHT:
             return StoreRefused(f"PostgreSQL: {why}. {self._grant}")

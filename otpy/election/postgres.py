@@ -80,7 +80,6 @@ GRANT USAGE ON SEQUENCE otpy_election_tokens TO ...;
 # All statements of one message are one transaction, so the server never waits for the client while
 # it holds a lock. Without a timeout it would go on waiting for a lock for clients that have left.
 BEGIN: Final = """
-SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL synchronous_commit = on;
 SET LOCAL statement_timeout = %(milliseconds)s;
 """

@@ -146,3 +146,12 @@ def test_a_ledger_of_format_1(ledger, sql, server):
     with closing(open_database(ledger)) as opened:
         opened.open()
         assert [(row.id, row.state) for row in Ledger(opened).rows()] == [("job@1", "skipped")]
+
+
+def test_a_transaction_returns_no_rows_of_a_replica(database, server):  # noqa: F811
+    try:
+        with pytest.raises(StoreError, match="read-only"), database.reading() as made:  # noqa: PT012
+            server.sql("SET GLOBAL read_only = ON")
+            made.rows("SELECT 1")
+    finally:
+        server.sql("SET GLOBAL read_only = OFF")

@@ -152,7 +152,7 @@ class Postgres(Dialect):
     saved_at = "to_json(saved_at) #>> '{}'"
     zone = "+00"
     # With outdated statistics, the planner would read the whole table for each batch.
-    BEGIN = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL timezone = 'UTC';
+    BEGIN = """SET LOCAL timezone = 'UTC';
     SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
     # The short timeout begins after the wait for the table, so it concerns only single rows.
     WRITE = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
@@ -170,7 +170,7 @@ class Postgres(Dialect):
     TABLE updated UNION ALL TABLE deleted UNION ALL TABLE inserted""".replace(":", "c.")
     # Planning that statement takes longer than the whole of a plain one. A plain one cannot skip a
     # locked row, so it soon gives up, and leaves the change to that statement.
-    BEGIN_ONE = """SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '5ms';
+    BEGIN_ONE = """SET LOCAL lock_timeout = '5ms';
     SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
     IF_NEW = "WHERE NOT EXISTS (SELECT FROM otpy_keys WHERE id = :id) ON CONFLICT (id) DO NOTHING"
     CONTENDED = ("55P03", "40P01")  # the SQLSTATEs of a lock's timeout and of a deadlock
@@ -211,11 +211,13 @@ class Postgres(Dialect):
     def ask(self, sql: str, **values: Any) -> Rows:
         return self._ask(self.BEGIN + sql, values)
 
-    def _ask(self, sql: str, values: dict[str, Any]) -> Rows:
+    def _ask(self, sql: str, values: dict[str, Any], is_write: bool = False) -> Rows:
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
             self.close()
         # A write that was repeated after its commit would seem to have lost against another one.
-        results = self._database.ask(_for_driver(sql), values, TIMEOUT, once=True)
+        results = self._database.ask(
+            _for_driver(sql), values, TIMEOUT, once=True, is_write=is_write
+        )
         return results[-1] if results else []
 
     def write(self, changes: list[Change]) -> list[str]:
@@ -230,7 +232,7 @@ class Postgres(Dialect):
 
     def _write(self, sql: str, values: dict[str, Any]) -> list[str]:
         try:
-            rows = self._ask(sql, values)
+            rows = self._ask(sql, values, is_write=True)
         except StoreError as error:
             code = getattr(error.__cause__, "sqlstate", None)
             if code in self.CONTENDED:

@@ -2,6 +2,7 @@
 
 import atexit
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -167,12 +168,19 @@ class Pooler(Program):
             f"[databases]\n* = host=127.0.0.1 port={server.port} user=postgres\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\n"
             f"unix_socket_dir =\npool_mode = {mode}\nauth_type = any\n"
-            f"default_pool_size = 3\n{settings}\n"
+            f"admin_users = postgres\ndefault_pool_size = 3\n{settings}\n"
         )
         self.start()
 
     def command(self):
         return [PGBOUNCER, "-q", self.directory / "pgbouncer.ini"]
+
+    def lead_to(self, server):
+        """Give further transactions to another server. Clients keep their connections."""
+        settings = self.directory / "pgbouncer.ini"
+        settings.write_text(re.sub(r"port=\d+", f"port={server.port}", settings.read_text()))
+        self.sql("RELOAD", database="pgbouncer")
+        self.sql("WAIT_CLOSE", database="pgbouncer")
 
 
 def openssl_certificate(key, certificate):
