@@ -154,7 +154,9 @@ def expire(table: Table, wall: float, limit: int) -> tuple[int, dict[str, Hold |
             now=now,
         )
         if expired := [id_ for id_, hold in rows if not hold]:
-            sql.ask(f"DELETE FROM otpy_keys WHERE alarm <= :now AND {listed(expired)}", now=now)
+            # With a plain comparison, the planner might walk through the whole index of alarms.
+            is_due = "COALESCE(alarm <= :now, FALSE)"
+            sql.ask(f"DELETE FROM otpy_keys WHERE {is_due} AND {listed(expired)}", now=now)
     return len(rows), {id_: _hold(hold) for id_, hold in rows if hold}
 
 

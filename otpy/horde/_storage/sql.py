@@ -151,9 +151,10 @@ class Postgres(Dialect):
     alarm = "to_json(alarm) #>> '{}'"
     saved_at = "to_json(saved_at) #>> '{}'"
     zone = "+00"
-    # With outdated statistics, the planner would read the whole table for each batch.
-    BEGIN = """SET LOCAL timezone = 'UTC';
-    SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
+    # With outdated statistics, the planner would read the whole table for each batch, or collect
+    # and sort all due alarms for each page of them.
+    BEGIN = """SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = '4s';
+    SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;"""
     # The short timeout begins after the wait for the table, so it concerns only single rows.
     WRITE = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
     WITH given ({", ".join(Change._fields)}) AS (

@@ -1,5 +1,6 @@
 """The table of keys in SQLite: in a file, and in memory for tests and simulations."""
 
+import re
 import sqlite3
 import weakref
 from collections.abc import Generator
@@ -10,6 +11,9 @@ from typing import Any
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
 from otpy.horde._storage.sql import INDEX, TABLE, TIMEOUT, Change, Dialect, RowRefused, Rows
 from otpy.terms.errors import StoreRefused
+
+# The name of the table in a statement that lists the ids of its rows, and names no index.
+TABLE_WITH_IDS = re.compile(r"otpy_keys(?= (SET|WHERE) [^;]*?\bid IN \(')")
 
 
 class Sqlite(SqliteFile, Dialect):
@@ -48,6 +52,8 @@ class Sqlite(SqliteFile, Dialect):
             raise self._error(error) from error
 
     def ask(self, sql: str, **values: Any) -> Rows:
+        # If the table was small at the last ANALYZE, SQLite would read all of it for a list of ids.
+        sql = TABLE_WITH_IDS.sub(f"otpy_keys {self.by_tag}", sql)
         with self._transaction(sql.startswith("SELECT")) as connection:
             try:
                 return [connection.execute(one, values).fetchall() for one in sql.split(";")][-1]
