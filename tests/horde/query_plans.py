@@ -112,5 +112,6 @@ def _mysql_plan(cursor, statement, values):
     cursor.execute("FLUSH STATUS")
     cursor.execute(statement)
     cursor.execute("SHOW SESSION STATUS WHERE Variable_name RLIKE '^Handler_(read|icp_attempts)'")
-    rows = max(int(count) for _, count in cursor.fetchall())
+    # The omitted counter includes temporary tables, and a scan of the real one shows in the plan.
+    rows = max(int(count) for name, count in cursor.fetchall() if name != "Handler_read_rnd_next")
     return Plan(str(steps), any("ALL" in step or "index" in step for step in steps), rows)

@@ -1,13 +1,12 @@
 """The table of keys, in each database."""
 
 import re
-import sqlite3
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
-from functools import cache, partial
+from contextlib import closing
+from functools import partial
 from importlib import import_module
 from pathlib import Path
 from uuid import UUID
@@ -16,124 +15,32 @@ import pytest
 
 from otpy import GenServer, formerly, horde
 from otpy.distribution.codec import encode_stored
-from otpy.horde._key_values import identity
 from otpy.horde._storage import archive, browsing
-from otpy.horde._storage._machines.books import Books, Receipt, Task
+from otpy.horde._storage._machines.books import Receipt
 from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
-from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import MySQL, Postgres
 from otpy.horde._storage.sqlite import Sqlite
-from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
+from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, table_at
 from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import module_of
 from tests.horde import task_sql
+from tests.horde.key_tables import Cart, Other, of, only, put, with_task
+from tests.horde.key_tables import database_servers as database_servers
+from tests.horde.key_tables import db as db
 
 ROOT = Path(__file__).parents[2]
-POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
 
 
-class Cart(GenServer):
-    pass
-
-
-class Other(GenServer):
-    pass
-
-
-@formerly(["Cart", "Basket"])
+@formerly([f"{Cart.__module__}:Cart", "Basket"])
 class Trolley(GenServer):
     pass
 
 
-def only(*kinds):
-    return pytest.mark.parametrize("db", kinds, indirect=True)
-
-
-def of(key, cls=Cart):
-    return identity((cls, key))
-
-
-def put(key, expected=None, tag="1", state=b"state", alarm=None, cls=Cart):
-    return Write(of(key, cls), (cls, key), expected, tag and Row(state, tag, alarm, 0))
-
-
 def kinds(results):
     return [one if type(one) is bool else type(one) for one in results]
-
-
-@pytest.fixture(scope="session")
-def database_servers(tmp_path_factory):
-    with ExitStack() as stack:
-
-        @cache
-        def server(kind):
-            return stack.enter_context(
-                closing(module_of(kind).Server(tmp_path_factory.mktemp(kind)))
-            )
-
-        yield server
-
-
-class Database:
-    """An empty database with unusual defaults, and its operator."""
-
-    def __init__(self, request, folder, stack):
-        self.kind, self.stack = request.param.replace("pgbouncer", "postgres"), stack
-        if self.kind == "sqlite":
-            self.url = folder / "keys.db"
-            self.connect = partial(sqlite3.connect, self.url, isolation_level=None)
-            return
-        module, name = module_of(self.kind), f"keys{time.monotonic_ns()}"
-        self.server = server = request.getfixturevalue("database_servers")(self.kind)
-        self.name = name
-        if self.kind == "postgres":
-            name = "postgres"  # a new database takes much longer than a new schema
-            server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
-            server.sql(f"ALTER DATABASE {name} SET default_transaction_isolation = serializable")
-            server.sql(f"ALTER DATABASE {name} SET timezone = 'Asia/Tokyo'")
-            self.url = server.url(database=name)
-            self.connect = partial(module.psycopg.connect, self.url, autocommit=True)
-            if request.param == "pgbouncer":
-                if module.NO_POOLER:
-                    pytest.skip(module.NO_POOLER)
-                self.url = self.closed_later(module.Pooler(server)).url(database=name)
-        else:
-            import pymysql
-
-            server.sql(f"CREATE DATABASE {name} CHARACTER SET latin1")
-            server.sql("SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE")
-            self.url = server.url_of("root", name)
-            login = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": name}
-            self.connect = partial(pymysql.connect, **login, autocommit=True, ssl_disabled=True)
-
-    def closed_later(self, resource):
-        return self.stack.enter_context(closing(resource))
-
-    def table(self, horde="carts", url=None):
-        return self.closed_later(table_at(url or self.url, horde))
-
-    def sql(self, *statements):
-        with closing(self.connect()) as connection:
-            cursor = connection.cursor()
-            for one in statements:
-                cursor.execute(one)
-            return list(cursor.fetchall()) if cursor.description else []
-
-    def hold(self, *statements):
-        """Run statements in a transaction that stays open; return its cursor."""
-        cursor = self.closed_later(self.connect()).cursor()
-        for one in ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "BEGIN", *statements):
-            cursor.execute(one)
-        return cursor
-
-
-@pytest.fixture(params=["sqlite", "postgres", POOLED, "mariadb", "mysql"])
-def db(request, tmp_path):
-    with ExitStack() as stack:
-        yield Database(request, tmp_path, stack)
 
 
 @pytest.fixture
@@ -166,13 +73,6 @@ def test_a_page_has_only_one_large_state(table):
         rows, cursor = browsing.page(names, table, prefix, cursor, True)
         assert len(rows) == expected
     assert cursor is None
-
-
-def with_task(key, at, alarm=None, state=b"", **fields):
-    task = Task(f"task {key}", "charge", b"", None, None, at, **fields)
-    body = Body(encode_stored(state), alarm, Books({task.id: task}))
-    write = put(key, state=packed(body), alarm=at or LAST_TIME)
-    return write._replace(is_troubled=task.is_troubled)
 
 
 def task_pages(table, troubled):
@@ -350,7 +250,7 @@ def test_keys_classes_and_hordes_are_compared_exactly(db, table):
         assert one.load([write.identity for write in writes]) == [write.row for write in writes]
         assert sorted(one.keys(Cart, None, 100)) == sorted(map(of, keys))
     readable = db.sql("SELECT horde, class_name, key_text FROM otpy_keys")
-    assert ("carts", f"{__name__}.Cart", "😀") in readable
+    assert ("carts", f"{Cart.__module__}.Cart", "😀") in readable
 
 
 @only("postgres")
@@ -387,13 +287,13 @@ def test_alarms_come_in_pages_in_order_and_never_early(db, table):
         found += page
     assert [one.alarm for one in found] == times
     assert [row.alarm for row in table.load([one.identity for one in found])] == times
-    assert (len(set(found)), found[0].text) == (8, f"{__name__}.Cart 0")
+    assert (len(set(found)), found[0].text) == (8, f"{Cart.__module__}.Cart 0")
     assert [len(table.due(until, None, 9)) for until in (4.9, 5.0, 6.0000009)] == [1, 5, 5]
 
 
 def test_an_alarm_with_many_attempts_is_found(table):
     table.write([put(n)._replace(row=Row(b"state", "1", 100.0 * n, n)) for n in range(4)])
-    assert table.failing(300.0, 3) == f"{__name__}.Cart 3, with 3 attempts"
+    assert table.failing(300.0, 3) == f"{Cart.__module__}.Cart 3, with 3 attempts"
     assert table.failing(299.0, 3) is table.failing(999.0, 4) is None
 
 

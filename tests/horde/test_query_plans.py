@@ -15,17 +15,10 @@ from otpy.horde._storage._machines.books import Receipt
 from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.table import LAST_TIME
+from tests.horde.key_tables import Cart, Other, of, only, put, with_task
+from tests.horde.key_tables import database_servers as database_servers
+from tests.horde.key_tables import db as db
 from tests.horde.query_plans import Recorder, plans
-from tests.horde.test_key_table import (  # noqa: F401
-    Cart,
-    Other,
-    database_servers,
-    db,
-    of,
-    only,
-    put,
-    with_task,
-)
 
 NOW = 2e9
 GROUP = 2000  # rows of each kind
@@ -150,7 +143,7 @@ def scans(database, messages):
 
 
 @only(*DIALECTS)
-def test_every_statement_is_served_by_an_index(db, monkeypatch):  # noqa: F811
+def test_every_statement_is_served_by_an_index(db, monkeypatch):
     recorder = Recorder(db.kind, monkeypatch)
     messages = []
 

@@ -14,7 +14,7 @@ from otpy.horde._storage.table import LAST_TIME, table_at
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
 from tests.election.servers import module_of
-from tests.horde.test_key_table import database_servers  # noqa: F401
+from tests.horde.key_tables import database_servers as database_servers
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 
@@ -44,7 +44,7 @@ def closed_later():
 
 
 @pytest.fixture
-def primary(database_servers):  # noqa: F811
+def primary(database_servers):
     server = database_servers("postgres")
     server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     return server

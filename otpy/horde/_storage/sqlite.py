@@ -13,7 +13,7 @@ from otpy.horde._storage.sql import INDEX, TABLE, TIMEOUT, Change, Dialect, RowR
 from otpy.terms.errors import StoreRefused
 
 # The name of the table in a statement that lists the ids of its rows, and names no index.
-TABLE_WITH_IDS = re.compile(r"otpy_keys(?= (SET|WHERE) [^;]*?\bid IN \(')")
+TABLE_WITH_IDS = re.compile(r"otpy_keys(?= +(SET|WHERE) [^;]*?\bid IN \(')")
 
 
 class Sqlite(SqliteFile, Dialect):

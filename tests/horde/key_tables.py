@@ -1,0 +1,117 @@
+"""An empty database of each kind, and rows for its table of keys."""
+
+import sqlite3
+import time
+from contextlib import ExitStack, closing
+from functools import cache, partial
+
+import pytest
+
+from otpy import GenServer
+from otpy.distribution.codec import encode_stored
+from otpy.horde._key_values import identity
+from otpy.horde._storage._machines.books import Books, Task
+from otpy.horde._storage.row_body import Body, packed
+from otpy.horde._storage.table import LAST_TIME, Row, Write, table_at
+from tests.election.servers import module_of
+
+POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
+
+
+class Cart(GenServer):
+    pass
+
+
+class Other(GenServer):
+    pass
+
+
+def only(*kinds):
+    return pytest.mark.parametrize("db", kinds, indirect=True)
+
+
+def of(key, cls=Cart):
+    return identity((cls, key))
+
+
+def put(key, expected=None, tag="1", state=b"state", alarm=None, cls=Cart):
+    return Write(of(key, cls), (cls, key), expected, tag and Row(state, tag, alarm, 0))
+
+
+@pytest.fixture(scope="session")
+def database_servers(tmp_path_factory):
+    with ExitStack() as stack:
+
+        @cache
+        def server(kind):
+            return stack.enter_context(
+                closing(module_of(kind).Server(tmp_path_factory.mktemp(kind)))
+            )
+
+        yield server
+
+
+class Database:
+    """An empty database with unusual defaults, and its operator."""
+
+    def __init__(self, request, folder, stack):
+        self.kind, self.stack = request.param.replace("pgbouncer", "postgres"), stack
+        if self.kind == "sqlite":
+            self.url = folder / "keys.db"
+            self.connect = partial(sqlite3.connect, self.url, isolation_level=None)
+            return
+        module, name = module_of(self.kind), f"keys{time.monotonic_ns()}"
+        self.server = server = request.getfixturevalue("database_servers")(self.kind)
+        self.name = name
+        if self.kind == "postgres":
+            name = "postgres"  # a new database takes much longer than a new schema
+            server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+            server.sql(f"ALTER DATABASE {name} SET default_transaction_isolation = serializable")
+            server.sql(f"ALTER DATABASE {name} SET timezone = 'Asia/Tokyo'")
+            self.url = server.url(database=name)
+            self.connect = partial(module.psycopg.connect, self.url, autocommit=True)
+            if request.param == "pgbouncer":
+                if module.NO_POOLER:
+                    pytest.skip(module.NO_POOLER)
+                self.url = self.closed_later(module.Pooler(server)).url(database=name)
+        else:
+            import pymysql
+
+            server.sql(f"CREATE DATABASE {name} CHARACTER SET latin1")
+            server.sql("SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+            self.url = server.url_of("root", name)
+            login = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": name}
+            self.connect = partial(pymysql.connect, **login, autocommit=True, ssl_disabled=True)
+
+    def closed_later(self, resource):
+        return self.stack.enter_context(closing(resource))
+
+    def table(self, horde="carts", url=None):
+        return self.closed_later(table_at(url or self.url, horde))
+
+    def sql(self, *statements):
+        with closing(self.connect()) as connection:
+            cursor = connection.cursor()
+            for one in statements:
+                cursor.execute(one)
+            return list(cursor.fetchall()) if cursor.description else []
+
+    def hold(self, *statements):
+        """Run statements in a transaction that stays open; return its cursor."""
+        cursor = self.closed_later(self.connect()).cursor()
+        for one in ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "BEGIN", *statements):
+            cursor.execute(one)
+        return cursor
+
+
+@pytest.fixture(params=["sqlite", "postgres", POOLED, "mariadb", "mysql"])
+def db(request, tmp_path):
+    with ExitStack() as stack:
+        yield Database(request, tmp_path, stack)
+
+
+def with_task(key, at, alarm=None, state=b"", **fields):
+    task = Task(f"task {key}", "charge", b"", None, None, at, **fields)
+    body = Body(encode_stored(state), alarm, Books({task.id: task}))
+    write = put(key, state=packed(body), alarm=at or LAST_TIME)
+    return write._replace(is_troubled=task.is_troubled)
