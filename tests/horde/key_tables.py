@@ -1,4 +1,4 @@
-"""An empty database of each kind, and rows for its table of keys."""
+"""An empty database of each kind, for the tests of the table of keys."""
 
 import sqlite3
 import time
@@ -7,35 +7,14 @@ from functools import cache, partial
 
 import pytest
 
-from otpy import GenServer
-from otpy.distribution.codec import encode_stored
-from otpy.horde._key_values import identity
-from otpy.horde._storage._machines.books import Books, Task
-from otpy.horde._storage.row_body import Body, packed
-from otpy.horde._storage.table import LAST_TIME, Row, Write, table_at
+from otpy.horde._storage.table import table_at
 from tests.election.servers import module_of
 
 POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
 
 
-class Cart(GenServer):
-    pass
-
-
-class Other(GenServer):
-    pass
-
-
 def only(*kinds):
     return pytest.mark.parametrize("db", kinds, indirect=True)
-
-
-def of(key, cls=Cart):
-    return identity((cls, key))
-
-
-def put(key, expected=None, tag="1", state=b"state", alarm=None, cls=Cart):
-    return Write(of(key, cls), (cls, key), expected, tag and Row(state, tag, alarm, 0))
 
 
 @pytest.fixture(scope="session")
@@ -108,10 +87,3 @@ class Database:
 def db(request, tmp_path):
     with ExitStack() as stack:
         yield Database(request, tmp_path, stack)
-
-
-def with_task(key, at, alarm=None, state=b"", **fields):
-    task = Task(f"task {key}", "charge", b"", None, None, at, **fields)
-    body = Body(encode_stored(state), alarm, Books({task.id: task}))
-    write = put(key, state=packed(body), alarm=at or LAST_TIME)
-    return write._replace(is_troubled=task.is_troubled)

@@ -15,28 +15,46 @@ import pytest
 
 from otpy import GenServer, formerly, horde
 from otpy.distribution.codec import encode_stored
+from otpy.horde._key_values import identity
 from otpy.horde._storage import archive, browsing
-from otpy.horde._storage._machines.books import Receipt
+from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
+from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import MySQL, Postgres
 from otpy.horde._storage.sqlite import Sqlite
-from otpy.horde._storage.table import MAX_STATE, Row, RowRefused, table_at
+from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import module_of
 from tests.horde import task_sql
-from tests.horde.key_tables import Cart, Other, of, only, put, with_task
 from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
+from tests.horde.key_tables import only
 
 ROOT = Path(__file__).parents[2]
 
 
-@formerly([f"{Cart.__module__}:Cart", "Basket"])
+class Cart(GenServer):
+    pass
+
+
+class Other(GenServer):
+    pass
+
+
+@formerly(["Cart", "Basket"])
 class Trolley(GenServer):
     pass
+
+
+def of(key, cls=Cart):
+    return identity((cls, key))
+
+
+def put(key, expected=None, tag="1", state=b"state", alarm=None, cls=Cart):
+    return Write(of(key, cls), (cls, key), expected, tag and Row(state, tag, alarm, 0))
 
 
 def kinds(results):
@@ -73,6 +91,13 @@ def test_a_page_has_only_one_large_state(table):
         rows, cursor = browsing.page(names, table, prefix, cursor, True)
         assert len(rows) == expected
     assert cursor is None
+
+
+def with_task(key, at, alarm=None, state=b"", **fields):
+    task = Task(f"task {key}", "charge", b"", None, None, at, **fields)
+    body = Body(encode_stored(state), alarm, Books({task.id: task}))
+    write = put(key, state=packed(body), alarm=at or LAST_TIME)
+    return write._replace(is_troubled=task.is_troubled)
 
 
 def task_pages(table, troubled):
@@ -250,7 +275,7 @@ def test_keys_classes_and_hordes_are_compared_exactly(db, table):
         assert one.load([write.identity for write in writes]) == [write.row for write in writes]
         assert sorted(one.keys(Cart, None, 100)) == sorted(map(of, keys))
     readable = db.sql("SELECT horde, class_name, key_text FROM otpy_keys")
-    assert ("carts", f"{Cart.__module__}.Cart", "😀") in readable
+    assert ("carts", f"{__name__}.Cart", "😀") in readable
 
 
 @only("postgres")
@@ -287,13 +312,13 @@ def test_alarms_come_in_pages_in_order_and_never_early(db, table):
         found += page
     assert [one.alarm for one in found] == times
     assert [row.alarm for row in table.load([one.identity for one in found])] == times
-    assert (len(set(found)), found[0].text) == (8, f"{Cart.__module__}.Cart 0")
+    assert (len(set(found)), found[0].text) == (8, f"{__name__}.Cart 0")
     assert [len(table.due(until, None, 9)) for until in (4.9, 5.0, 6.0000009)] == [1, 5, 5]
 
 
 def test_an_alarm_with_many_attempts_is_found(table):
     table.write([put(n)._replace(row=Row(b"state", "1", 100.0 * n, n)) for n in range(4)])
-    assert table.failing(300.0, 3) == f"{Cart.__module__}.Cart 3, with 3 attempts"
+    assert table.failing(300.0, 3) == f"{__name__}.Cart 3, with 3 attempts"
     assert table.failing(299.0, 3) is table.failing(999.0, 4) is None
 
 

@@ -10,14 +10,17 @@ from contextlib import closing
 from pathlib import Path
 
 import otpy
+from otpy import GenServer
+from otpy.horde._key_values import identity
 from otpy.horde._storage import archive, browsing, task_rows
-from otpy.horde._storage._machines.books import Receipt
+from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import remove_leftovers
+from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
-from otpy.horde._storage.table import LAST_TIME
-from tests.horde.key_tables import Cart, Other, of, only, put, with_task
+from otpy.horde._storage.table import LAST_TIME, Row, Write
 from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
+from tests.horde.key_tables import only
 from tests.horde.query_plans import Recorder, plans
 
 NOW = 2e9
@@ -29,6 +32,28 @@ DIALECTS = {"sqlite": "Sqlite", "postgres": "Postgres", "mariadb": "MySQL"}
 SENDERS = {"ask", "_ask", "_write", "_commit", "execute"}  # the functions that take SQL
 HAVE_TEMPLATES = {"sql.py", "sqlite.py"}  # their strings are not sent as they stand
 KEYWORD = re.compile(r"\b(SELECT|UPDATE|DELETE|FROM|WHERE|AND|OR|IS|ORDER BY|GROUP BY)\b")
+
+
+class Cart(GenServer):
+    pass
+
+
+class Other(GenServer):
+    pass
+
+
+def of(key):
+    return identity((Cart, key))
+
+
+def put(key, expected=None, tag="1", alarm=None, cls=Cart):
+    return Write(identity((cls, key)), (cls, key), expected, tag and Row(b"state", tag, alarm, 0))
+
+
+def with_task(key, at, **fields):
+    task = Task("1", "charge", b"", None, None, at, **fields)
+    row = Row(packed(Body(b"state", None, Books({task.id: task}))), "1", at or LAST_TIME, 0)
+    return Write(of(key), (Cart, key), None, row, task.is_troubled)
 
 
 def fill(table, analyze):
