@@ -133,7 +133,7 @@ def unused_sql(kind, recorder):
             if isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] in SENDERS:
                 is_unused = lines.isdisjoint(range(node.lineno, node.end_lineno + 1))
             elif isinstance(node, ast.Constant) and path.name not in HAVE_TEMPLATES:
-                pieces = re.split(r":\w+", str(node.value))
+                pieces = re.split(r":\w*", str(node.value))
                 is_unused = any(KEYWORD.search(one) and one not in sent for one in pieces)
             else:
                 continue
