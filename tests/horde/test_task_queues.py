@@ -325,6 +325,18 @@ def test_no_query_for_a_report_prevents_the_waking(workshop, monkeypatch):
     assert s.after(8.5) == s.saved("bob") == ["alarm"]
 
 
+def test_a_failing_alarm_stays_reported_however_many_come_before_it(workshop, monkeypatch):
+    monkeypatch.setattr(Table, "failing", lambda *_: None)  # it searches only the earliest ones
+    s = workshop(hosts="a")
+    with monkeypatch.context() as release:
+        release.setattr(Worker, "handle_alarm", lambda *_: 1 / 0)
+        s.do(lambda _: horde.set_alarm(5))
+        s.sim.let_pass(16)
+        for _ in range(10):
+            assert (s.after(1), s.problems()) == ([], ["horde_alarms"])
+    assert (s.after(20), s.problems()) == (["alarm"], [])
+
+
 @pytest.mark.parametrize(
     "options",
     [

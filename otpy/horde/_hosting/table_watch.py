@@ -12,6 +12,7 @@ from otpy.horde._hosting._machines.life import ALARM_PAUSES
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.table import Due
 from otpy.horde._storage.task_rows import first_troubled
 from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tasks.expiry import expire_receipts
@@ -26,12 +27,16 @@ PAUSE_PER_SECOND = 5  # seconds without searches for each one that they have kep
 EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
 
 
-def failing_text(alarm: str) -> str:
+def _failing_text(alarm: str) -> str:
     """Describe an alarm that keeps failing, in a sentence that the horde begins."""
     return (
         f"has an alarm that keeps failing: {alarm}. Its handle_alarm raises, as the log would "
         "show, or ends its node. It is repeated after pauses of up to five minutes"
     )
+
+
+def _described(due: Due) -> str:
+    return f"{due.text}, with {due.failures} attempts"
 
 
 class TableWatch:
@@ -42,6 +47,7 @@ class TableWatch:
         self.node = horde.node
         self.report = report
         self.failing: str | None = None
+        self.suspect: Due | None = None  # the latest failing alarm that the waker has seen
         self.has_backlog = False  # while this is True, the overdue rows are left to the waker
         self.searches_failing_at = 0.0
         self.trouble = Problem(self.node, LOG, "horde_tasks", horde.name, owner=horde.pid)
@@ -54,6 +60,13 @@ class TableWatch:
         """True unless a recent search has found no row with a troubled task."""
         is_late = self.node.clock.now() > self.searches_trouble_at + 2 * CHECK_INTERVAL
         return self.trouble.is_open or is_late
+
+    def note(self, due: Due) -> None:
+        """Report a due alarm if it keeps failing. That cannot wait, since it may end this node."""
+        if due.failures >= FAILING_ATTEMPTS and due.identity:
+            self.suspect = due
+            self.failing = self.failing or _failing_text(_described(due))
+            self.report()
 
     def run(self, queue: TableQueue) -> None:
         """Search until the waker ends. That reports an outage of the database."""
@@ -68,7 +81,7 @@ class TableWatch:
             process.sleep(max(CHECK_INTERVAL, pause))
 
     def _find_failing(self, queue: TableQueue) -> None:
-        """Find an alarm that keeps failing. This may read all alarms of the next minutes."""
+        """Find an alarm that keeps failing, among the next ones or as the waker has seen it."""
         now = self.node.clock.now()
         if now < self.searches_failing_at and self.failing is None:
             return
@@ -77,7 +90,11 @@ class TableWatch:
         since = wall if self.has_backlog else 0.0
         until = wall + ALARM_PAUSES.longest + FAILING_INTERVAL
         found = queue.query(lambda table: table.failing(until, FAILING_ATTEMPTS, since))
-        self.failing = found and failing_text(found)
+        if found is None and (suspect := self.suspect) is not None:
+            rows = queue.query(lambda table: table.due_among(until, [suspect.identity]))
+            found = next((_described(x) for x in rows if x.failures >= FAILING_ATTEMPTS), None)
+            self.suspect = suspect if found else None
+        self.failing = found and _failing_text(found)
         self.report()
 
     def _find_trouble(self, queue: TableQueue) -> None:

@@ -21,7 +21,7 @@ from otpy import process
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
-from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS, TableWatch, failing_text
+from otpy.horde._hosting.table_watch import TableWatch
 from otpy.horde._hosting.waking import Waking, Wakings, plan_of
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
@@ -133,7 +133,12 @@ class Waker:
             self._sweep(queue)
         else:
             self._read_news(queue)
-        self.failure = next(filter(None, map(_failure, self.rows.values())), None)
+        failures = (
+            f"cannot wake {one.due.text} for its alarm: {one.failure}"
+            for one in self.rows.values()
+            if one.failure is not None
+        )
+        self.failure = next(failures, None)
         self._report()
 
     def _servers(self) -> object:
@@ -207,6 +212,7 @@ class Waker:
     def _waking(self, due: Due) -> Waking:
         id_ = due.cursor[1]
         self.unseen.discard(id_)
+        self.watch.note(due)
         waking = self.rows.get(id_)
         if waking is None or not waking.update(due):
             self._forget(id_)
@@ -231,9 +237,6 @@ class Waker:
             for waking, row in zip(part, rows, strict=True):
                 waking.plan = plan(waking.due, row)
         for waking in wanted:
-            if waking.due.failures >= FAILING_ATTEMPTS and not self.problem.is_open:
-                self.failure = _failure(waking)
-                self._report()  # this comes first, because the alarm may end this node
             self.wakings.attend(waking, until)
 
     def _is_wanted(self, waking: Waking) -> bool:
@@ -247,12 +250,3 @@ class Waker:
             self.problem.clear()
         else:
             self.problem.report(f"the horde {self.horde.name} {failure}", logging.ERROR)
-
-
-def _failure(waking: Waking) -> str | None:
-    due = waking.due
-    if waking.failure is not None:
-        return f"cannot wake {due.text} for its alarm: {waking.failure}"
-    if due.failures >= FAILING_ATTEMPTS:
-        return failing_text(f"{due.text}, with {due.failures} attempts")
-    return None

@@ -41,6 +41,7 @@ from otpy.terms.plain import class_name
 MAX_STATE = 4 * 2**20  # bytes
 MAX_BATCH = 6 * 2**20  # bytes of states and keys; in hex they fit MariaDB's packet of 16 MiB
 COMPARE_INTERVAL = 5.0  # seconds between two checks that the table is still the same
+SEARCHED_ALARMS = 1000  # how many of the earliest alarms are searched for a failing one
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LAST_TIME = 253_402_300_799.99997  # the end of 9999
 EXPECTED = "sqlite:///FILE, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
@@ -206,7 +207,7 @@ class Table:
         """Return a page of the alarms up to a time, the earliest first."""
         with self._request() as sql:
             values = {"horde": self.troubled_id if troubled else self._horde_id}
-            where = "horde_id = :horde"
+            where = "horde_id = :horde AND alarm <= :until"
             if after is not None:
                 values["alarm"], values["id"] = after.cursor
                 where += f" AND {sql.after_cursor}"
@@ -220,15 +221,21 @@ class Table:
     def due_among(self, until: float, identities: Sequence[bytes]) -> list[Due]:
         """Return the alarms up to a time that some keys have."""
         with self._request() as sql:
-            return _due(sql, "", until, listed(map(self._id, identities)), {})
+            # With a plain comparison, the planner might walk through the whole index of alarms.
+            where = f"COALESCE(alarm <= :until, FALSE) AND {listed(map(self._id, identities))}"
+            return _due(sql, "", until, where, {})
 
     def failing(self, until: float, attempts: int, since: float = 0.0) -> str | None:
-        """Describe an alarm between two times that has had so many attempts or more, if any has."""
+        """Describe one of the earliest alarms between two times that has had so many attempts."""
         with self._request() as sql:
+            earliest = (
+                f"SELECT * FROM (SELECT class_name, key_text, failures FROM otpy_keys "
+                f"{sql.by_alarm} WHERE horde_id = :{name} AND alarm BETWEEN :since AND :until "
+                f"ORDER BY alarm LIMIT {SEARCHED_ALARMS}) AS {name} WHERE failures >= {attempts:d}"
+                for name in ("horde", "troubled")
+            )
             rows = sql.ask(
-                f"SELECT class_name, key_text, failures FROM otpy_keys {sql.by_alarm} WHERE "
-                "horde_id IN (:horde, :troubled) AND alarm BETWEEN :since AND :until "
-                f"AND failures >= {attempts:d} LIMIT 1",
+                " UNION ALL ".join(earliest) + " LIMIT 1",
                 troubled=self.troubled_id,
                 horde=self._horde_id,
                 since=_timestamp(since, -1) + sql.zone,
@@ -256,7 +263,7 @@ class Table:
 def _due(sql: Dialect, hint: str, until: float, rest: str, values: dict[str, str]) -> list[Due]:
     rows = sql.ask(
         f"SELECT identity, {sql.alarm}, class_name, key_text, id, tag, failures FROM otpy_keys "
-        f"{hint} WHERE alarm <= :until AND {rest}",
+        f"{hint} WHERE {rest}",
         until=_timestamp(until, -1) + sql.zone,
         **values,
     )
