@@ -3,16 +3,18 @@
 import asyncio
 import functools
 import sys
+import threading
 from uuid import UUID
 
 import pytest
 import tenacity.asyncio
-from tenacity import TryAgain, retry_if_exception_type, stop_after_attempt, stop_never
+from tenacity import TryAgain, retry_if_exception_type, stop_after_attempt, stop_never, wait_fixed
 
-from otpy import MaybeHandled, Stop, gen_server, horde, process
+from otpy import MaybeHandled, Stop, gen_server, horde, process, supervisor
 from otpy.behaviours._methods import MethodCall
 from otpy.horde._routing.repeats import FAIL_TASK, OWNER
 from otpy.horde._tasks.ids import DerivedIds
+from otpy.testing import eventually
 from tests.horde.key_shop import A
 from tests.horde.stored_shop import sql
 from tests.horde.workers import Worker, World, every_kind, running, work
@@ -140,6 +142,8 @@ def test_a_request_that_kills_its_node_pauses_and_is_given_up(workshop, hosts):
     s.call(home, "pid", bob)
 
     def send(_):
+        for number in range(3):
+            horde.tell("carts", (Fatal, bob), Fatal.note(number))
         horde.tell("carts", (Fatal, bob), Fatal.exhaust_memory(), **BOTH)
         horde.tell("carts", (Fatal, bob), Fatal.note("next"))
 
@@ -149,7 +153,7 @@ def test_a_request_that_kills_its_node_pauses_and_is_given_up(workshop, hosts):
     for _ in range(11):
         s.sim.jump_clock(400)
         let_nodes_die(s, 8 if hosts == "a" else 3)
-    assert (len(World.attempts), s.saved(bob)) == (10, ["next"])
+    assert (len(World.attempts), s.saved(bob)) == (10, [0, 1, 2, "next"])
     assert s.saved() == ["TaskFailed('10 attempts in a row have ended with a lost node')"]
 
 
@@ -224,8 +228,12 @@ def test_derived_ids_are_the_same_in_every_release():
 # An operator fails a task.
 
 
+def failing(id_):
+    return MethodCall(OWNER, FAIL_TASK, {"id": id_}, [])
+
+
 def fail(s, id_):
-    return s.call(A, MethodCall(OWNER, FAIL_TASK, {"id": id_}, []))
+    return s.call(A, failing(id_))
 
 
 @horde.task_options(retry=lambda state: state.outcome.result().status == 503)
@@ -260,6 +268,38 @@ def test_a_task_that_may_have_done_its_work_is_not_failed(workshop, task, why):
     s.sim.let_pass(0.3)
     assert why in fail(s, id_)
     assert s.after(1) == []
+
+
+def test_a_stuck_task_is_not_failed_while_another_node_runs_it(workshop, monkeypatch):
+    s = workshop(takeover_after=1)
+    home, *others = s.places()
+    id_ = s.start(charge, 5, after=1, **BOTH)
+    release(monkeypatch, lambda: 0)
+    s.sim.let_pass(8)
+    release(monkeypatch, lambda cents: work(cents, 100))
+    s.sim.wait(lambda: World.attempts)
+    s.sim.partition([home], others)
+    s.sim.let_pass(30)
+    assert s.call(others[0], failing(id_)) == "it is running"
+
+
+@horde.task_options(timeout=1, wait=wait_fixed(1000))
+def blocks():
+    World.callbacks[0]()
+
+
+def test_a_task_is_not_failed_while_its_thread_outlives_its_timeout(workshop, node, tmp_path):
+    unblock = threading.Event()
+    World.callbacks.append(unblock.wait)
+    supervisor.start_link([horde.child_spec(name="carts", store=tmp_path / "keys.db")])
+    call = functools.partial(horde.call, "carts", (Worker, "ann"))
+    id_ = call(running(lambda _: horde.start_task(blocks, **BOTH)))
+    try:
+        eventually(lambda: "Timeout" in repr([*horde.stored_states("carts", Worker)]), timeout=30)
+        assert "its thread has not ended" in call(failing(id_))
+    finally:
+        unblock.set()
+    eventually(lambda: call(failing(id_)) is True, timeout=30)
 
 
 class Receiver(Worker):

@@ -120,7 +120,7 @@ def test_a_limit_counts_for_all_hordes_of_a_node(workshop):
     assert begun() == ["carts", "carts", "other", "other"] * 2
 
 
-@horde.task_options(concurrency=1, timeout=0.2, stop=stop_after_attempt(1))
+@horde.task_options(concurrency=1, timeout=1, stop=stop_after_attempt(1))
 def blocks():
     World.callbacks[0]()
 
@@ -155,7 +155,47 @@ def test_a_key_that_hangs_does_not_keep_a_place(workshop):
     assert begun() == [0, 2, 1]
 
 
+def test_a_step_whose_save_is_refused_gives_its_place_back(workshop):
+    s = workshop(hosts="a", max_running_tasks=2)
+    told = running(lambda notes: [horde.start_task(mail, "never"), notes.append(threading.Lock())])
+    s.do(lambda _: horde.tell("carts", (Worker, "bob"), told))
+    s.sim.let_pass(0.5)
+    s.command("discard", s.tasks()[0].id)
+    for_keys(s, range(2), lambda key: horde.start_task(mail, key, 100))
+    s.sim.let_pass(3)
+    assert sorted(begun()) == [0, 1]
+
+
 # Waiting.
+
+
+@pytest.mark.parametrize(("idle_timeout", "jump"), [(1, 0), (None, 1000)])
+def test_a_waiting_key_begins_a_later_task_that_has_room(workshop, idle_timeout, jump):
+    s = workshop(hosts="a", idle_timeout=idle_timeout)
+    for_keys(s, ("bob", "cay", "ann"), lambda key: horde.start_task(limited, key, 200))
+    s.start(work, "payment", after=9 + jump)
+    s.sim.let_pass(8)
+    s.sim.jump_clock(jump)
+    s.sim.let_pass(1.5)
+    assert begun() == ["bob", "cay", "payment"]
+
+
+def test_a_key_that_is_slow_to_start_keeps_its_place(workshop, monkeypatch):
+    s = workshop(Counted, hosts="a", idle_timeout=1, max_running_tasks=1)
+    for_keys(s, range(4), lambda key: horde.start_task(mail, key, after=99))
+    init = Counted.init
+    monkeypatch.setattr(Counted, "init", lambda *x: [init(*x), process.sleep(2.5)][0])
+    after_a_weekend(s)
+    s.sim.let_pass(9)
+    assert (begun(), Counted.starts.total()) == ([0, 1, 2, 3], 4)
+
+
+@pytest.mark.second_tier
+def test_keys_that_wait_on_other_nodes_are_no_problem(workshop, caplog):
+    s = workshop(idle_timeout=1, max_running_tasks=1)
+    for_keys(s, range(10), lambda key: horde.start_task(mail, key, 280))
+    s.sim.let_pass(160)
+    assert errors(caplog) == []
 
 
 @every_kind

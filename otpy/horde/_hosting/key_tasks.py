@@ -38,6 +38,8 @@ class TaskStep(Step):
 class KeyTasks:
     """The tasks of one process, which calls the methods unless they say otherwise."""
 
+    is_starting = False
+
     def __init__(
         self,
         loop: SavedKeyLoop,
@@ -137,6 +139,11 @@ class KeyTasks:
         self.needs = {task.id: self.needs.get(task.id) or need_of(task) for task, _ in due}
         if not due and room.waiter(key) is None:  # this needs no lock
             return self.schedule.begin(wall, self._reserve)
+        for id_ in self.needs:
+            # A step whose save was lost derives the same id again, and has left its run behind.
+            run = self.runner.runs.get(id_)
+            if run is not None and run.owner is not self:
+                self.runner.drop(run)
         with room.turn_of(key):
             deliveries = self.schedule.begin(wall, self._reserve)
             left = self.schedule.lacks_room
@@ -258,6 +265,8 @@ class KeyTasks:
         """Retry, discard or fail a task; return whether the key has it, or why it refuses."""
         if (task := self.life.books.tasks.get(id_)) is None:
             return False
+        if command == "fail" and self.runner.has_orphan(id_):
+            return "it is running: an attempt has timed out, but its thread has not ended"
         if command == "fail":
             return self.schedule.fail(task, self.wall()) or True
         if command == "discard":

@@ -127,7 +127,8 @@ class Waker:
         has_backlog = len(self.rows) > PAGE or any(x.is_waiting for x in self.rows.values())
         self.watch.has_backlog = has_backlog
         pause = max(SWEEP_PAUSE, len(self.rows) * SWEEP_PAUSE_PER_ROW) if has_backlog else 0.0
-        # For a while after a node has come or gone, keys change hands.
+        # After a node has come or gone, keys change hands for a while. So the pause is short at
+        # first, and doubles with each sweep.
         pause = min(pause, self.swept_at - self.servers_since) if self.swept_at > -inf else 0.0
         if now >= self.swept_at + pause and not self._is_meeting():
             self._sweep(queue)

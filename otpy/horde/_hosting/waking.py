@@ -154,15 +154,16 @@ class Wakings:
         return is_known or (entry is not None and entry.state == "running")
 
     def _share(self, waking: Waking) -> Share:
-        return str(waking.due.cursor[1])[:32], self.horde.directory.owner(waking.identity)
+        return waking.due.class_id, self.horde.directory.owner(waking.identity)
 
     def attend(self, waking: Waking, until: float) -> None:
         """Start the key of a due row, or see to it that somebody waits for its room."""
         plan = waking.plan or START
         identity = waking.identity
-        is_queued = self.room.waiter(identity) is not None
+        is_queued = self.room.is_queued(identity, plan.waits)
         is_here = identity in self.horde.keys or identity in self.horde.children.local
         if plan.wakes_at <= until or (is_here and not is_queued):
+            self.room.leave(identity, waking)
             self.start(waking)
             return
         waking.rests_until = plan.wakes_at
@@ -232,7 +233,9 @@ class Wakings:
         except OtpyError as error:
             waking.failure = text_of(error)
         else:
-            waking.starts += pid is None or pid != waking.pid
+            # On another node the process may rightly have stopped, because it only had to wait.
+            may_wait = pid is not None and not self.node.is_here(pid) and waking.plan != START
+            waking.starts += not may_wait and (pid is None or pid != waking.pid)
             waking.pid = pid
             has_failed = waking.starts >= FAILING_ATTEMPTS
             waking.failure = "its process ends before the alarm" if has_failed else None

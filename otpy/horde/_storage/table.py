@@ -72,6 +72,11 @@ class Due(NamedTuple):
     tag: Any
     failures: int
 
+    @property
+    def class_id(self) -> str:
+        """The beginning of the row's id, which all keys of its class share."""
+        return str(self.cursor[1])[:32]
+
 
 class Table:
     """The rows of one horde, for one thread. The methods block, and raise ``StoreError``."""

@@ -45,7 +45,8 @@ class NodeRoom:
         self.lock = threading.RLock()
         self.used = Counter[Name]()
         self.pools: dict[Pool, None] = {}  # those for functions
-        self.orphans: dict[Pid, Name] = {}  # killed attempts whose threads go on
+        # The killed attempts whose threads go on, with their functions and the ids of their tasks.
+        self.orphans: dict[Pid, tuple[Name, str]] = {}
 
 
 class Room:
@@ -110,6 +111,11 @@ class Room:
         """Return who waits for a key, if it is in a queue."""
         tickets = self.functions.tickets.get(key) or self.requests.tickets.get(key)
         return tickets[0].waiter if tickets else None
+
+    def is_queued(self, key: bytes, waits: Iterable[Wait]) -> bool:
+        """Return whether a key is in all of these queues."""
+        names = {one.queue.need.name for pool in self.pools for one in pool.tickets.get(key, ())}
+        return all(wait.need.name in names for wait in waits)
 
     def has_offer(self, key: bytes) -> bool:
         """Return whether a place is held for a key."""

@@ -106,7 +106,7 @@ class Runner:
         try:
             if first.receiver is not None:
                 outcomes.extend(tell(run.tasks, sender, run.began, run.unhandled))
-            elif [*self.orphans.copy().values()].count(run.need.name) >= self.max_functions:
+            elif self._count_orphans(run.need.name) >= self.max_functions:
                 outcomes.append(Blocked(TOO_MANY_ORPHANS))
             else:
                 outcomes.append(self._attempt(run, key))
@@ -114,6 +114,13 @@ class Runner:
             LOG.error("the task %s of %s cannot be attempted", first.name, key, exc_info=error)
             outcomes.append(Blocked(error_text(error)))
         self._ended(run, outcomes)
+
+    def _count_orphans(self, function: Name) -> int:
+        return sum(name == function for name, _ in self.orphans.copy().values())
+
+    def has_orphan(self, task_id: str) -> bool:
+        """Return whether a killed attempt of a task still blocks its thread on this node."""
+        return any(id_ == task_id for _, id_ in self.orphans.copy().values())
 
     def _attempt(self, run: Run, key: str) -> Outcome:
         (task,) = run.tasks
@@ -128,7 +135,9 @@ class Runner:
 
     def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
         """Free the place of a run. A thread that goes on still counts for its own function."""
-        orphans = {pid: run.need.name for pid in run.pids if pid in self.node.orphans}
+        orphans = {
+            pid: (run.need.name, run.tasks[0].id) for pid in run.pids if pid in self.node.orphans
+        }
         with self.lock:
             if run.outcomes is not None:
                 return
@@ -171,7 +180,7 @@ class Runner:
                     self.drop(run)
             elif run.pids and run.pids[0] not in self.node.procs and run.outcomes is None:
                 self._kill(run)
-        for pid, name in self.orphans.copy().items():
+        for pid, (name, _) in self.orphans.copy().items():
             if pid not in self.node.orphans and self.orphans.pop(pid, None) is not None:
                 self.room.free(name, 0, 1)
         self.room.tick()

@@ -12,6 +12,10 @@ NEEDS = Need("mail", inf), Need("query", 2), Need("report", 1)
 SIZE = 4
 
 
+class Key(bytes):
+    is_starting = False
+
+
 class Node:
     """Keys that use a pool as their processes do. Each key is its own waiter."""
 
@@ -49,7 +53,7 @@ def test_the_limits_hold_and_every_task_runs(seed):
     for step in range(3_000):
         match random.choice(["add", "end", "end", "look", "look", "tick"]):
             case "add" if step < 1_000:
-                key = bytes([random.randrange(8)])
+                key = Key([random.randrange(8)])
                 node.tasks.setdefault(key, []).extend((x, step) for x in random.choices(NEEDS, k=2))
                 node.look(key)
             case "end" if node.runs:

@@ -22,6 +22,8 @@ Name = str | bytes  # of a function, or the digest of a receiver
 class Waiter(Protocol):
     """The process of a key, or what starts one."""
 
+    is_starting: bool  # an offer does not age while this is True
+
     def notify(self) -> None: ...
 
 
@@ -163,7 +165,8 @@ class Pool:
     def tick(self) -> None:
         """End old offers, whose keys will queue again, and forget the queues that have room."""
         for key in [*self.offered]:
-            self.offered[key] += 1
+            waiter = self.tickets[key][0].waiter
+            self.offered[key] += not (waiter and waiter.is_starting)
             if self.offered[key] >= OFFER_TICKS:
                 self.leave(key)
         served = {ticket.queue for key in self.offered for ticket in self.tickets[key]}

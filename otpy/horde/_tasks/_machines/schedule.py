@@ -155,7 +155,7 @@ class Schedule:
             return "it has succeeded"
         if (task.error or "").startswith(HAS_RETURNED):
             return "its function has returned, so it may have succeeded"
-        is_leased = task.unfinished and not task.is_troubled and wall < _time(task)
+        is_leased = task.unfinished and wall < _time(task)  # another node may have that attempt
         if task.id in self.running or (is_leased and task.receiver is None):
             return "it is running"
         if task.receiver is not None and not task.is_unhandled:
@@ -244,7 +244,11 @@ class Schedule:
             self.lacks_room.add(first.id)
             return []
         self.running.add(first.id)
-        return [replace(task, is_unhandled=False) for task in tasks]
+        changed = [replace(task, is_unhandled=False) for task in tasks]
+        if count > 1:  # any request of the last attempt may have killed a node, so each goes alone
+            suspects = (x for x in line[1:WINDOW] if not (x.is_unhandled or x.unfinished))
+            changed += (replace(task, unfinished=1) for task in suspects)
+        return changed
 
     def _unfinished_pause(self, count: int) -> float:
         return max(LEASE, PAUSES.pause(count, self.draw()))
