@@ -145,7 +145,8 @@ def task_page(
     """
     alarm, after, limit = cursor or (None, None, FIRST_PAGE_ROWS)
     with table._request() as sql:
-        rest = "alarm IS NOT NULL" if cursor is None else sql.after_cursor
+        # The index is partial, so the database uses it only if the query repeats its condition.
+        rest = "alarm IS NOT NULL" + ("" if cursor is None else f" AND {sql.after_cursor}")
         found = sql.ask(
             f"SELECT id, {_length_if(MAY_HAVE_TASKS)}, {sql.alarm} FROM otpy_keys {sql.by_alarm} "
             f"WHERE horde_id = :horde AND {rest} ORDER BY alarm, id LIMIT {limit:d}",
