@@ -12,11 +12,13 @@ The pages refresh every 2 seconds, and all of them share one poll of the cluster
 background does not poll. The nodes sort and filter, and send at most 100 rows. The figures of a
 node that does not answer are grey, with the time of the last update. The page of a process asks it
 for its state, as ``sys.get_status`` does, and the page of cron reads the ledger through one
-``Cron`` of each crontab. No other page sends a message to a process.
+``Cron`` of each crontab. The page of tasks reads a limited number of rows through one node of each
+horde. No other page sends a message to a process.
 
 The actions are "stop" (stop a process gracefully, or kill it), "trace" (show its messages),
-"log-level" (set a node's log level) and "cron" (run, pause or resume an entry). The page asks for
-confirmation, and the node logs each action as a warning with the visitor's name.
+"log-level" (set a node's log level), "cron" (run, pause or resume an entry) and "tasks" (retry or
+discard saved tasks). The page asks for confirmation, and the node logs each action as a warning
+with the visitor's name.
 """
 
 from otpy.observer.application import Access as Access

@@ -3,6 +3,7 @@
 from typing import Any
 
 from otpy.inspection.actions import LEVELS
+from otpy.observer._tasks_page import change_tasks
 from otpy.observer.poller import ClusterPoller
 from otpy.observer.texts import node_of
 
@@ -27,6 +28,8 @@ def act(poller: ClusterPoller, action: str, order: dict[str, str], who: str) -> 
     if action == "cron":
         which = {key: order.get(key, "") for key in ("cron", "entry", "how")}
         return _ask(poller, order.get("node", ""), "cron_action", who, **which)
+    if action == "tasks":
+        return change_tasks(poller, order, named(who))
     return _failed("there is no such action")
 
 

@@ -41,7 +41,9 @@ TYPES = {
     ".css": "text/css",
     ".svg": "image/svg+xml",
 }
-QUERY = frozenset(("node", "match", "sort", "kind", "event", "of", "open"))
+QUERY = frozenset(
+    ("node", "match", "sort", "kind", "event", "of", "open", "horde", "function", "state")
+)
 MAX_TEXT = 2_000  # characters of one part of a query
 MAX_BODY_BYTES = 10_000  # bytes of a request for an action
 
@@ -63,7 +65,8 @@ def app(
 
     ``access(scope)`` is called for each request, and may be a coroutine function. It returns
     "none", "read", or the actions that the visitor may take besides: some of "stop", "trace",
-    "log-level" and "cron". Each action is logged on its node with the name of ``scope["user"]``.
+    "log-level", "cron" and "tasks". Each action is logged on its node with the name of
+    ``scope["user"]``.
 
     ``node`` is the node of this program, or a function that returns it. Without it the observer
     connects as a hidden node when the first page is opened. The other options are those of

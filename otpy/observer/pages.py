@@ -12,6 +12,7 @@ from typing import Any
 from otpy.inspection._stored import merged_stored
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
+from otpy.observer._tasks_page import tasks
 from otpy.observer.cron_page import cron
 from otpy.observer.event_texts import describe_event, news
 from otpy.observer.poller import ClusterPoller
@@ -239,6 +240,7 @@ PAGES: dict[str, Page] = {
     "process": process,
     "events": events,
     "cron": cron,
+    "tasks": tasks,
 }
 
 

@@ -7,7 +7,7 @@ from typing import Any, Literal
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 
-ACTIONS = ("stop", "trace", "log-level", "cron")
+ACTIONS = ("stop", "trace", "log-level", "cron", "tasks")
 Scope = MutableMapping[str, Any]
 Answer = Literal["none", "read"] | Collection[str]
 Access = Callable[[Scope], Answer | Awaitable[Answer]]

@@ -59,7 +59,7 @@ def add_command(commands: Any) -> None:
         "--allow",
         default="",
         metavar="ACTIONS",
-        help="actions to allow, from stop,trace,log-level,cron (none)",
+        help="actions to allow, from stop,trace,log-level,cron,tasks (none)",
     )
 
 

@@ -78,7 +78,7 @@ def a_held_receipt_expires_only_after_its_release(table):
 
 def a_troubled_row_is_found_and_woken_until_it_recovers(table):
     save(table, None, "1", Books({"1": FAILED}), LAST_TIME)
-    assert task_rows.first_troubled(table) == (f"{__name__}.Account ann", FAILED)
+    assert task_rows.first_troubled(table) == (f"{__name__}.Account ann", FAILED, 1, True)
     assert table.due(NOW, None, 10, troubled=True) == []
     assert table.keys(Account, None, 10) == [ANN]
 

@@ -24,6 +24,8 @@ from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import MySQL, Postgres
 from otpy.horde._storage.sqlite import Sqlite
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
+from otpy.horde._storage.task_rows import COUNTED_BYTES, first_troubled
+from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -117,6 +119,24 @@ def test_the_pages_of_tasks_have_each_key_with_tasks_once(db, table):
     for troubled, keys in ((True, range(30)), (False, range(30, 70))):
         assert sorted(key for page in task_pages(table, troubled) for key in page) == [*keys]
     assert len(browsing.first_rows(table)) == 1
+
+
+def test_the_pages_of_tasks_can_begin_at_a_time(table):
+    table.write([with_task(key, 4e9 + key) for key in range(3)])
+    rows, _ = browsing.task_page(table, False, (4e9 + 0.5, "", 8))
+    assert [browsing.Columns(*row).key_text for row in rows] == ["1", "2"]
+
+
+def test_the_problem_counts_the_tasks_of_a_thousand_keys(table):
+    table.write([with_task(key, None) for key in range(30)] + [with_task(-1, 4e9)])
+    assert "(30 failed or stuck in all)" in trouble_text(*first_troubled(table))
+    table.write([with_task(key, None) for key in range(30, 1010)])
+    assert "(at least 1,000 failed" in trouble_text(*first_troubled(table))
+
+
+def test_the_problem_counts_large_rows_without_reading_them_all(table):
+    table.write([with_task(key, None, state=bytes(COUNTED_BYTES)) for key in range(3)])
+    assert "(at least 3 failed" in trouble_text(*first_troubled(table))
 
 
 def test_a_page_of_tasks_has_only_one_large_state(table):

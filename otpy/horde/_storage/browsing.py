@@ -18,7 +18,7 @@ from otpy.horde._storage.row_body import BEGINNING
 from otpy.horde._storage.row_names import RowNames, is_of_script, name_in
 from otpy.horde._storage.scripts import owner_marks
 from otpy.horde._storage.sql import Dialect, Rows, listed
-from otpy.horde._storage.table import PARTS, Table, _intact
+from otpy.horde._storage.table import PARTS, Table, _intact, _timestamp
 from otpy.horde._storage.task_rows import request_ids
 
 PREFIX_DIGITS = 32
@@ -42,7 +42,7 @@ QUERIES = (
     "request_ids",
 )
 Cursor = tuple[str, int]  # the last id of a page, and the most rows of the next one
-TaskCursor = tuple[str, str, int]  # the same, after the last alarm
+TaskCursor = tuple[str | float, str, int]  # the same, after the last alarm or a time to begin at
 Page = tuple[Rows, Cursor | None]  # the last page has no cursor
 
 
@@ -151,7 +151,7 @@ def task_page(
             f"SELECT id, {_length_if(MAY_HAVE_TASKS)}, {sql.alarm} FROM otpy_keys {sql.by_alarm} "
             f"WHERE horde_id = :horde AND {rest} ORDER BY alarm, id LIMIT {limit:d}",
             horde=table.troubled_id if troubled else table._horde_id,
-            alarm=alarm,
+            alarm=_timestamp(alarm, -1) + sql.zone if isinstance(alarm, float) else alarm,
             id=after,
             beginning=BEGINNING,
         )

@@ -8,7 +8,7 @@ from otpy._system.dates import utc_time
 from otpy.distribution.codec import DecodeError, decode, decode_exact
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.browsing import Columns
-from otpy.horde._storage.row_body import unpacked
+from otpy.horde._storage.row_body import Body, unpacked
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.table import LAST_TIME, PARTS, RowRefused, _intact, _row, _seconds
 from otpy.horde._storage.trouble import last_error
@@ -65,15 +65,8 @@ def stored_key(
 ) -> StoredKey:
     """Decode a row of ``cls``, which is None if it is not loaded. Raises ``RowRefused``."""
     key = key_in(columns)
-    row = _row(columns.format, columns.state, columns.tag, columns.alarm, columns.failures)
-    if isinstance(row, RowRefused):
-        raise row
+    body = body_in(names, columns, cls)
     try:
-        body = (
-            unpacked(row.state, row.alarm)
-            if cls is None
-            else names.body(cls, columns.identity, row)
-        )
         state = decode_exact(body.state) if with_state else None
     except DecodeError as error:
         raise RowRefused(f"the stored state cannot be read: {error}") from None
@@ -81,11 +74,24 @@ def stored_key(
         key=key,
         state=state,
         alarm=_time(body.alarm),
-        failures=row.failures,
+        failures=columns.failures,
         saved_at=_time(_seconds(columns.saved_at)),
         tasks=tuple(map(_stored_task, body.books.tasks.values())),
         is_deleting=body.books.is_deleting,
     )
+
+
+def body_in(names: RowNames, columns: Columns, cls: type | None) -> Body:
+    """Return the body of a row, whose values are still encoded. Raises ``RowRefused``."""
+    row = _row(columns.format, columns.state, columns.tag, columns.alarm, columns.failures)
+    if isinstance(row, RowRefused):
+        raise row
+    try:
+        if cls is None:
+            return unpacked(row.state, row.alarm)
+        return names.body(cls, columns.identity, row)
+    except DecodeError as error:
+        raise RowRefused(f"the stored state cannot be read: {error}") from None
 
 
 def _stored_task(task: Task) -> StoredTask:

@@ -1,15 +1,29 @@
 """The queries that read the saved tasks of keys without their processes."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Task
 from otpy.horde._storage.row_body import unpacked
+from otpy.horde._storage.sql import Dialect, listed
 from otpy.horde._storage.table import PARTS, Row, Table
 from otpy.horde._storage.trouble import log_dropped
 from otpy.terms.errors import StoreError
 from otpy.terms.texts import shown
+
+COUNTED_ROWS = 1_000  # troubled keys that are counted in the index
+COUNTED_BYTES = 2**20  # their rows are read up to the one that reaches this sum
+
+
+class Trouble(NamedTuple):
+    """One of a horde's troubled tasks, and how many there are."""
+
+    key: str | None  # None if no example was found
+    task: Task | None  # None if the row cannot be read
+    total: int
+    is_exact: bool  # False if there may be more
 
 
 def books_in(row: Row | StoreError | None) -> Books | None:
@@ -30,19 +44,50 @@ def request_ids(table: Table, identities: Sequence[bytes]) -> list[list[str] | N
     ]
 
 
-def first_troubled(table: Table) -> tuple[str, Task | None] | None:
-    """Return a key that has a troubled task, as text, with that task. None if there is none."""
+def first_troubled(table: Table) -> Trouble | None:
+    """Return a troubled task with the count of all, from a bounded read. None if there is none."""
     with table._request() as sql:
-        rows = sql.ask(
-            f"SELECT class_name, key_text, state FROM otpy_keys {sql.by_alarm} "
-            "WHERE horde_id = :horde AND alarm IS NOT NULL ORDER BY alarm DESC LIMIT 1",
+        found = sql.ask(
+            f"SELECT id FROM otpy_keys {sql.by_alarm} WHERE horde_id = :horde AND "
+            f"alarm IS NOT NULL ORDER BY alarm DESC, id DESC LIMIT {COUNTED_ROWS + 1}",
             horde=table.troubled_id,
         )
-    for cls, key, state in rows:
-        books = books_in(Row(state, "", None, 0)) if type(state) is bytes else None
-        tasks = (books or NO_BOOKS).tasks.values()
-        return f"{cls} {key}", next((task for task in tasks if task.is_troubled), None)
-    return None
+        if not found:
+            return None
+        ids = [id_ for (id_,) in found[:COUNTED_ROWS]]
+        read = _within_budget(sql, ids)
+        rows = sql.ask(
+            f"SELECT id, class_name, key_text, state FROM otpy_keys WHERE {listed(read)}"
+        )
+    by_id = {id_: (f"{cls} {key}", _troubled_in(state)) for id_, cls, key, state in rows}
+    keys = [by_id[id_] for id_ in read if id_ in by_id]
+    tasks = [(key, task) for key, troubled in keys for task in troubled]
+    unread = len(ids) - len(read)  # each of these keys has at least one troubled task
+    if not tasks:  # the keys that were read have recovered since the first query
+        return Trouble(None, None, unread, is_exact=False) if unread else None
+    is_exact = len(read) == len(found) and all(task for _, task in tasks)
+    return Trouble(*tasks[0], len(tasks) + unread, is_exact)
+
+
+def _within_budget(sql: Dialect, ids: list[str]) -> list[str]:
+    """Return the first ids, up to the one whose state reaches ``COUNTED_BYTES``."""
+    taken = total = 0
+    # MySQL reads a state to tell its length, so the steps begin small.
+    while step := ids[taken : 4 * taken + 4]:
+        query = f"SELECT id, length(state) FROM otpy_keys WHERE {listed(step)}"
+        lengths: dict[str, int] = dict(sql.ask(query))
+        for id_ in step:
+            taken += 1
+            total += lengths.get(id_, 0)
+            if total >= COUNTED_BYTES:
+                return ids[:taken]
+    return ids
+
+
+def _troubled_in(state: object) -> list[Task | None]:
+    """Return the troubled tasks of a row. A single None stands for those of a damaged row."""
+    books = books_in(Row(state, "", None, 0)) if type(state) is bytes else None
+    return [None] if books is None else [x for x in books.tasks.values() if x.is_troubled]
 
 
 def remove_row(table: Table, identity: bytes) -> None:

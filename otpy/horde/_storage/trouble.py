@@ -6,15 +6,19 @@ from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
 
 
-def trouble_text(key: str, task: Task | None) -> str:
-    """Describe a troubled task of a key, in a sentence that the horde begins."""
+def trouble_text(key: str | None, task: Task | None, total: int, is_exact: bool) -> str:
+    """Describe the troubled tasks with an example, in a sentence that the horde begins."""
+    amount = f"{total:,}" if is_exact else f"at least {total:,}"
+    kept = f"keeps {amount} failed or stuck {'task' if total == 1 else 'tasks'}"
+    if key is None:
+        return kept
     if task is None:
-        return f"cannot read the saved tasks of {key}"
+        return f"cannot read the saved tasks of {key}, and {kept}"
     what = "has failed" if task.at is None else "makes no progress"
-    why = last_error(task)
     return (
-        f"keeps a task that {what}: {task.name} of {key}: {why}. 'otpy tasks' lists such tasks, "
-        "and retries them, which may repeat an effect, or discards them, which loses their work"
+        f"keeps a task that {what} ({amount} failed or stuck in all): {task.name} of {key}: "
+        f"{last_error(task)}. 'otpy tasks' lists such tasks, and retries them, which may repeat an "
+        "effect, or discards them, which loses their work"
     )
 
 

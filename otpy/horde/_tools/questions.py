@@ -8,18 +8,18 @@ wanted class, ``only`` is the name of that class.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from otpy.behaviours._methods import MethodCall
 from otpy.horde._hosting.horde import Hordes
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.table_loop import TableKeyLoop
 from otpy.horde._key_values import described
-from otpy.horde._keys import call, delete
-from otpy.horde._routing.repeats import OWNER, TASK_COMMAND
+from otpy.horde._keys import delete
 from otpy.horde._routing.table_questions import ask_table
-from otpy.horde._storage.browsing import Columns, Cursor, TaskCursor
+from otpy.horde._storage.browsing import FIRST_PAGE_ROWS, Columns, Cursor, TaskCursor
 from otpy.horde._storage.row_names import RowNames
-from otpy.horde._storage.stored_key import class_in, key_in
+from otpy.horde._storage.stored_key import body_in, class_in, key_in
 from otpy.horde._tools import views
+from otpy.horde._tools.task_arguments import arguments_of
+from otpy.horde._tools.task_commands import TaskCommand
 from otpy.inspection._key_labels import key_from
 from otpy.inspection.answers import Subjects
 from otpy.runtime._current import current
@@ -42,6 +42,8 @@ def add_questions(node: Node) -> None:
         stored_delete=_delete,
         stored_tasks=_tasks,
         stored_task_command=_task_command,
+        stored_task_batch=_task_batch,
+        stored_task_details=_task_details,
     )
     node.own(Subjects).details["stored"] = _of_process
 
@@ -99,7 +101,8 @@ def _classes(node: Node, horde: str | None, seconds: float) -> Answer:
     def items(name: str) -> list[views.View]:
         return [views.of_class(_names(node, name), row) for row in _rows(name, seconds, "samples")]
 
-    return _answer(_hordes(node, horde), items) | {"hordes": _hordes(node, None)}
+    answer = _answer(_hordes(node, horde), items)
+    return answer | {"hordes": _hordes(node, None), "has_task_batches": True}
 
 
 def _count(node: Node, horde: str, prefix: str, only: str | None, seconds: float) -> Answer:
@@ -173,9 +176,19 @@ def _delete(
 
 
 def _tasks(
-    node: Node, horde: str, troubled: bool, cursor: TaskCursor | None, seconds: float
+    node: Node,
+    horde: str,
+    troubled: bool,
+    cursor: TaskCursor | None,
+    seconds: float,
+    since: float | None = None,
 ) -> Answer:
-    """Return the next keys that may have tasks, and the ``cursor`` for the rest, or None."""
+    """Return the next keys that may have tasks, and the ``cursor`` for the rest, or None.
+
+    ``since`` leaves out the keys that are due before that time.
+    """
+    if cursor is None and since is not None:
+        cursor = since, "", FIRST_PAGE_ROWS
     try:
         rows, cursor = ask_table(current(), horde, seconds, "task_page", troubled, cursor)
     except OtpyError as error:
@@ -184,19 +197,41 @@ def _tasks(
     return {"items": items, "failed": None, "cursor": cursor}
 
 
+def _task_details(node: Node, horde: str, row_id: str, task_id: str, seconds: float) -> Answer:
+    """Return the arguments and the frames of a task, if its row still has it."""
+
+    def items(_: str) -> Iterator[views.View]:
+        names = _names(node, horde)
+        for row in _rows(horde, seconds, "rows_of_id", row_id):
+            cls = row.owner(names)
+            if task := body_in(names, row, cls).books.tasks.get(task_id):
+                yield {"arguments": arguments_of(task, cls), "frames": task.frames}
+
+    return _answer([horde], items)
+
+
+def _task_batch(
+    node: Node, horde: str, command: str, task_ids: dict[str, list[str]], seconds: float, asker: str
+) -> Answer:
+    """Retry, discard or fail tasks, which are given by row. An item is an id with its result."""
+    order = TaskCommand(_names(node, horde), command, seconds, asker)
+    rows = (
+        (row, ids)
+        for row_id, ids in task_ids.items()
+        for row in _rows(horde, seconds, "rows_of_id", row_id)
+    )
+    return _answer([horde], lambda _: order.run(rows).items())
+
+
 def _task_command(
     node: Node, horde: str, row_id: str, command: str, task_id: str, seconds: float, asker: str
 ) -> Answer:
-    """Have the key of a row retry or discard a task. The item says whether it had the task."""
+    """Retry or discard one task, as otpy 0.5 asks. The item says whether the key had the task."""
 
-    def items(_: str) -> Iterator[bool]:
+    def items(_: str) -> Iterator[bool | str]:
+        names = _names(node, horde)
         for row in _rows(horde, seconds, "rows_of_id", row_id):
-            child = class_in(_names(node, horde), row), key_in(row)
-            verb = "discards" if command == "discard" else "retries"
-            text = "%s: %s %s the task %s of %s"
-            LOG.warning(text, node.name, asker, verb, task_id, described(horde, child))
-            arguments = {"command": command, "id": task_id}
-            request: Any = MethodCall(OWNER, TASK_COMMAND, arguments, [])
-            yield call(horde, child, request, seconds)
+            child = class_in(names, row), key_in(row)
+            yield TaskCommand(names, command, seconds, asker).send(child, task_id)
 
     return _answer([horde], items)

@@ -24,6 +24,17 @@ export function cronButtons({ name, node, cron, paused }) {
       : action("Pause", `Pause ${name}?`, "No node plans further runs until it is resumed. A run that has begun continues.", "pause"));
 }
 
+const TASK_ACTIONS = [
+  ["Retry", "retry", "A retried task is due at once, and its attempts are counted from zero. This may repeat an effect."],
+  ["Discard", "discard", "A discarded task is removed for good. Neither its then nor its on_error is called."],
+];
+
+export const taskButtons = (ids, label) => h("p", { class: "acts" }, TASK_ACTIONS.map(([text, how, consequence]) =>
+  button(`${text}…`, () => ask(`${text} ${label}?`, consequence, text, "tasks", { how, ids: ids.join(" ") }), { disabled: ids.length === 0 })));
+
+export const functionButtons = ({ node, horde, function: name }, amount) => h("p", { class: "acts" }, TASK_ACTIONS.map(([text, how, consequence]) =>
+  button(`${text} all…`, () => ask(`${text} all failed tasks of ${name} (${amount})?`, consequence, text, "tasks", { how, node, horde, function: name }), { "aria-label": `${text} all failed tasks of ${name}` })));
+
 export function levels(nodes) {
   const choose = (name, label, options) => h("select", { name, "aria-label": label }, options.map(([value, text]) => h("option", { key: value, value }, text)));
   const sent = (event) => {
@@ -39,13 +50,14 @@ export function levels(nodes) {
 function ask(question, consequence, yes, action, order) {
   const dialog = document.querySelector("dialog");
   const show = (text, ...buttons) => update(dialog, [h("h2", {}, question), h("p", { role: "status" }, text), h("p", { class: "acts" }, buttons)]);
-  const close = button("Cancel", () => dialog.close());
+  const close = (text) => button(text, () => dialog.close());
   const act = async () => {
-    show("…", close);
+    show("Working… This goes on if you close the dialog.", close("Close"));
     const result = await send(action, order);
-    show(result.done ? "Done." : `It was not done: ${result.error}.`, button("Close", () => dialog.close()));
+    if (dialog.asked === order) show(result.text ?? (result.done ? "Done." : `It was not done: ${result.error}.`), close("Close"));
   };
-  show(consequence, button(yes, act, { class: "act sure" }), close);
+  show(consequence, button(yes, act, { class: "act sure" }), close("Cancel"));
+  dialog.asked = order; // the late result of an earlier action must not replace this question
   dialog.showModal();
 }
 

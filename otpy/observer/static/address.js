@@ -7,6 +7,7 @@ export const PAGES = {
   names: "Names",
   events: "Events",
   cron: "Cron",
+  tasks: "Tasks",
 };
 
 export function here() {

@@ -12,9 +12,10 @@ import { events } from "./events.js";
 import { names } from "./names.js";
 import { process } from "./process.js";
 import { processes } from "./processes.js";
+import { tasks } from "./tasks.js";
 import { tree } from "./tree.js";
 
-const SHOWN = { cluster, cron, events, names, process, processes, tree };
+const SHOWN = { cluster, cron, events, names, process, processes, tasks, tree };
 const [header, main] = [document.querySelector("header"), document.querySelector("main")];
 
 let data = null; // the last data of the present page

@@ -1,7 +1,8 @@
 // What the store of a horde has of a key.
 
 import { h } from "./dom.js";
-import { figures, soft, table, text, title } from "./parts.js";
+import { to } from "./address.js";
+import { figures, link, soft, table, text, title } from "./parts.js";
 import { clock, duration, number, plural, shortKey } from "./words.js";
 
 // The keys that a search has found. `now` is in seconds.
@@ -37,7 +38,7 @@ const tasks = (all, now) => [
   title("Tasks", all.length > MAX_TASKS && `${MAX_TASKS} of ${number(all.length)}; otpy tasks lists all`),
   table(TASK_COLUMNS, all.slice(0, MAX_TASKS).map((one) => [
     one.id,
-    h("span", {}, h("b", {}, one.name), h("code", { class: "soft below" }, one.id)),
+    h("span", {}, h("b", {}, link(to("tasks", { of: one.id }), one.name)), h("code", { class: "soft below" }, one.id)),
     h("span", { class: one.is_troubled ? "bad" : "" }, one.status),
     number(one.attempts),
     one.next_attempt == null ? soft("–") : moment(one.next_attempt, now),
@@ -46,4 +47,4 @@ const tasks = (all, now) => [
   all[0].is_troubled && h("p", { class: "soft" }, "Use ", h("code", {}, "otpy tasks --retry ID"), " or ", h("code", {}, "otpy tasks --discard ID"), "."),
 ];
 
-const moment = (at, now) => [clock(at), soft(at > now ? ` in ${duration(at - now)}` : ` ${duration(now - at)} ago`)];
+export const moment = (at, now) => [clock(at), soft(at > now ? ` in ${duration(at - now)}` : ` ${duration(now - at)} ago`)];

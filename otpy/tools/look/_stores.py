@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
+from otpy.inspection._saved_tasks import WORK_TIME
 from otpy.tools.look.errors import CommandError, NoAnswer, unanswered
 from otpy.tools.look.text import clean, joined
 
@@ -11,7 +12,6 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 Item = dict[str, Any]
-WORK_TIME = 30.0  # seconds that a node has beyond its wait for the database
 
 
 def find_classes(cluster: "Cluster", options: argparse.Namespace) -> tuple[list[Item], list[Item]]:

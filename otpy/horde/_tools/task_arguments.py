@@ -1,0 +1,90 @@
+"""The arguments of a saved task as an operator sees them, without their secrets.
+
+Most secrets are recognized by their names, so each positional argument gets the name of its
+parameter. If this release cannot tell that name, the argument is hidden.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from otpy.behaviours._methods import MethodCall
+from otpy.distribution.codec import DecodeError, decode, decoding
+from otpy.distribution.codec.format import read
+from otpy.distribution.codec.salvaging import salvaged
+from otpy.distribution.codec.unpacking import missing_in
+from otpy.gen_server import GenServer
+from otpy.horde._storage._machines.books import Task
+from otpy.runtime.signatures import signature
+from otpy.terms.plain import sendable
+from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, is_secret_name, redacted
+from otpy.terms.texts import shown
+
+MAX_ARGUMENTS = 30  # of one task
+MAX_TEXT = 1_000  # characters of one argument
+
+
+def arguments_of(task: Task, cls: type | None) -> list[str]:
+    """Return a text such as ``to='ann'`` for each argument. ``cls`` is the class of the key."""
+    if _is_private(cls):
+        return [HIDDEN_STATE]
+    try:
+        texts = decoding(_texts, task)
+    except DecodeError as error:
+        texts = [f"<unreadable: {error}>"]
+    if len(texts) > MAX_ARGUMENTS:
+        texts[MAX_ARGUMENTS:] = ["..."]
+    return [sendable(redacted(text)) for text in texts]
+
+
+def _is_private(cls: Any) -> bool:
+    """Return whether a class keeps values out of reports. One that is not loaded might."""
+    if not isinstance(cls, type) or not issubclass(cls, GenServer):
+        return True
+    server: Any = cls
+    return server._otpy_hides_state or server.format_status is not vars(GenServer)["format_status"]
+
+
+def _texts(task: Task) -> list[str]:
+    if task.receiver is not None:
+        _, (receiver, _), request = _parts(task.work)
+        return [HIDDEN_STATE] if _is_private(receiver) else _of_request(request)
+    if not task.work:  # a timer
+        return _of_request(_parts(task.then or b"")[0])
+    function, args, keywords = _parts(task.work)
+    return _positional(function, args) + _named(keywords)
+
+
+def _parts(data: bytes) -> Any:
+    """Decode a tuple, with gaps for the functions and classes that this release lacks."""
+    try:
+        return decode(data)
+    except DecodeError:
+        parts = salvaged(read(data))
+        if type(parts) is not tuple:
+            raise
+        return [*parts]
+
+
+def _of_request(request: Any) -> list[str]:
+    return _named(request.arguments) if type(request) is MethodCall else [_value(request)]
+
+
+def _positional(function: Any, args: Iterable[Any]) -> list[str]:
+    try:
+        return _named(signature(function).bind_partial(*args).arguments)
+    except (TypeError, ValueError):
+        return [HIDDEN_STATE for _ in args]
+
+
+def _named(arguments: dict[str, Any]) -> list[str]:
+    if type(arguments) is not dict:  # a gap
+        return [_value(arguments)]
+    return [
+        f"{name}={HIDDEN if is_secret_name(name) else _value(value)}"
+        for name, value in arguments.items()
+    ]
+
+
+def _value(value: Any) -> str:
+    gap = missing_in([value])
+    return shown(value, MAX_TEXT) if gap is None else f"<unreadable: {gap.why}>"

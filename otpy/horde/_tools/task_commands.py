@@ -1,0 +1,94 @@
+"""Have keys retry, discard or fail their saved tasks for an operator.
+
+The commands of a batch are sent at the same time, so that their saves share transactions.
+"""
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+from otpy import task
+from otpy.behaviours._methods import MethodCall
+from otpy.horde._hosting.saving import LOG
+from otpy.horde._key_values import KeyedChild, described
+from otpy.horde._keys import call
+from otpy.horde._routing.repeats import FAIL_TASK, OWNER, TASK_COMMAND, word_of
+from otpy.horde._storage.browsing import Columns
+from otpy.horde._storage.row_names import RowNames
+from otpy.horde._storage.sql import RowRefused
+from otpy.horde._storage.stored_key import body_in, class_in, key_in
+from otpy.runtime._current import current
+from otpy.terms.errors import NotHandled, OtpyError
+from otpy.terms.reasons import is_word
+from otpy.terms.texts import text_of
+
+VERBS = {"retry": "retries", "discard": "discards", "fail": "asks to fail"}
+OLDER_KEY = "its key runs on a node of otpy 0.5, which cannot fail a task; upgrade that node"
+Result = tuple[str, str]  # "done", "gone", "refused" or "unconfirmed", and the reason if any
+
+
+class TaskCommand(NamedTuple):
+    """One of the ``VERBS``, for tasks of one horde."""
+
+    names: RowNames
+    command: str
+    seconds: float  # for the answer of a key
+    asker: str
+
+    def run(self, rows: Iterable[tuple[Columns, list[str]]]) -> dict[str, Result]:
+        """Apply the command to some tasks of each row, and return the results by id."""
+        results: dict[str, Result] = {}
+        lines: list[tuple[KeyedChild, list[str]]] = []
+        for row, ids in rows:
+            try:
+                child = class_in(self.names, row), key_in(row)
+                lines += [(child, line) for line in self._lines(row, child[0], ids)]
+            except RowRefused as error:
+                results |= dict.fromkeys(ids, ("unconfirmed", str(error)))
+        senders = [task.async_(self._send_in_order, *line, green=True) for line in lines]
+        for sent in task.await_many(senders, None):
+            results |= sent
+        return results
+
+    def _lines(self, row: Columns, cls: Any, ids: list[str]) -> list[list[str]]:
+        """Group the tasks whose commands have to be sent one after the other."""
+        if cls._otpy_limit is not None:  # a batch must not fill a mailbox that has ``max_queue``
+            return [ids]
+        tasks = body_in(self.names, row, None).books.tasks
+        lines: dict[object, list[str]] = {}
+        for id_ in ids:
+            # A receiver gets failed requests in the order in which they are retried.
+            receiver = tasks[id_].receiver if id_ in tasks else None
+            lines.setdefault(receiver or id_, []).append(id_)
+        return [*lines.values()]
+
+    def _send_in_order(self, child: KeyedChild, ids: list[str]) -> dict[str, Result]:
+        results: dict[str, Result] = {}
+        for id_ in ids:
+            try:
+                reply = self.send(child, id_)
+            except OtpyError as error:
+                return dict.fromkeys(ids, ("unconfirmed", text_of(error))) | results
+            if isinstance(reply, str):
+                results[id_] = "refused", reply
+            else:
+                results[id_] = "done" if reply else "gone", ""
+        return results
+
+    def send(self, child: KeyedChild, id_: str) -> bool | str:
+        """Return whether a key had a task, or why it refuses. Raises as ``horde.call`` does."""
+        horde = self.names.horde
+        who = f"{current().node.name}: {self.asker}"
+        LOG.warning(
+            "%s %s the task %s of %s", who, VERBS[self.command], id_, described(horde, child)
+        )
+        if self.command == "fail":
+            request = MethodCall(OWNER, FAIL_TASK, {"id": id_}, [])
+        else:
+            request = MethodCall(OWNER, TASK_COMMAND, {"command": self.command, "id": id_}, [])
+        try:
+            reply: bool | str = call(horde, child, request, self.seconds)
+        except NotHandled as error:
+            if self.command == "fail" and is_word(word_of(error.reason), "unknown_request"):
+                return OLDER_KEY
+            raise
+        return reply

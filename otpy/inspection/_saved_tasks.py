@@ -1,0 +1,245 @@
+"""Read and change the saved tasks of a horde, for ``otpy tasks`` and the observer.
+
+The nodes of the horde answer the questions (``horde/_tools/questions.py``). Keys that have a failed
+or stuck task are called troubled. They have their own part of the index, so reading them costs the
+same however many other keys there are.
+"""
+
+import time
+from collections import Counter, deque
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from otpy.terms.errors import StoreError
+
+if TYPE_CHECKING:
+    from otpy.inspection.cluster import Cluster
+
+Item = dict[str, Any]
+TROUBLED = ("failed", "stuck")
+STATES = (*TROUBLED, "running", "waiting", "retrying", "scheduled")
+WORK_TIME = 30.0  # seconds that a node has beyond its wait for the database
+SAMPLE_TASKS = 1_000  # a part of a sample ends with the key that reaches this number
+SAMPLE_PAGES = 16  # or else after this many pages, each with about 1 MiB or 500 keys at most
+BATCH = 50  # tasks that one question changes
+OLDER_NODE = "its node runs otpy 0.5, which cannot fail a task; upgrade that node"
+
+
+class Result(NamedTuple):
+    """What a command has done to a task."""
+
+    task: Item
+    outcome: str  # "done", "gone", "refused" or "unconfirmed"
+    reason: str = ""
+
+
+@dataclass
+class Sample:
+    """The tasks that a bounded read has found."""
+
+    tasks: dict[str, Item] = field(default_factory=dict[str, Item])  # by id
+    unreadable: dict[str, Item] = field(default_factory=dict[str, Item])  # keys, by row
+    incomplete: tuple[str, ...] = ()  # the states in which there may be more tasks
+
+    def counts(self) -> list[Item]:
+        """Return the number of tasks in each state for each function, troubled functions first."""
+        found: dict[tuple[str, str], Counter[str]] = {}
+        for task in self.tasks.values():
+            found.setdefault((task["horde"], task["function"]), Counter())[task["state"]] += 1
+        rows: list[Item] = [
+            {"horde": horde, "function": function, "at_least": self.incomplete}
+            | {state: counts[state] for state in STATES}
+            for (horde, function), counts in found.items()
+        ]
+        return sorted(rows, key=lambda row: (not (row["failed"] or row["stuck"]), row["function"]))
+
+
+def tasks_of(key: Item) -> Iterator[Item]:
+    """Yield the tasks of a key, each with its key, its ``function`` and its ``state``."""
+    about = {name: key[name] for name in ("horde", "class", "key_label", "is_deleting")}
+    for task in key["tasks"] or ():
+        function = task["name"].partition(" to ")[0]  # the name of a request includes its receiver
+        yield task | about | {"row_id": key["id"], "function": function, "state": _state(task)}
+
+
+def _state(task: Item) -> str:
+    if task["status"] != "pending":
+        return str(task["status"])
+    if task["next_attempt"] <= time.time():
+        return "waiting"
+    return "retrying" if task["last_error"] else "scheduled"
+
+
+class HordeTasks:
+    """The tasks of one horde. A read raises ``StoreError`` if none of its nodes can answer."""
+
+    def __init__(self, cluster: "Cluster", name: str, answers: list[Item]) -> None:
+        self.cluster = cluster
+        self.name = name
+        self.older = {one["node"] for one in answers if not one.get("has_task_batches")}  # otpy 0.5
+        self.prefixes = {  # of the rows whose classes each node has loaded
+            one["node"]: tuple(cls["prefix"] for cls in one["items"] if cls["is_loaded"])
+            for one in answers
+        }
+        self.nodes = [one["node"] for one in sorted(answers, key=lambda one: bool(one["failed"]))]
+        self.failure = ""  # of the last node that was given up
+
+    def _node(self, row_id: str = "") -> str:
+        """Choose a node, if possible one that has the class of a row and is up to date."""
+        if not self.nodes:
+            raise StoreError(self.failure)
+        return min(
+            self.nodes, key=lambda x: (not row_id.startswith(self.prefixes[x]), x in self.older)
+        )
+
+    def _ask(self, node: str, question: str, **options: Any) -> Item:
+        seconds = self.cluster.timeout
+        options |= {"horde": self.name, "seconds": seconds}
+        (answer,) = self.cluster.ask(question, [node], seconds + WORK_TIME, **options)
+        if answer["error"]:
+            answer["failed"] = f"{node} does not answer ({answer['error']})"
+        return answer
+
+    def _give_up(self, node: str, answer: Item) -> None:
+        self.nodes.remove(node)
+        self.failure = answer["failed"]
+
+    # Reading.
+
+    def _pages(self, troubled: bool, since: float | None = None) -> Iterator[Item]:
+        """Yield each page of keys. If a node fails, as in a deploy, the next one goes on."""
+        cursor = None
+        while True:
+            node = self._node()
+            page = self._ask(node, "stored_tasks", troubled=troubled, cursor=cursor, since=since)
+            if page["failed"]:
+                self._give_up(node, page)
+                continue
+            yield page
+            if (cursor := page["cursor"]) is None:
+                return
+
+    def stored(self, troubled: bool) -> Iterator[Item]:
+        """Yield the troubled keys, or the other keys that may have tasks."""
+        for page in self._pages(troubled):
+            yield from page["items"]
+
+    def tasks(self, troubled: bool) -> Iterator[Item]:
+        """Yield all tasks of the troubled keys, or of the others."""
+        for key in self.stored(troubled):
+            yield from tasks_of(key)
+
+    def of_function(self, function: str, state: str) -> list[Item]:
+        """Return all failed tasks of a function, or all that are stuck."""
+        tasks = (task for task in self.tasks(troubled=True) if task["function"] == function)
+        return [*{task["id"]: task for task in tasks if task["state"] == state}.values()]
+
+    def find(self, ids: Collection[str], troubled: bool) -> list[Item]:
+        """Return the tasks with these ids. The search ends as soon as it has found them all."""
+        found: dict[str, Item] = {}
+        for task in self.tasks(troubled) if ids else ():
+            if task["id"] in ids:
+                found[task["id"]] = task
+                if len(found) == len(ids):
+                    break
+        return [*found.values()]
+
+    def sample(self) -> Sample:
+        """Read the first tasks of the troubled keys, and those of the others."""
+        sample = Sample()
+        if not self._fill(sample, troubled=False):
+            sample.incomplete = STATES[len(TROUBLED) :]
+            # In the index, the running and the scheduled tasks come after the whole backlog.
+            self._fill(sample, troubled=False, since=time.time())
+        if not self._fill(sample, troubled=True):
+            sample.incomplete = STATES
+        return sample
+
+    def _fill(self, sample: Sample, troubled: bool, since: float | None = None) -> bool:
+        """Add tasks to a sample, and return whether there are no further ones."""
+        room = SAMPLE_TASKS
+        for page in islice(self._pages(troubled, since), SAMPLE_PAGES):
+            for key in page["items"]:
+                if room <= 0:
+                    return False
+                if key["error"]:
+                    sample.unreadable[key["id"]] = key
+                for task in tasks_of(key):
+                    sample.tasks[task["id"]] = task
+                    room -= task["is_troubled"] == troubled
+            if page["cursor"] is None:
+                return True
+        return False
+
+    def detailed(self, task: Item) -> Item:
+        """Add ``arguments`` and ``frames``. They are None if no node can tell them."""
+        while (node := self._node(task["row_id"])) not in self.older:
+            answer = self._ask(
+                node, "stored_task_details", row_id=task["row_id"], task_id=task["id"]
+            )
+            if answer["failed"]:
+                self._give_up(node, answer)
+            elif answer["items"]:
+                return {**task, **answer["items"][0]}
+            else:
+                break
+        return task | {"arguments": None, "frames": None}
+
+    # Changing.
+
+    def change(self, command: str, tasks: Iterable[Item], asker: str) -> Iterator[Result]:
+        """Retry, discard or fail tasks, and yield the result for each."""
+        left = deque(sorted(tasks, key=lambda task: task["row_id"]))  # and thus by class
+        while left and self.nodes:
+            node = self._node(left[0]["row_id"])
+            if node in self.older:
+                yield self._change_on_older(node, command, left.popleft(), asker)
+                continue
+            batch: list[Item] = []
+            while left and len(batch) < BATCH and self._node(left[0]["row_id"]) == node:
+                batch.append(left.popleft())
+            yield from self._change_batch(node, command, batch, asker)
+        for task in left:
+            yield Result(task, "unconfirmed", self.failure)
+
+    def _change_batch(self, node: str, command: str, batch: list[Item], asker: str) -> list[Result]:
+        ids: dict[str, list[str]] = {}
+        for task in batch:
+            ids.setdefault(task["row_id"], []).append(task["id"])
+        answer = self._ask(node, "stored_task_batch", command=command, task_ids=ids, asker=asker)
+        if answer["failed"]:
+            # No other node gets this batch, because a second retry could repeat an effect.
+            self._give_up(node, answer)
+            return [Result(task, "unconfirmed", self.failure) for task in batch]
+        results = dict(answer["items"])
+        return [Result(task, *results.get(task["id"], ("gone", ""))) for task in batch]
+
+    def _change_on_older(self, node: str, command: str, task: Item, asker: str) -> Result:
+        if command == "fail":  # the node would take it for "retry"
+            return Result(task, "refused", OLDER_NODE)
+        which = {"row_id": task["row_id"], "task_id": task["id"]}
+        answer = self._ask(node, "stored_task_command", command=command, asker=asker, **which)
+        if answer["error"]:
+            self._give_up(node, answer)
+        if answer["failed"]:
+            return Result(task, "unconfirmed", answer["failed"])
+        return Result(task, "done" if any(answer["items"]) else "gone")
+
+
+def hordes_in(cluster: "Cluster", answers: Iterable[Item]) -> list[HordeTasks]:
+    """Return the hordes in the answers to ``stored_classes``, sorted by name.
+
+    Nodes that are not connected may run separate hordes of one name, with different databases.
+    """
+    groups: list[tuple[str, list[Item]]] = []
+    for answer in answers:
+        for name, members in answer.get("hordes", {}).items():
+            for other, group in groups:
+                if other == name and {*members} & {*group[0]["hordes"][name]}:
+                    group.append(answer)
+                    break
+            else:
+                groups.append((name, [answer]))
+    return sorted((HordeTasks(cluster, *group) for group in groups), key=lambda horde: horde.name)

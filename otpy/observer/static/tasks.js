@@ -1,0 +1,107 @@
+// The saved tasks of all hordes: their counts, a list of some of them, and the page of one task.
+
+import { h } from "./dom.js";
+import { here, to } from "./address.js";
+import { functionButtons, taskButtons } from "./actions.js";
+import { breakable, figures, filter, link, soft, table, text, title } from "./parts.js";
+import { moment } from "./stored.js";
+import { number, plural, shortKey } from "./words.js";
+
+// For each state its class and what it means.
+const STATES = {
+  failed: ["bad", "No longer attempted"],
+  stuck: ["bad", "Still attempted, but without progress"],
+  running: ["good", "An attempt is under way"],
+  waiting: ["", "Due, and waiting for its turn"],
+  retrying: ["up", "An attempt has failed, and the next one is planned"],
+  scheduled: ["", "Not due yet"],
+};
+
+const selected = new Set(); // the ids of the tasks whose boxes are ticked
+
+export function tasks({ page, allowed, at }) {
+  const may = allowed.includes("tasks");
+  const notes = page.notes.map((note) => h("p", { class: "note warn" }, note));
+  return h("section", { class: "wide tasks" }, page.of ? [notes, taskPage(page.task, may, at)] : [h("h1", {}, "Tasks"), notes, overview(page, may, at)]);
+}
+
+const capital = (word) => word[0].toUpperCase() + word.slice(1);
+const state = (one) => h("span", { class: STATES[one.state][0], title: STATES[one.state][1] }, one.state);
+const key = (one) => [link(to("process", { of: one.key_label }), shortKey(one.key_label)), h("span", { class: "below soft" }, breakable(one.class))];
+const next = (one, now) => (one.next_attempt == null ? soft("–") : moment(one.next_attempt, now));
+
+function overview(page, may, now) {
+  if (page.hordes.length === 0) return h("p", { class: "soft" }, "No node that answers runs a horde with a store.");
+  const isPartial = page.at_least.length > 0;
+  if (page.counts.length === 0 && !isPartial) return page.notes.length === 0 && h("p", { class: "soft" }, "There are no saved tasks. A task is removed as soon as it has finished.");
+  return [
+    title("By function", isPartial && "Only the first keys were read, so there may be more tasks and functions."),
+    counts(page, may),
+    list(page, may, now),
+  ];
+}
+
+function counts(page, may) {
+  const hasActions = may && page.counts.some((row) => row.failed > 0);
+  const columns = [["Function", { class: "main" }], ...page.states.map((one) => [capital(one), { class: "n", title: STATES[one][1] }]), ...(hasActions ? [["Failed tasks", { class: "whole all" }]] : [])];
+  return table(columns, page.counts.map((row) => [
+    `${row.node} ${row.horde} ${row.function}`,
+    [h("b", {}, breakable(row.function)), soft(` in ${row.horde}`)],
+    ...page.states.map((one) => count(row, one)),
+    ...(hasActions ? [row.failed > 0 && functionButtons(row, amount(row, "failed"))] : []),
+  ]));
+}
+
+const amount = (row, one) => `${row.at_least.includes(one) ? "at least " : ""}${number(row[one])}`;
+
+function count(row, one) {
+  if (row[one] === 0) return row.at_least.includes(one) ? h("span", { class: "soft", title: "None among the keys that were read" }, "–") : soft("0");
+  return link(to("tasks", { horde: row.horde, function: row.function, state: one }), amount(row, one), { class: `count ${STATES[one][0]}` });
+}
+
+function list(page, may, now) {
+  const { query } = here();
+  const ids = page.items.filter((one) => may && one.is_troubled).map((one) => one.id);
+  for (const id of selected) if (!ids.includes(id)) selected.delete(id);
+  const hasNext = page.items.some((one) => one.next_attempt != null);
+  const columns = [["Task", { class: "main" }], ["Key", { class: "wrap half" }], ["State"], ["Attempts", { class: "n" }], ...(hasNext ? [["Next attempt", { class: "wrap whole" }]] : []), ["Last error", { class: "wrap whole" }]];
+  const rows = page.items.map((one) => [
+    one.id,
+    h("div", { class: "ticked" }, ids.includes(one.id) && box([one.id], `Select ${one.name} of ${one.key_label}`),
+      h("span", {}, h("b", {}, link(to("tasks", { of: one.id }), breakable(one.name))), h("code", { class: "below soft" }, one.id))),
+    key(one), state(one), number(one.attempts), ...(hasNext ? [next(one, now)] : []),
+    one.last_error ? h("code", {}, one.last_error) : soft("–"),
+  ]);
+  const heading = `${query.state ? capital(query.state) : "Failed and stuck"} tasks${query.function ? ` of ${query.function}` : ""}`;
+  const total = `${page.at_least.includes(query.state ?? "failed") ? "at least " : ""}${plural(page.total, "task")}`;
+  return [
+    title(heading, rows.length < page.total ? `${rows.length} of ${total}` : total, (query.state || query.function) && link(to("tasks"), "All failed and stuck tasks")),
+    h("div", { class: "tools" }, filter(query.match, "Part of a key, an error or an id"),
+      ids.length > 0 && [h("label", { class: "ticked" }, box(ids), `Select all ${ids.length}`), taskButtons([...selected], plural(selected.size, "task"))]),
+    rows.length ? table(columns, rows) : h("p", { class: "sheet empty" }, "No such task was found."),
+  ];
+}
+
+function box(ids, label) {
+  const onchange = (event) => {
+    for (const id of ids) selected[event.target.checked ? "add" : "delete"](id);
+    dispatchEvent(new Event("changed"));
+  };
+  return h("input", { type: "checkbox", "aria-label": label, checked: ids.every((id) => selected.has(id)), onchange });
+}
+
+function taskPage(one, may, now) {
+  const back = h("p", {}, link(to("tasks"), "All tasks"));
+  if (!one) return [h("h1", {}, "The task was not found"), h("p", { class: "soft" }, "It has ended, or it is not among the tasks that this page reads. ", h("code", {}, "otpy tasks --show ID"), " searches all of them."), back];
+  return [
+    h("h1", {}, one.name, soft(` ${one.id}`)),
+    may && one.is_troubled && taskButtons([one.id], `${one.name} of ${shortKey(one.key_label)}`),
+    figures([["State", state(one)], ["Key", key(one)], ["Horde", one.horde], ["Attempts", number(one.attempts)], ["Next attempt", next(one, now)]]),
+    title("Arguments"),
+    one.arguments?.length ? text(one.arguments.join("\n")) : soft(one.arguments ? "It has none." : "They are unknown, because the task has just ended or its nodes run otpy 0.5."),
+    one.last_error && [title("Last error"), text(one.last_error)],
+    one.frames && [title("Last frames"), text(one.frames)],
+    one.state === "stuck" && h("p", { class: "soft" }, "To end this task through its on_error, run ", h("code", {}, `otpy tasks --fail ${one.id}`), "."),
+    back,
+  ];
+}
