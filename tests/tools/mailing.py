@@ -6,6 +6,15 @@ from ast import literal_eval
 from tests.tools import mail_shop
 from tests.tools.looking import Shop
 
+# Nobody reads the log, so the warnings about many tasks would fill its pipe.
+QUIET = """
+import logging
+from mail_shop import children
+
+for name in ("otpy.horde", "otpy.supervisor"):
+    logging.getLogger(name).setLevel(logging.ERROR)
+"""
+
 
 class Mailing(Shop):
     def __init__(self, folder):
@@ -13,9 +22,7 @@ class Mailing(Shop):
         shutil.copy(mail_shop.__file__, folder)
 
     def start(self, *names, **environment):
-        # Nobody reads the log, so the tracebacks of many attempts would fill its pipe.
-        quiet = "import logging; logging.getLogger('otpy.horde').setLevel('ERROR')"
-        (self.folder / "quiet.py").write_text(f"{quiet}\nfrom mail_shop import children")
+        (self.folder / "quiet.py").write_text(QUIET)
         super().start(*names, target="quiet:children", **environment)
 
     def do(self, expression):

@@ -76,7 +76,7 @@ function list(page, may, now) {
   const total = `${page.at_least.includes(query.state ?? "failed") ? "at least " : ""}${plural(page.total, "task")}`;
   return [
     title(heading, rows.length < page.total ? `${rows.length} of ${total}` : total, (query.state || query.function) && link(to("tasks"), "All failed and stuck tasks")),
-    h("div", { class: "tools" }, filter(query.match, "Part of a key, an error or an id"),
+    h("div", { class: "tools", key: heading }, filter(query.match, "Part of a key, an error or an id"),
       ids.length > 0 && [h("label", { class: "ticked" }, box(ids), `Select all ${ids.length}`), taskButtons([...selected], plural(selected.size, "task"))]),
     rows.length ? table(columns, rows) : h("p", { class: "sheet empty" }, "No such task was found."),
   ];
