@@ -47,10 +47,11 @@ def task_of(*work, **fields):
         (("ann", "hunter2"), {}, ["to='ann'", "password=***"]),
         ((7, 1234), {"api_key": [b"hunter2"]}, ["to=7", "password=***", "api_key=***"]),
         (("smtp://ann:hunter2@mail",), {}, ["to='smtp://ann:***@mail'"]),
-        ((), {"dsn": "ann:hunter2@db"}, ["dsn='ann:***@db'"]),
+        ((7,), {"dsn": "ann:hunter2@db"}, ["to=7", "dsn='ann:***@db'"]),
         ((Login("ann", "hunter2"),), {}, ["to=Login(name='ann', password='***')"]),
         (({"Authorization": "hunter2"},), {}, ["to={'Authorization': '***'}"]),
         (("hunter2", "does not", "fit"), {}, ["<hidden>"] * 3),
+        (("hunter2",), {"to": "ann"}, ["<hidden>", "to='ann'"]),
     ],
 )
 def test_the_arguments_of_a_function(args, keywords, expected):

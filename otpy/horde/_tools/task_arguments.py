@@ -51,7 +51,7 @@ def _texts(task: Task) -> list[str]:
     if not task.work:  # a timer
         return _of_request(_parts(task.then or b"")[0])
     function, args, keywords = _parts(task.work)
-    return _positional(function, args) + _named(keywords)
+    return _positional(function, args, keywords) + _named(keywords)
 
 
 def _parts(data: bytes) -> Any:
@@ -69,9 +69,11 @@ def _of_request(request: Any) -> list[str]:
     return _named(request.arguments) if type(request) is MethodCall else [_value(request)]
 
 
-def _positional(function: Any, args: Iterable[Any]) -> list[str]:
+def _positional(function: Any, args: Iterable[Any], keywords: dict[str, Any]) -> list[str]:
     try:
-        return _named(signature(function).bind_partial(*args).arguments)
+        parameters = signature(function)
+        parameters.bind(*args, **keywords)  # if they do not fit, the names may be the wrong ones
+        return _named(parameters.bind_partial(*args).arguments)
     except (TypeError, ValueError):
         return [HIDDEN_STATE for _ in args]
 

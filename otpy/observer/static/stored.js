@@ -38,7 +38,7 @@ const tasks = (all, now) => [
   title("Tasks", all.length > MAX_TASKS && `${MAX_TASKS} of ${number(all.length)}; otpy tasks lists all`),
   table(TASK_COLUMNS, all.slice(0, MAX_TASKS).map((one) => [
     one.id,
-    h("span", {}, h("b", {}, link(to("tasks", { of: one.id }), one.name)), h("code", { class: "soft below" }, one.id)),
+    h("span", {}, h("b", {}, one.is_troubled ? link(to("tasks", { of: one.id }), one.name) : one.name), h("code", { class: "soft below" }, one.id)),
     h("span", { class: one.is_troubled ? "bad" : "" }, one.status),
     number(one.attempts),
     one.next_attempt == null ? soft("–") : moment(one.next_attempt, now),
