@@ -83,7 +83,9 @@ class HordeTasks:
             one["node"]: tuple(cls["prefix"] for cls in one["items"] if cls["is_loaded"])
             for one in answers
         }
-        self.nodes = [one["node"] for one in sorted(answers, key=lambda one: bool(one["failed"]))]
+        self.nodes: list[str] = [
+            one["node"] for one in sorted(answers, key=lambda one: bool(one["failed"]))
+        ]
         self.failure = ""  # of the last node that was given up
 
     def _node(self, row_id: str = "") -> str:

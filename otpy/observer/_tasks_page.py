@@ -17,7 +17,8 @@ DONE = {"retry": "retried", "discard": "discarded"}
 
 def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
     """Return the counts, the tasks that fit the query, and the details of the task ``of``."""
-    hordes = _hordes(poller)
+    answers = _stores(poller)
+    hordes = hordes_in(poller.cluster, answers)
     reads = [begin(partial(_sample, poller, horde)) for horde in hordes]
     counts: list[Data] = []
     items: list[Data] = []
@@ -50,12 +51,13 @@ def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
         "of": query.get("of"),
         "task": chosen,
         "notes": notes,
+        # A node without a store does not know the question.
+        "failed": [one for one in answers if one["error"] not in (None, "unknown_question")],
     }
 
 
-def _hordes(poller: ClusterPoller) -> list[HordeTasks]:
-    answers = poller.ask("stored_classes", costly=True, horde=None, seconds=0.8 * ANSWER_TIMEOUT)
-    return hordes_in(poller.cluster, answers)
+def _stores(poller: ClusterPoller) -> list[Data]:
+    return poller.ask("stored_classes", costly=True, horde=None, seconds=0.8 * ANSWER_TIMEOUT)
 
 
 def _sample(poller: ClusterPoller, horde: HordeTasks) -> Sample:
@@ -82,7 +84,7 @@ def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) ->
     ids = {*order.get("ids", "").split()}
     results: list[Result] = []
     errors: list[str] = []
-    for horde in _hordes(poller):
+    for horde in hordes_in(poller.cluster, _stores(poller)):
         try:
             found = _ordered(horde, order, ids)
         except StoreError as error:
@@ -97,8 +99,8 @@ def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) ->
         return {"done": True, "error": None, "text": text}
     errors += [f"{task['class']} {task['key_label']}: {why}" for task, _, why in results if why]
     reason = errors[0] if errors else "a task has ended or has been retried meanwhile"
-    text = f"Confirmed for {done:,} of {total:,}. The first error was: {reason}." if total else None
-    return {"done": False, "error": reason, "text": text}
+    text = f"Confirmed for {done:,} of {total:,}. The first error was: {reason}."
+    return {"done": False, "error": reason, "text": text if total else None}
 
 
 def _ordered(horde: HordeTasks, order: Mapping[str, str], ids: set[str]) -> list[Data]:

@@ -12,8 +12,8 @@ from otpy.distribution.codec import DecodeError, decode, decoding
 from otpy.distribution.codec.format import read
 from otpy.distribution.codec.salvaging import salvaged
 from otpy.distribution.codec.unpacking import missing_in
-from otpy.gen_server import GenServer
 from otpy.horde._storage._machines.books import Task
+from otpy.horde._tools.views import formats_status
 from otpy.runtime.signatures import signature
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, is_secret_name, redacted
@@ -38,10 +38,7 @@ def arguments_of(task: Task, cls: type | None) -> list[str]:
 
 def _is_private(cls: Any) -> bool:
     """Return whether a class keeps values out of reports. One that is not loaded might."""
-    if not isinstance(cls, type) or not issubclass(cls, GenServer):
-        return True
-    server: Any = cls
-    return server._otpy_hides_state or server.format_status is not vars(GenServer)["format_status"]
+    return getattr(cls, "_otpy_hides_state", True) or formats_status(cls)
 
 
 def _texts(task: Task) -> list[str]:

@@ -101,7 +101,7 @@ def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
         state = stored_key(names, row, row.owner(names)).state
         if not with_secrets:
             cls = class_in(names, row)
-            form.has_hidden = cls._otpy_hides_state or _formats_status(cls)
+            form.has_hidden = cls._otpy_hides_state or formats_status(cls)
             state = _visible(cls, state)
         line["state"] = form.of(state)
     except RowRefused as error:
@@ -115,7 +115,8 @@ def _iso(seconds: float | None) -> str | None:
     return None if seconds is None else utc_time(seconds).isoformat()
 
 
-def _formats_status(cls: Any) -> bool:
+def formats_status(cls: Any) -> bool:
+    """Return whether a class has its own ``format_status``."""
     return cls.format_status is not vars(GenServer)["format_status"]
 
 
@@ -123,7 +124,7 @@ def _visible(cls: Any, state: Any) -> Any:
     """Return what a class lets tools see of a state. Neither ``__init__`` nor ``init`` runs."""
     if cls._otpy_hides_state:
         return HIDDEN_STATE
-    if not _formats_status(cls):
+    if not formats_status(cls):
         return state
     if hasattr(cls, "hand_off"):  # ``format_status`` may not find the secrets in what that returns
         return HIDDEN_STATE

@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { here, to } from "./address.js";
 import { functionButtons, taskButtons } from "./actions.js";
-import { breakable, figures, filter, link, soft, table, text, title } from "./parts.js";
+import { breakable, failed, figures, filter, link, soft, table, text, title } from "./parts.js";
 import { moment } from "./stored.js";
 import { number, plural, shortKey } from "./words.js";
 
@@ -21,7 +21,7 @@ const selected = new Set(); // the ids of the tasks whose boxes are ticked
 
 export function tasks({ page, allowed, at }) {
   const may = allowed.includes("tasks");
-  const notes = page.notes.map((note) => h("p", { class: "note warn" }, note));
+  const notes = [failed(page.failed), page.notes.map((note) => h("p", { class: "note warn" }, note))];
   return h("section", { class: "wide tasks" }, page.of ? [notes, taskPage(page.task, may, at)] : [h("h1", {}, "Tasks"), notes, overview(page, may, at)]);
 }
 
