@@ -277,8 +277,8 @@ class Schedule:
         losses = 0 if task.receiver is None else max(0, task.unfinished - 1)  # before this attempt
         task = replace(task, at=wall, unfinished=0, began=task.began or wall)
         if isinstance(outcome, Lost):
-            at = wall + self._unfinished_pause(losses + 1)
-            self._change(task, at=at, unfinished=losses + 1, blocks=0, error=outcome.error)
+            later = wall + self._unfinished_pause(losses + 1)
+            self._change(task, at=later, unfinished=losses + 1, blocks=0, error=outcome.error)
         elif isinstance(outcome, Blocked):  # a receiver is often out of reach between two losses
             self._block(replace(task, unfinished=losses), outcome.error, wall)
         elif isinstance(outcome, Failed):
