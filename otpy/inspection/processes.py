@@ -10,9 +10,10 @@ from typing import Any
 
 from otpy import process
 from otpy.behaviours._supervision.children import reports_as
+from otpy.inspection._internal import code_of, is_internal
 from otpy.inspection.finding import is_of_class, number_of
 from otpy.inspection.merging import ASCENDING, busy_rank
-from otpy.inspection.rows import READ_PAUSE, in_parts, is_idle, living, restarts, row
+from otpy.inspection.rows import READ_PAUSE, KindOf, in_parts, is_idle, living, restarts, row
 from otpy.runtime._watch.sampling import IDLE, Interval, Sampling
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
@@ -29,13 +30,13 @@ SORTS = (
 Key = Callable[[Process], Any]
 
 
-def _keys(node: Node, interval: Interval | None) -> dict[str, Key]:
+def _keys(node: Node, interval: Interval | None, kind_of: KindOf) -> dict[str, Key]:
     """Return for each column how to sort by it."""
     active = interval.active if interval is not None else {}
     names: dict[int, str] = {}
 
     def by_class(proc: Process) -> str:
-        kind = class_of(proc)
+        kind = kind_of(proc)
         if id(kind) not in names:  # not the class itself, whose hash may run user code
             names[id(kind)] = "" if kind is None else class_name(kind)
         return names[id(kind)]
@@ -56,7 +57,7 @@ def _keys(node: Node, interval: Interval | None) -> dict[str, Key]:
     }
 
 
-def _filter(node: Node, text: str) -> Callable[[Process], bool]:
+def _filter(node: Node, text: str, kind_of: KindOf) -> Callable[[Process], bool]:
     """Return whether a process has the text in its name or class, or as its pid."""
     text = text.lower()
     number = int(text) if text.isdecimal() else number_of(node, text)
@@ -69,7 +70,11 @@ def _filter(node: Node, text: str) -> Callable[[Process], bool]:
             return True
         return text in (name_text(name_of(proc)) or "").lower()
 
-    return fits
+    def fits_with_code(proc: Process) -> bool:
+        code = kind_of(proc) if proc.server is None else proc.fn
+        return fits(proc) or (code is not proc.fn and text in class_name(code).lower())
+
+    return fits if kind_of is class_of else fits_with_code
 
 
 def _is_idle_runner(proc: Process, interval: Interval | None) -> bool:
@@ -86,6 +91,7 @@ def processes(
     most: int | None = 20,
     match: str = "",
     rates: bool = True,
+    internal: str | None = None,
 ) -> dict[str, Any]:
     """Return the first ``most`` processes (None: all) that fit ``match``.
 
@@ -94,15 +100,20 @@ def processes(
 
     ``sort`` is a column of ``SORTS``; processes that are equal there are sorted by their queues.
     With ``rates`` the node measures what each process does; the first time takes a second.
+
+    The observer passes "hide" or "show" as ``internal``. With "hide", otpy's own processes are left
+    out before the first ``most`` are chosen, and ``hidden`` counts those that would have matched.
+    With either, a process that otpy started to call a user's function has that as its class.
     """
     interval = node.own(Sampling).interval(node) if rates else None
-    keys = _keys(node, interval)
+    kind_of = class_of if internal is None else code_of
+    keys = _keys(node, interval, kind_of)
     key = keys.get(sort, keys["busy_ratio"])
     greatest = sort not in ASCENDING
-    fits = _filter(node, match) if match else None
+    fits = _filter(node, match, kind_of) if match else None
     procs = living(node)
     best: list[Process] = []
-    matching = queued = 0
+    matching = queued = hidden = 0
 
     def rank(proc: Process) -> tuple[Any, int, int]:
         waiting = queue_length(proc)
@@ -114,6 +125,10 @@ def processes(
         queued += sum(queue_length(proc) for proc in part)
         if fits is not None:
             part = [proc for proc in part if fits(proc)]
+        if internal == "hide":
+            visible = [proc for proc in part if not is_internal(proc) and proc.alive]
+            hidden += len(part) - len(visible)
+            part = visible
         matching += len(part)
         if most is None:
             parts.append(sorted(part, key=rank, reverse=greatest))
@@ -125,7 +140,7 @@ def processes(
     items: list[dict[str, Any]] = []
     for number, proc in enumerate(chosen, 1):
         if proc.alive:  # one that has ended meanwhile is a row less
-            items.append(row(node, proc, interval))
+            items.append(row(node, proc, interval, kind_of))
         if not number % SHOWN_AT_ONCE:
             process.sleep(READ_PAUSE)
     handled = None
@@ -137,4 +152,5 @@ def processes(
         "queued": queued,
         "messages_per_second": handled,
         "items": items,
+        **({"hidden": hidden} if internal == "hide" else {}),
     }

@@ -3,7 +3,7 @@
 Other threads change the records meanwhile, so the values of a row may be of different instants.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from types import FrameType
 from typing import Any, TypeVar
 
@@ -17,7 +17,7 @@ from otpy.runtime.mailbox import Sealed, queue_length
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, Call, Cast, Process
-from otpy.runtime.reports import class_of, key_of, name_of, user_function
+from otpy.runtime.reports import class_of, key_of, name_of
 from otpy.runtime.scheduler import GreenProcess
 from otpy.runtime.source_lines import place
 from otpy.runtime.threads import ThreadProcess
@@ -27,6 +27,7 @@ from otpy.terms.plain import class_name, name_text, pid_text, sendable
 from otpy.terms.texts import shown
 
 T = TypeVar("T")
+KindOf = Callable[[Process], Any]  # returns the class or function by which a process is shown
 READ_PAUSE = 0.0005  # seconds for other threads between two parts of what is read
 MAX_TEXT = 60  # characters of a message that is no object of a class
 MAX_STACK_DEPTH = 20  # places of a stack
@@ -51,9 +52,9 @@ def in_parts(items: Sequence[T], size: int) -> Iterator[Sequence[T]]:
         yield items[first : first + size]
 
 
-def process_class_text(proc: Process) -> str | None:
+def process_class_text(proc: Process, kind_of: KindOf = class_of) -> str | None:
     """Return the text for the class of a process, or for the function that it runs."""
-    kind = class_of(proc)
+    kind = kind_of(proc)
     return None if kind is None else class_name(kind)
 
 
@@ -93,7 +94,7 @@ def _in_hand(stack: Iterable[FrameType]) -> Any:
     return None
 
 
-def work(node: Node, proc: Process) -> dict[str, Any]:
+def work(node: Node, proc: Process, kind_of: KindOf = class_of) -> dict[str, Any]:
     """Return what a process does: ``doing`` in words, and ``line``, the place in the user's code.
 
     ``doing_seconds`` is for how long it does that, or None if nothing has measured it. ``stack``
@@ -108,7 +109,7 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
     if is_idle(proc):
         return found
     stack = frames_now(proc)
-    kind = class_of(proc)
+    kind = kind_of(proc)
     own = [frame for frame in stack if not is_frame_of_loop(frame)]
     code = [frame for frame in own if is_own(frame, package_of(kind))] or own
     doing = "running" if not proc.waiting else "waiting"
@@ -126,7 +127,7 @@ def work(node: Node, proc: Process) -> dict[str, Any]:
             if message is not None:
                 doing += f" {message_text(message)}"
     elif server is None and own:
-        name = getattr(user_function(proc.fn), "__name__", None)
+        name = getattr(kind, "__name__", None)
         doing = f"{doing} in {name}" if type(name) is str else doing
     if (callee := proc.callee) is not None:
         doing += f", calls {_dest(node, callee)}"
@@ -171,7 +172,9 @@ def about_key(proc: Process) -> dict[str, Any]:
     return {"key": key, "key_label": label_of_process(proc) or key}
 
 
-def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
+def row(
+    node: Node, proc: Process, interval: Interval | None, kind_of: KindOf = class_of
+) -> dict[str, Any]:
     """Return the row of a process. Without an ``interval`` its rates are None."""
     busy = rate = change = None
     if interval is not None and interval.seconds > 0:
@@ -179,11 +182,11 @@ def row(node: Node, proc: Process, interval: Interval | None) -> dict[str, Any]:
         busy = None if activity.busy is None else min(1.0, activity.busy / interval.seconds)
         rate = activity.handled / interval.seconds
         change = activity.change
-    did = work(node, proc)
+    did = work(node, proc, kind_of)
     return about_key(proc) | {
         "pid": pid_text(proc.pid),
         "name": name_text(name_of(proc)),
-        "class": process_class_text(proc),
+        "class": process_class_text(proc, kind_of),
         "kind": proc.kind,
         "busy_ratio": busy,
         "messages_per_second": rate,

@@ -1,0 +1,50 @@
+"""Tell otpy's internal processes from those that run the user's code.
+
+A process belongs to the user if its class or function does, or if otpy started it in order to call
+a function of the user's, as it does for a saved task or a remote call.
+"""
+
+from functools import partial
+from types import FunctionType, MethodType
+from typing import Any
+
+from otpy.runtime.process_state import Process
+from otpy.runtime.reports import class_of
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.plain import class_name
+from otpy.terms.values import is_exactly, type_of
+
+# These servers are otpy's, but all that they do is to run the user's functions or objects. They are
+# listed by name, because most nodes never import their modules.
+SERVERS_OF_USER_CODE = frozenset(("Agent", "ActorServer", "Applier", "_FromEnumerable"))
+FUNCTIONS = (FunctionType, MethodType, partial)
+
+
+def code_of(proc: Process) -> Any:
+    """Return the class or function of a process, or the user's function that it is to call."""
+    code = _without_arguments(class_of(proc))
+    if proc.server is not None or not _is_part_of_otpy(code):
+        return code
+    given = (_without_arguments(one) for one in proc.args if is_exactly(one, FUNCTIONS))
+    return next((one for one in given if not _is_part_of_otpy(one)), code)
+
+
+def is_internal(proc: Process) -> bool:
+    """Return whether a process only does otpy's own work."""
+    code = code_of(proc)
+    if code is None and isinstance(proc, ThreadProcess):  # a thread that has attached itself
+        code = getattr(proc.thread, "_target", None)
+    return _is_part_of_otpy(code) and class_name(code) not in SERVERS_OF_USER_CODE
+
+
+def _without_arguments(code: Any) -> Any:
+    while type_of(code) is partial:
+        code = code.func
+    return code
+
+
+def _is_part_of_otpy(code: Any) -> bool:
+    try:
+        return str(code.__module__).partition(".")[0] == "otpy"
+    except BaseException:  # noqa: BLE001 - a metaclass may run user code
+        return False
