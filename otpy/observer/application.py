@@ -42,7 +42,19 @@ TYPES = {
     ".svg": "image/svg+xml",
 }
 QUERY = frozenset(
-    ("node", "match", "sort", "kind", "event", "of", "open", "horde", "function", "state")
+    (
+        "node",
+        "match",
+        "sort",
+        "kind",
+        "event",
+        "of",
+        "open",
+        "internal",
+        "horde",
+        "function",
+        "state",
+    )
 )
 MAX_TEXT = 2_000  # characters of one part of a query
 MAX_BODY_BYTES = 10_000  # bytes of a request for an action

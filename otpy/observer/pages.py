@@ -38,7 +38,8 @@ OPEN_BRANCHES = 30  # branches of a tree that are open at the same time
 def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
     """Return the warnings, the nodes with their last hour, who leads, and the last events."""
     rows = poller.nodes()
-    busiest = begin(lambda: _processes(poller, {}, BUSIEST_SHOWN, first))
+    hiding = {key: value for key, value in query.items() if key == "internal"}
+    busiest = begin(lambda: _processes(poller, hiding, BUSIEST_SHOWN, first))
     asked = begin(lambda: poller.ask("names", costly=True, match="", kind=None))
     history, events = begin(poller.history), begin(poller.events)
     branches = tree(poller, query, first)
@@ -101,6 +102,7 @@ def _processes(poller: ClusterPoller, query: Query, most: int, first: bool) -> D
         most=most,
         match=query.get("match", ""),
         rates=not first,
+        internal=query.get("internal"),
     )
     return {
         "sort": sort,
@@ -108,7 +110,14 @@ def _processes(poller: ClusterPoller, query: Query, most: int, first: bool) -> D
         "failed": _failed(answers),
         **{key: _sum(answers, key) for key in ("processes", "matching", "queued")},
         "messages_per_second": None if first else _sum(answers, "messages_per_second"),
+        **(_hidden(answers) if query.get("internal") == "hide" else {}),
     }
+
+
+def _hidden(answers: list[Data]) -> Data:
+    """Return how many of otpy's processes are hidden, and the nodes too old to hide theirs."""
+    older = [one["node"] for one in answers if not one["error"] and "hidden" not in one]
+    return {"hidden": _sum(answers, "hidden"), "cannot_hide": older}
 
 
 def _chosen(poller: ClusterPoller, query: Query) -> list[str]:

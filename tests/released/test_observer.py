@@ -32,3 +32,9 @@ def test_each_page_has_both_nodes(poller: ClusterPoller, name: str) -> None:
         shown = pages.show(poller, name, {"node": OLD, "of": "a.1"}, first)
         assert [one["node"] for one in shown["nodes"]] == [OLD, NEW]
         json.dumps(shown, allow_nan=False)
+
+
+def test_a_node_that_cannot_hide_its_own_processes_is_listed(poller: ClusterPoller) -> None:
+    page = pages.show(poller, "processes", {"internal": "hide"}, True)["page"]
+    assert OLD in {row["node"] for row in page["items"]}
+    assert (page["cannot_hide"], page["failed"]) == ([OLD], [])

@@ -67,7 +67,7 @@ function open() {
   }
   if (name !== "process") endTrace();
   shown = name;
-  listen(`live/${name}?${new URLSearchParams(query)}`, receive, () => { old = true; draw(); });
+  listen(`live/${name}?${new URLSearchParams({ internal: "hide", ...query })}`, receive, () => { old = true; draw(); });
   draw();
 }
 
