@@ -19,6 +19,7 @@ BAD = frozenset(
 
 EVERYDAY = frozenset(("scheduler_released", "queue_short", "renewal_failed"))
 GRACEFUL = frozenset(("normal", "shutdown"))  # exit reasons
+COMPARED_TEXT = 80  # characters by which two events are taken to report the same error
 
 
 def _seconds(data: Data, key: str, words: str) -> str | None:
@@ -146,15 +147,25 @@ def describe_event(item: dict[str, Any]) -> dict[str, Any]:
     }
 
 
+def _error_text(run: Data) -> str | None:
+    """Return the beginning of the error of a cron job, whose reason is "(ValueError) text"."""
+    _, has_raised, text = str(run.get("reason")).partition(") ")
+    return text[:COMPARED_TEXT] if has_raised else None
+
+
 def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
     """Yield the events that belong into a short list.
 
     Everyday ones do not, nor does what follows from a crash: the end and the restart of the child.
+    A cron job that raises is listed with its latest failed run only, and not again as a crash.
     """
     items = list(items)
     reports = [one for one in items if one["event"] == "process_crashed"]
     crashed = {one["data"].get("pid") for one in reports}
     again = {(one["node"], one["data"].get("class"), int(one["at"])) for one in reports}
+    runs = [one for one in items if one["event"] == "cron_ran"]
+    listed_entries: set[Any] = set()
+    failed = {(one["node"], _error_text(one["data"]), int(one["at"])) for one in runs}
     for one in items:
         name, data = one["event"], one["data"]
         if name == "child_started":
@@ -163,8 +174,14 @@ def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
             new = data.get("restart") and not {(*start, at), (*start, at - 1)} & again
         elif name == "child_ended":
             new = data.get("reason") not in GRACEFUL and data.get("pid") not in crashed
+        elif name == "process_crashed":
+            run = (one["node"], str(data.get("text"))[:COMPARED_TEXT])
+            at = int(one["at"])
+            new = not {(*run, at), (*run, at + 1)} & failed
         elif name == "cron_ran":
-            new = data.get("outcome") != "done"
+            new = data.get("outcome") != "done" and data.get("entry") not in listed_entries
+            if new:
+                listed_entries.add(data.get("entry"))
         else:
             new = name not in EVERYDAY and not data.get("hidden")
         if new:

@@ -4,6 +4,7 @@ An item has ``about``, the beginning of the sentence; ``text``, the rest of it; 
 what is no problem but worth knowing; and ``link``: the page, its query and the link's text.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -15,6 +16,8 @@ from otpy.runtime.problems import NUMBER
 Item = dict[str, Any]
 MAX_SHOWN_ITEMS = 20  # items
 MANY_CRASHES = 3  # in an hour; fewer are only worth knowing
+FAILING_JOBS = ("cron_job_failing", "cron_single_runs_failing")
+FAILURES = re.compile(r"(\d+) (?:times in a row|single runs)")  # nodes report it only as text
 
 
 def list_problems(
@@ -109,16 +112,29 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
     for row in rows:
         for one in row["warnings"] if row["silent_since"] is None else ():
             if "subject" in one:
-                key = (one["kind"], one["subject"], NUMBER.sub("", one["text"].rpartition("(")[0]))
+                key = (one["kind"], one["subject"], _cause(one))
                 alike.setdefault(key, []).append((short_node(row["node"]), one))
     for found in sorted(alike.values(), key=lambda found: found[0][1]["level"] != "error"):
-        oldest = max((one for _, one in found), key=lambda one: one["seconds"])
-        link = _link("events", "Events", match=oldest["subject"])
-        if oldest["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
-            link = _link("cron", "Its runs", of=oldest["subject"])
-        elif oldest["kind"] in ("cron_job_missing", "cron_single_runs_failing"):
+        worst = max((one for _, one in found), key=lambda one: (_failures(one), one["seconds"]))
+        link = _link("events", "Events", match=worst["subject"])
+        if worst["kind"] in ("cron_job_failing", "cron_job_hanging", "cron_entry_unreadable"):
+            link = _link("cron", "Its runs", of=worst["subject"])
+        elif worst["kind"] in ("cron_job_missing", "cron_single_runs_failing"):
             link = _link("cron", "Cron")
-        yield _item(listed([node for node, _ in found]), f": {oldest['text']}.", link=link)
+        yield _item(listed([node for node, _ in found]), f": {worst['text']}.", link=link)
+
+
+def _cause(problem: Item) -> str:
+    """Return the text that tells a problem from that of another node with the same subject."""
+    if problem["kind"] in FAILING_JOBS:
+        return ""  # the nodes take turns to run a job, so each has seen a different error last
+    return NUMBER.sub("", problem["text"].rpartition("(")[0])
+
+
+def _failures(problem: Item) -> int:
+    """Return how many failures of a cron job a node knows of, or 0 for any other problem."""
+    found = FAILURES.search(problem["text"]) if problem["kind"] in FAILING_JOBS else None
+    return int(found[1]) if found else 0
 
 
 def _warnings(rows: list[Item]) -> Iterator[Item]:

@@ -112,6 +112,34 @@ def test_obs_05_everyday_events_hide_no_news():
     assert list(news([up, ran("done"), ran("failed")])) == [up, ran("failed")]
 
 
+@pytest.mark.parametrize(
+    ("kind", "text", "counts"),
+    [
+        ("cron_job_failing", "the job sync has failed at least {} times in a row", [12]),
+        ("cron_single_runs_failing", "{} single runs of the job sync have failed in a row", [12]),
+        ("cron_ledger", "the ledger has failed {} times in a row", [3, 12]),
+    ],
+)
+def test_a_failing_job_is_listed_once_with_its_highest_count(kind, text, counts):
+    def row(node, count, error, seconds):
+        problem = {"kind": kind, "subject": "sync", "level": "error", "seconds": seconds}
+        problem["text"] = f"{text.format(count)}: {error} (for {seconds} s)"
+        return {"node": node, "silent_since": None, "state": "ready", "warnings": [problem]}
+
+    rows = [row("a@h", 3, "(OSError) refused", 50), row("b@h", 12, "(OSError) timed out", 40)]
+    items = list_problems(rows, [], [], 0.0)
+    assert [item["text"].split(": ")[1] for item in items] == [text.format(n) for n in counts]
+
+
+def test_a_failing_job_is_in_the_news_once():
+    def event(name, at, **data):
+        return {"event": name, "node": "a@h", "at": at, "data": data}
+
+    ran = event("cron_ran", 2.0, outcome="failed", reason="(OSError) refused")
+    job, other = (event("process_crashed", 1.9, text=text) for text in ("refused", "'sku'"))
+    assert list(news([ran, job, other, ran | {"at": 0.0}])) == [ran, other]
+
+
 def test_a_connection_is_described_from_the_node_that_saw_it():
     for event, text in (("node_up", "b connected to c"), ("node_down", "b disconnected from c")):
         row = describe_event({"event": event, "node": "b@h", "at": 1.0, "data": {"node": "c@h"}})
