@@ -1,24 +1,28 @@
-"""The pages of a cluster whose nodes have the names that ``otpy run`` gives them."""
+"""The pages of a cluster whose nodes have long names, as those in production do."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
+from pprint import pformat
 from types import SimpleNamespace
 
 import pytest
 
 import otpy
-from otpy.observer.pages import PAGES
+from otpy.observer.pages import BUSIEST_SHOWN, PAGES
 from tests.observer.running import Running
+from tests.observer.webshop import ORDER
 
 pytestmark = pytest.mark.second_tier
 
 COOKIE = "a cookie for the tests of the webshop"
-NAMES = [f"webshop-{4194301 + number}" for number in range(3)]  # the longest pids of Linux
+NAMES = [f"webshop-checkout-7d9f8b6c5d-x2k4{end}" for end in "pqr"]  # as Kubernetes names pods
+LAPTOPS = (1440, 1261, 1009)  # pixels: wide, the least for two columns, 1,024 less a scroll bar
 FAILING = "tests.observer.webshop:synchronize_supplier_prices"
 # The elements that are cut off, must be scrolled sideways or reach beyond the screen, the pids that
-# are broken over lines, and the texts of the drawing of the nodes that run into each other.
+# are broken over lines, the cells of a tree that are out of line with the first row, and the texts
+# of the drawing of the nodes that run into each other.
 MISFITS = """(() => {
   const all = (selector) => [...document.querySelectorAll(selector)].filter((one) => one.getClientRects().length);
   const meet = (a, b) => a.left < b.right && b.left < a.right && a.top < b.bottom - 3 && b.top < a.bottom - 3;
@@ -27,6 +31,7 @@ MISFITS = """(() => {
     ...all("header *, main *").filter((one) => one.getBoundingClientRect().right > WIDTH + 1
       || ((getComputedStyle(one).overflowX !== "visible" && !one.matches("input, select, svg") || one.matches("td")) && one.scrollWidth > one.clientWidth + 1)),
     ...all(".pid").filter((one) => one.getClientRects().length > 1 || one.getBoundingClientRect().height > 24),
+    ...[2, 3].flatMap((column) => all(`.row > :nth-child(${column})`).filter((one, _, [first]) => WIDTH > 720 && Math.abs(one.getBoundingClientRect().left - first.getBoundingClientRect().left) > 1)),
     ...texts.filter((one) => texts.some((other) => other !== one && meet(one.getBoundingClientRect(), other.getBoundingClientRect()))),
   ].map((one) => one.outerHTML.slice(0, 120));
 })()"""  # noqa: E501
@@ -105,21 +110,52 @@ def test_an_entry_is_run_paused_and_resumed_in_the_browser(page, webshop):
     assert page.messages == []
 
 
+def test_the_lists_hide_the_processes_of_otpy_until_they_are_asked_for(page, webshop):
+    column = "[...document.querySelectorAll('td[data-label=Class]')].map((one) => one.innerText)"
+
+    def owners():
+        return {name.rpartition(".")[0] for name in page.wait(column)}
+
+    page.look()
+    page.open(webshop.link)
+    assert owners() == {"tests.observer.webshop"}
+    assert len(page.run(column)) == BUSIEST_SHOWN
+    page.click("Processes", "nav")
+    page.wait_text("webshop.charge_credit_card_with_provider")
+    page.wait_text("webshop.SubscriptionRenewalOrder")
+    assert owners() == {"tests.observer.webshop"}
+    page.click("Show otpy's own")
+    page.wait(f"{column}.includes('Cron')")
+    page.click("Hide otpy's own")
+    page.wait(f"!{column}.includes('Cron')")
+
+
+def test_the_route_of_the_processes_hides_nothing_by_itself(webshop):
+    found = next(webshop.stream("processes"))["page"]
+    assert "Cron" in [row["class"] for row in found["items"]]
+    assert "hidden" not in found
+
+
 def test_each_page_fits_the_names_of_the_nodes(page, webshop):
     page.open(webshop.link)
-    page.wait(f"document.querySelector('.mesh')?.textContent.includes('{NAMES[2]}')")
+    page.wait_text(NAMES[2])
     root = webshop.link.partition("?")[0]
     details = [
         f"cron?of={FAILING}",
         "process?of=inventory_reservations",
         "process?of=payment_gateway_relay",
+        f"process?of={ORDER}",
+        "processes?internal=show",
     ]
+    misfits = {}
     for number, path in enumerate([*PAGES, *details]):
         page.run("document.querySelector('main').replaceChildren()")
         page.open(f"{root}{path}")
         page.wait("document.querySelector('h1') !== null")
-        for width in (1440, 390):
+        for width in (*LAPTOPS, 390):
             page.look(width)
             if folder := os.environ.get("OTPY_SCREENSHOTS"):
                 page.picture(f"{folder}/{width}-{number}.png")
-            assert page.run(MISFITS.replace("WIDTH", str(width))) == [], (path, width)
+            if found := page.run(MISFITS.replace("WIDTH", str(width))):
+                misfits[path, width] = found[0]
+    assert not misfits, pformat(misfits)

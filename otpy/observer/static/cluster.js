@@ -1,8 +1,8 @@
 // The first page: the warnings, the nodes, who leads, and what happened last.
 
 import { h } from "./dom.js";
-import { to } from "./address.js";
-import { eventList, holder, icon, link, nodePick, processTable, soft, table, title } from "./parts.js";
+import { here, to } from "./address.js";
+import { cannotHide, eventList, holder, icon, internalSwitch, link, nodePick, processTable, soft, table, title } from "./parts.js";
 import { clock, duration, hostOf, memory, number, percent, plural, shortNode } from "./words.js";
 import { trees } from "./tree.js";
 import { levels } from "./actions.js";
@@ -14,8 +14,8 @@ export function cluster({ page, nodes, allowed }) {
   const { rows, busiest, leaders, events, tree, graph_seconds } = page;
   const left = [
     h("section", {}, title("Nodes", `the last ${plural(graph_seconds / 60, "minute")}`), nodeTable(rows), allowed.includes("log-level") && levels(nodes)),
-    h("section", {}, title("Busiest processes", null, link(to("processes"), `All ${number(busiest.processes)}`)),
-      processTable(busiest.items, "busy_ratio")),
+    h("section", {}, title("Busiest processes", internalSwitch(busiest), link(to("processes", { internal: here().query.internal }), `All ${number(busiest.matching)}`)),
+      processTable(busiest.items, "busy_ratio"), cannotHide(busiest)),
     tree.node && h("section", {}, title("Supervision tree", nodePick(nodes, tree.node, false), link(to("tree", { node: tree.node }), "Open the tree")), trees(tree)),
   ];
   return [

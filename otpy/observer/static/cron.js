@@ -32,7 +32,7 @@ function listPage(page, may) {
   const { match } = here().query;
   const unhealthy = page.items.filter((one) => HEALTH[one.health][1] === "bad").length;
   const count = `${page.items.length} ${page.items.length === 1 ? "entry" : "entries"}${page.has_more ? " are shown; a filter finds the others" : ""}.`;
-  const columns = [["Entry", { class: "main" }], ["Health", { class: "half" }], ["Last runs", { class: "half" }], ["Next run", { class: "half" }], ["Schedule", { class: "half" }], ...(may ? [["Actions", { class: "whole", "data-label": "" }]] : [])];
+  const columns = [["Entry", { class: "main" }], ["Health", { class: "half" }], ["Last runs", { class: "half" }], ["Next run", { class: "wrap half" }], ["Schedule", { class: "half" }], ...(may ? [["Actions", { class: "whole", "data-label": "" }]] : [])];
   const rows = page.items.map((one) => [
     `${one.node} ${one.cron} ${one.name}`,
     [h("b", {}, link(to("cron", { of: one.name }), breakable(one.name))), one.job && h("code", { class: "below soft" }, breakable(one.job)), trouble(one)],
@@ -57,7 +57,7 @@ function entryPage(page, may) {
         ["Health", [health(one), h("span", { class: "below soft" }, HEALTH[one.health][2])]], ["Schedule", schedule(one)], ["Next run", next(one)],
         one.job ? ["Job", h("code", {}, breakable(one.job))] : ["In the crontab of", one.nodes.map(shortNode).join(", ")],
       ];
-      const columns = [["Began", { class: "half" }], ["State"], ["Took", { class: "n" }], ["Attempt", { class: "n" }], ["Node", { class: "half" }], ["Reason", { class: "wrap whole" }]];
+      const columns = [["Began", { class: "half" }], ["State"], ["Took", { class: "n" }], ["Attempt", { class: "n" }], ["Node", { class: "wrap half" }], ["Reason", { class: "wrap whole" }]];
       const rows = one.runs.map((run) => [
         run.slot, run.at ? clock(run.at) : "not yet", h("span", { class: STATES[run.state] ?? "soft" }, stateOf(run)), took(run.seconds), run.attempt || "–",
         run.node ? shortNode(run.node) : "–", run.reason ? h("code", { class: run.attempt ? "bad" : "soft" }, run.reason) : "",

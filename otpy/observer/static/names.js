@@ -10,7 +10,7 @@ const KINDS = ["global", "lease", "pg", "horde", "registry", "raft", "table", "p
 export function names({ page }) {
   const { query } = here();
   const kinds = [...new Set([...KINDS, ...page.items.map((one) => one.kind)])]; // an election has the kind of its store
-  const columns = [["Name", { class: "main" }], ["Kind", { class: "half" }], ["Holder", { class: "half" }], ["Class", { class: "wrap half" }], ["Since", { class: "n" }], ["Token", { class: "n" }], ["Seen by", { class: "wrap whole" }]];
+  const columns = [["Name", { class: "main" }], ["Kind", { class: "half" }], ["Holder", { class: "whole" }], ["Class", { class: "wrap half" }], ["Since", { class: "n" }], ["Token", { class: "n" }], ["Seen by", { class: "wrap whole" }]];
   const rest = page.total > page.items.length ? `${number(page.items.length)} of ${number(page.total)} are shown.` : "";
   return h("section", { class: "wide" }, h("h1", {}, "Names"),
     h("div", { class: "tools" }, filter(query.match, "Name, or a pattern with *"),
@@ -30,5 +30,5 @@ export function names({ page }) {
 
 function has(one) {
   if (one.holder == null) return soft(one.extent ?? "nobody");
-  return holder(one);
+  return h("div", { class: "holder" }, holder(one));
 }

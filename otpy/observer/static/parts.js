@@ -1,11 +1,13 @@
 // Parts that several pages have.
 
 import { h } from "./dom.js";
-import { change, to } from "./address.js";
+import { change, here, to } from "./address.js";
 import { memory, number, percent, rate, shortKey, shortNode, shortPid } from "./words.js";
 
 export const link = (address, text, attributes = {}) => h("a", { href: address, ...attributes }, text);
-export const pid = (text) => (text ? link(to("process", { of: text }), shortPid(text), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
+// A pid is never broken over lines, so a long one loses its middle. It has at most 22 characters.
+const cutPid = (text) => (text.length > 22 ? `${text.slice(0, 7)}…${text.slice(-14)}` : text);
+export const pid = (text) => (text ? link(to("process", { of: text }), cutPid(shortPid(text)), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
 // The holder of a name: a process, or the node that has a member of a Raft cluster.
 export const holder = (one) => (one.holder === one.node ? shortNode(one.holder) : /@.*\.\d+$/.test(one.holder) ? pid(one.holder) : one.holder);
 // A name that may be broken over lines between its words.
@@ -101,6 +103,16 @@ export function processTable(items, sorted, sort) {
     rate(one.messages_per_second), waiting(one.queued, one.queued_change), number(one.restarts), h("span", {}, doing(one), osProcess(one)),
   ]));
 }
+
+// The switch that adds otpy's own processes to a list. `hidden` is their number.
+export function internalSwitch({ hidden }) {
+  const isShown = here().query.internal === "show";
+  const label = isShown ? "Hide otpy's own" : `Show otpy's own${hidden ? ` (${number(hidden)})` : ""}`;
+  return h("button", { type: "button", class: "switch", key: "internal", onclick: () => change({ internal: isShown ? "" : "show" }) }, label);
+}
+
+export const cannotHide = ({ cannot_hide: nodes }) => nodes?.length > 0 &&
+  h("p", { class: "soft" }, `Earlier versions cannot hide otpy's own processes, so the list includes those of ${nodes.map(shortNode).join(", ")}.`);
 
 export const eventList = (items) => h("div", { class: "sheet" }, items.length === 0 ? h("p", { class: "empty" }, "Nothing yet.") :
   h("ul", { class: "events" }, items.map((one) => event(one))));

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { change, here, to } from "./address.js";
-import { doing, failed, link, nodePick, osProcess, pid, soft, title } from "./parts.js";
+import { breakable, doing, failed, link, nodePick, osProcess, pid, soft, title } from "./parts.js";
 import { duration, number, plural, rate } from "./words.js";
 
 export function tree({ page, nodes }) {
@@ -16,8 +16,8 @@ function branch(one, page) {
   const children = page.branches[one.pid] ?? one.children;
   const closed = one.kind === "supervisor" && one.children === null && one.pid;
   const name = one.key != null ? `${one.class} ${one.key_label ?? one.key}` : one.name ?? one.class ?? one.id;
-  const label = one.count > 1 ? link(to("processes", { node: page.node, match: one.class }), `${number(one.count)} × ${one.class}`)
-    : one.kind === "supervisor" ? h("b", {}, name) : h("span", {}, name);
+  const label = one.count > 1 ? link(to("processes", { node: page.node, match: one.class, internal: "show" }), `${number(one.count)} × ${one.class}`)
+    : one.kind === "supervisor" ? h("b", {}, breakable(name)) : h("span", {}, breakable(name));
   return h("li", { key: one.pid ?? one.id ?? one.class },
     h("div", { class: "row" },
       h("span", {}, closed && toggle(one.pid, Boolean(page.branches[one.pid]), name), label),
