@@ -23,7 +23,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import is_word
 from otpy.terms.signals import CallSignal, CancelCallSignal
 from otpy.terms.texts import shown
-from otpy.terms.values import Seconds, in_seconds, is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_tuple, plain_number
 
 # Requests whose answers come as messages, for ``gen_server`` and ``erpc``.
 
@@ -211,7 +211,7 @@ def deadline_of(me: Process, timeout: Within) -> float | None:
             raise BadArgument(
                 f"timeout={shown(timeout)}; expected seconds, None or ('abs', instant)"
             )
-        instant: float = timeout[1]
+        instant: float = plain_number(timeout[1])
         check_instant(instant)
         return instant
     return check_seconds("timeout", timeout) + me.node.clock.now()

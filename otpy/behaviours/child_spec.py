@@ -33,6 +33,7 @@ from otpy.terms.values import (
     is_mapping,
     is_seconds,
     is_tuple,
+    plain_number,
     type_of,
 )
 
@@ -328,7 +329,11 @@ def keywords(what: str, of: str, arg: object, options: type | None) -> dict[str,
         raise BadArgument(f"{what} got {shown(arg)}; expected a dict with the keywords of {of}")
     if options is not None:
         check_keys(what, arg, options)
-    return all_in_seconds(arg)
+        return all_in_seconds(arg)
+    # A subclass gets numbers from numpy as they are, because its own keys need not be times.
+    numbers = {name: one for name, one in arg.items() if plain_number(one) is not one}
+    numbers.pop("max_seconds", None)
+    return all_in_seconds(arg) | numbers
 
 
 @overload

@@ -42,6 +42,7 @@ from otpy.terms.values import (
     is_seconds,
     is_tuple,
     is_whole,
+    plain_number,
 )
 
 LOG = logger("otpy.cron")
@@ -376,6 +377,7 @@ def schedule_text(expression: Any, every: Any = None, at: Any = None) -> str:
         return interval_expression(None, expression)
     if expression is not None:
         raise BadArgument(f"expression={shown(expression)}; expected a str such as '0 9 * * *'")
+    every = plain_number(every)
     if is_seconds(every) and every < timedelta.max.total_seconds():
         every = timedelta(seconds=every)
     if not (every is None or isinstance(every, timedelta)):

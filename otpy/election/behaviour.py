@@ -65,7 +65,7 @@ from otpy.terms.plain import class_name, name_text
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import shown, unredacted
-from otpy.terms.values import Seconds, in_seconds, same, type_of
+from otpy.terms.values import Seconds, in_seconds, plain_number, same, type_of
 
 S = TypeVar("S")
 R = TypeVar("R")
@@ -385,8 +385,8 @@ def _option(cls: type, name: str) -> Any:
     """Return the value of a leader's class option."""
     for base in cls.__mro__:
         own = vars(base)
-        if name in own and isinstance(own[name], OPTION_TYPES[name]):
-            return own[name]
+        if name in own and isinstance(value := plain_number(own[name]), OPTION_TYPES[name]):
+            return value
         if name in own.get("_otpy_chosen", ()):
             return own["_otpy_chosen"][name]
     return None

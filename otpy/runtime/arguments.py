@@ -16,12 +16,14 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown
 from otpy.terms.values import (
+    LARGEST_FLOAT,
     await_hint,
     in_seconds,
     is_hashable,
     is_instant,
     is_iterable,
     is_seconds,
+    plain_number,
 )
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -31,20 +33,23 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 def seconds(n: float) -> float:
     """Return ``n`` seconds as a float."""
+    n = plain_number(n)
     check_number("seconds", n)
     return float(n)
 
 
 def minutes(n: float) -> float:
     """Return ``n`` minutes in seconds."""
+    n = plain_number(n)
     check_number("minutes", n)
-    return 60.0 * n
+    return 60.0 * float(n)
 
 
 def hours(n: float) -> float:
     """Return ``n`` hours in seconds."""
+    n = plain_number(n)
     check_number("hours", n)
-    return 3600.0 * n
+    return 3600.0 * float(n)
 
 
 # Functions that share their options.
@@ -85,7 +90,9 @@ def options_of(main: Callable[..., object]) -> Callable[[F], F]:
 
 def check_seconds(what: str, value: object) -> float:
     """Return the seconds of a number or ``timedelta`` of at least 0; else raise ``BadArgument``."""
-    if is_seconds(value) or is_seconds(value := in_seconds(value)):
+    if (type(value) is float or type(value) is int) and 0 <= value <= LARGEST_FLOAT:
+        return value  # the usual case, without a further call
+    if is_seconds(value := in_seconds(value)):
         return value
     raise BadArgument(f"{what}={shown(value)}; expected seconds, a number of at least 0")
 

@@ -12,7 +12,7 @@ from msgspec.structs import force_setattr
 from otpy.terms.data_class import DataClass
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
-from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds, is_tuple
+from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds, is_tuple, plain_number
 
 FIRST_PAUSE = 0.1  # seconds
 LONGEST_PAUSE = 10.0  # seconds, unless the first pause is longer than a tenth of this
@@ -71,6 +71,8 @@ class Backoff(DataClass, frozen=True):
         force_setattr(self, "longest", _number("longest", longest, first))
         reset_after = in_seconds(self.reset_after) or longest
         force_setattr(self, "reset_after", _number("reset_after", reset_after, 0.0))
+        force_setattr(self, "factor", plain_number(self.factor))
+        force_setattr(self, "jitter", plain_number(self.jitter))
         _number("factor", self.factor, 1.0)
         _number("jitter", self.jitter, 0.0)
         if not isinstance(self.at_start, bool):
@@ -102,7 +104,7 @@ class Backoff(DataClass, frozen=True):
         """Return the pause by ``wait``, or None if that fails."""
         try:
             # tenacity's policies read only this of its ``RetryCallState``.
-            seconds = self.wait(SimpleNamespace(attempt_number=failures))
+            seconds = in_seconds(self.wait(SimpleNamespace(attempt_number=failures)))
         except Exception:  # noqa: BLE001 - user code must not end the supervisor
             return None
         return float(seconds) if is_seconds(seconds) and seconds < INFINITE else None

@@ -104,17 +104,34 @@ Seconds = float | Duration
 
 
 def in_seconds(value: Seconds | T) -> float | T:
-    """Return the seconds of a ``timedelta``, and any other value unchanged."""
+    """Return a ``timedelta`` or a number from numpy as a plain float or int.
+
+    Any other value is returned unchanged, so that the caller can check it with ``is_seconds``.
+    """
     given: Any = value
     kind = type_of(value)
-    if value is not None and kind is not float and hasattr(kind, "total_seconds"):
-        given = given.total_seconds()
+    if value is not None and kind is not float and kind is not int:
+        given = given.total_seconds() if hasattr(kind, "total_seconds") else plain_number(given)
     converted: float | T = given
     return converted
 
 
+def plain_number(value: Any) -> Any:
+    """Return a number from numpy as Python's own, and any other value unchanged.
+
+    Even a ``float64``, which is a float, needs this, because msgspec cannot write it. The kind of
+    the ``dtype`` decides, because ``numbers.Integral`` includes a ``timedelta64`` of any unit.
+    """
+    if not hasattr(type_of(value), "dtype") or getattr(value, "ndim", None) != 0:
+        return value
+    kind = getattr(value.dtype, "kind", None)
+    if kind == "f":
+        return float(value)
+    return int(value) if kind in ("i", "u") else value
+
+
 def all_in_seconds(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a copy of some options in which each ``timedelta`` has become seconds.
+    """Return a copy of some options in which ``in_seconds`` has converted each value.
 
     ``id`` and ``arg`` stay as they are, because they may be any value.
     """

@@ -46,7 +46,7 @@ from otpy.terms.names import is_node_name
 from otpy.terms.pid import Pid
 from otpy.terms.plain import sendable
 from otpy.terms.texts import shown, text_of
-from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple
+from otpy.terms.values import Seconds, in_seconds, is_list, is_tuple, plain_number
 
 S = TypeVar("S")
 
@@ -137,6 +137,7 @@ class Timer(msgspec.Struct, frozen=True):
 
     def __post_init__(self) -> None:
         force_setattr(self, "after", in_seconds(self.after))
+        force_setattr(self, "at", plain_number(self.at))
 
     def due(self, now: float) -> float | None:
         """Return when the timer fires, or None if it is cancelled."""
