@@ -8,6 +8,7 @@ from otpy.behaviours._slow_calls import timeout_hint
 from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
+from otpy.runtime._ending.requests import note_stop_request
 from otpy.runtime._mistakes import name_hint
 from otpy.runtime._watch.debugger import postponed
 from otpy.runtime.arguments import check_timeout
@@ -132,6 +133,8 @@ def _ask_system(
     if me.call_tag or me.reply is not None:
         with Interrupted(me):
             return _ask_system(server, kind, request, timeout, called)
+    if kind == "terminate" and isinstance(pid, Pid):
+        note_stop_request(me.node.procs.get(pid), timeout)
     tag = me.ask(pid, kind, request)
     ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
     if value is TIMED_OUT:

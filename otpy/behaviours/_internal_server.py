@@ -14,6 +14,7 @@ from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours.results import NoReply
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
+from otpy.runtime._ending.requests import NotesStop
 from otpy.runtime.delivery import answer_call
 from otpy.runtime.logger import LOG_THREAD, Logger, logger
 from otpy.runtime.process_state import From, Process, behaviour_of
@@ -24,7 +25,7 @@ S = TypeVar("S")
 V = TypeVar("V")
 
 
-class InternalServer(GenServer[S], kernel=True):
+class InternalServer(GenServer[S], NotesStop, kernel=True):
     """A server on whose state other processes depend."""
 
     log: ClassVar[Logger] = logger("otpy.gen_server")

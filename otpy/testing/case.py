@@ -288,6 +288,7 @@ class Case:
     def close(self) -> Failures:
         """End the test, and return its failures."""
         failures = Failures()
+        self.node.deadline.waits_for_tasks = False
         THREAD.proc = self._runner
         try:
             self._end_test(failures)

@@ -1,4 +1,4 @@
-"""A program ends promptly and with 0, although its saved tasks would run for an hour."""
+"""A program ends in time and with 0, and each host lets its short tasks finish."""
 
 import os
 import subprocess
@@ -57,12 +57,16 @@ if __name__ == "__main__":
 """
 
 
+def environment(folder):
+    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
+    env = {name: value for name, value in os.environ.items() if not name.startswith("OTPY_")}
+    return env | {**own, "PYTHONPATH": str(ROOT)}
+
+
 @contextmanager
 def running(folder, *words):
     """Give a program and the ids of its tasks, once all four have begun."""
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
-    env = {name: value for name, value in os.environ.items() if not name.startswith("OTPY_")}
-    env |= {**own, "PYTHONPATH": str(ROOT)}
+    env = environment(folder)
     for file in folder.glob("*.begun"):
         file.unlink()
     line = [sys.executable, *words]
@@ -79,7 +83,74 @@ def test_a_script_and_then_a_node_end_during_the_same_tasks(tmp_path):
     with running(tmp_path, "slow_shop.py") as (script, first_ids), within(3.0):
         script.stdin.close()
         assert script.wait(PATIENT) == 0
-    with running(tmp_path, "-m", "otpy", "run", "slow_shop:children") as (node, ids), within(3.0):
+    command = "-m", "otpy", "run", "slow_shop:children", "--shutdown", "4"
+    with running(tmp_path, *command) as (node, ids), within(3.0):
         node.terminate()
         assert node.wait(PATIENT) == 0
     assert ids == first_ids
+
+
+SHORT_TASK = """
+import asyncio, os, signal, threading
+
+import otpy
+from otpy import GenServer, Task, aio, asgi, gen_server, horde, supervisor, wsgi
+from otpy.horde._hosting.horde import find
+from otpy.runtime._current import current
+from otpy.testing import eventually
+
+begun = threading.Event()
+
+def mail():
+    runner = find(current().node, "shop").runner
+    begun.set()
+    eventually(lambda: runner.is_stopping, 60)
+    horde.call("shop", (Order, "new"), Order.say("called"), 60)
+    return "sent"
+
+class Order(GenServer):
+    @gen_server.request
+    def place(self, state):
+        horde.start_task(mail, then=Order.say)
+
+    @gen_server.request
+    def say(self, state, word):
+        print(word, flush=True)
+
+def place():
+    horde.call("shop", (Order, 1), Order.place(), 60)
+    begun.wait()
+
+def place_and_stop():
+    place()
+    os.kill(os.getpid(), signal.SIGTERM)
+
+def view(environ, start_response):
+    eventually(lambda: gen_server.whereis("shop"), 60)
+    place()
+    return []
+
+async def serve():
+    async with asgi.lifespan(children, shutdown=60)(None):
+        await aio.blocking(place)
+
+async def script():
+    await aio.supervisor.start_link(children)
+    await aio.blocking(place)
+
+children = [horde.child_spec(name="shop", store="sqlite:///shop.db")]
+"""
+HOSTS = {
+    "run": "otpy.run([*children, (Task, place_and_stop)], shutdown=60)",
+    "asgi": "asyncio.run(serve())",
+    "wsgi": "wsgi.Lifespan(view, children, shutdown=60)({}, None)",
+    "script": "asyncio.run(script())",
+}
+
+
+@pytest.mark.parametrize("host", HOSTS)
+def test_a_host_waits_for_a_short_task_but_a_script_does_not(tmp_path, host):
+    (tmp_path / "quick_shop.py").write_text(SHORT_TASK + HOSTS[host])
+    line = [sys.executable, "quick_shop.py"]
+    said = subprocess.check_output(line, cwd=tmp_path, env=environment(tmp_path), timeout=PATIENT)
+    assert said.split() == ([] if host == "script" else [b"called", b"sent"])

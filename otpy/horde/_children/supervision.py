@@ -658,7 +658,7 @@ class Supervision:
             return
         if not isinstance(message, Call):
             self.handle_info(message)
-        elif message.request[0] in self.answered_in_stop:
+        elif message.request[0] in self.answered_in_stop or not self.member.is_leaving:
             self.handle_call(message.request, message.from_)
         else:
             reply(message.from_, (False, "shutting_down"))

@@ -13,8 +13,10 @@ from otpy.horde._hosting.held_reply import HeldReply, has_waiting_caller
 from otpy.horde._hosting.shared_attributes import SharedAttributes
 from otpy.horde._key_values import HAND_OFF, KeyedChild, described
 from otpy.horde._storage._machines.gate import Snapshot, Waiters
+from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.store import Maybe, Refused, Rejected, Store, Superseded, digest_of
+from otpy.horde._storage.table_store import TableStore
 from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.delivery import answer_later
@@ -182,6 +184,16 @@ class Saving:
             self.store.new_job(None).wait(lambda: None, until)
 
     # Other processes call these.
+
+    def early_write(self) -> EarlyWrite | None:
+        """Prepare the write of the latest snapshot to the table, unless the process is saving."""
+        store = self.store
+        return store.early_write(self._waiting_snapshot) if isinstance(store, TableStore) else None
+
+    def _waiting_snapshot(self) -> Snapshot | None:
+        if self.since is not None or self.life.phase != "running":
+            return None
+        return next(iter(self.life.gate.unsaved[-1:]), None)
 
     def flush_after_kill(self) -> None:
         """Try once to save the latest snapshot of a process that was killed."""

@@ -24,9 +24,12 @@ from otpy.horde._children.reports import LOG
 from otpy.horde._children.shutdown import Shutdown
 from otpy.horde._children.supervision import LARGE_HAND_OFF, RECONCILED_AT_ONCE, Supervision
 from otpy.horde._hosting.answers import Answers
+from otpy.horde._hosting.durable_loop import DurableLoop
+from otpy.horde._hosting.graceful_stop import graceful_stop, is_in_use
 from otpy.horde._hosting.horde import Horde, Hordes, KeyOptions
 from otpy.horde._hosting.host import KeyHost
 from otpy.horde._hosting.key_move import KeyMove
+from otpy.horde._hosting.last_work import LastWork
 from otpy.horde._hosting.listing import list_hordes
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import loop_of
@@ -35,21 +38,20 @@ from otpy.horde._hosting.reports import KeyReports, KeyShutdown
 from otpy.horde._hosting.shards import Shards
 from otpy.horde._hosting.start import completed
 from otpy.horde._hosting.stray_rows import StrayRows
-from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, is_stored_here
+from otpy.horde._hosting.unfinished import (
+    saved_loops,
+)
 from otpy.horde._hosting.waker import Waker
 from otpy.horde._key_values import IGNORED, is_identity
 from otpy.horde._members._machines.admission import Verdict
 from otpy.horde._routing._machines.directory import shard_of
 from otpy.horde._routing._machines.search import NO_ANSWER
-from otpy.horde._routing.router import DRAIN_SHARE
 from otpy.horde._routing.targets import Targets
 from otpy.runtime._current import current
-from otpy.runtime._ending.deadline import WORK
 from otpy.runtime.process_state import From
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
-
-LAST_CASTS_TIME = 1.0  # seconds for which casts delay a stop that is not the end of a script
+from otpy.terms.reasons import is_shutdown
 
 
 class KeySupervision(Supervision):
@@ -187,6 +189,7 @@ class KeySupervision(Supervision):
         self.shards.sweep_timer_rows()
         self.host.tick()
         self.horde.runner.tick()
+        self._remind_keys_in_use()
         self.waker.start()  # again, if it was killed
         super()._tick()
         self.key_reports.check_store(self.node.clock.now())
@@ -295,33 +298,34 @@ class KeySupervision(Supervision):
         super()._redistribute(most)
         self._move(self.shards.misplaced(is_limited=most is not None), "offer")
 
-    def stop(self, shutdown: Shutdown) -> None:
+    # Stopping.
+
+    def _remind_keys_in_use(self) -> None:
+        """Let keys begin the functions that a stop has held back, if they have been used since."""
+        stop = graceful_stop(self.horde)
+        if stop is None or self.horde.runner.is_stopping:
+            return
+        for loop in saved_loops(self.node):
+            tasks = loop.tasks if isinstance(loop, DurableLoop) else None
+            if tasks is not None and loop.horde is self.horde and is_in_use(loop, stop):
+                tasks.notify()
+
+    def finish_work(self, has_crashed: bool) -> None:
+        """Save changes, and wait for short tasks and for casts. This precedes ``stop``."""
+        self.horde.runner.begin_stop()
+        work = LastWork(self.horde, self._serve)
+        work.save_changes()
+        if not has_crashed:
+            work.finish_tasks()
         self.waker.stop()
-        self._finish_casts()
+        work.finish_casts()
+
+    def stop(self, shutdown: Shutdown) -> None:
         super().stop(shutdown)
         self.answers.close()
         self.stray_rows.finish()
         self.keep_apart([], self.horde.replica.admission.present("foreign"))
         self.horde.storage.close()
-
-    def _finish_casts(self) -> None:
-        """Go on until stored keys have handled this node's casts, if no other node could."""
-        node = self.node
-        if self.horde.replica.exchange.peers or node.state != "running":
-            return
-        now = node.clock.now
-        began = now()
-        starter = current().ancestors[-1]  # such as the task of ``asyncio.run``
-        has_ended = isinstance(starter, Pid) and starter not in node.procs
-        longest = EXIT_TIME if has_ended else LAST_CASTS_TIME
-        while UnfinishedCasts(node, partial(is_stored_here, node)):
-            share = DRAIN_SHARE * (node.deadline.end_of(WORK, self.horde.pid) - began)
-            waited = now() - began
-            if waited >= min(longest, share):
-                return
-            next_check = now() + max(POLL_INTERVAL, waited / 10)  # a check visits all keys
-            while (left := next_check - now()) > 0:
-                self._serve(left)
 
 
 class HordeServer(InternalServer[KeySupervision]):
@@ -367,4 +371,5 @@ class HordeServer(InternalServer[KeySupervision]):
         return None if state.handle_info(message) else super().handle_info(message, state)
 
     def terminate(self, reason: Any, state: KeySupervision) -> None:
+        state.finish_work(has_crashed=not is_shutdown(reason))
         state.stop(KeyShutdown(state.horde))

@@ -82,6 +82,12 @@ class TableQueue:
                 self.waiting[kind].pop(job, None)
             raise
 
+    def submit(self, kind: Kind, jobs: list[Job]) -> None:
+        """Queue jobs together, without waiting for them."""
+        with self.lock:
+            self.waiting[kind].update(dict.fromkeys(jobs))
+        self._employ()
+
     def close(self) -> None:
         """End the workers, and wait until they have closed their connections."""
         node = self.node

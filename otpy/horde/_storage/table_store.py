@@ -4,7 +4,8 @@ A version is the tag of a write, or None while the key has no row. So after a fa
 says whether that write has arrived.
 """
 
-from collections.abc import Iterable, Mapping
+import threading
+from collections.abc import Callable, Iterable, Mapping
 from operator import methodcaller
 from typing import Any, NamedTuple
 
@@ -13,6 +14,7 @@ from otpy.horde._key_values import KeyedChild
 from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Receipt
 from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
+from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.queue import Kind
 from otpy.horde._storage.row_body import Body, packed, unpacked
 from otpy.horde._storage.row_checks import RowChecks
@@ -48,6 +50,8 @@ class TableStore(Store):
         self.unused: tuple[bytes, ...] = ()  # further rows of the key, under yet other names
         self.vacant: tuple[bytes, ...] = ()  # further identities that its first row may get
         self.tag = ""  # the tag of this process's attempts on the known version
+        self.early: EarlyWrite | None = None  # until this process has taken its outcome
+        self.early_lock = threading.RLock()
 
     def load(self) -> Loaded | None:
         row = self._find()
@@ -71,6 +75,13 @@ class TableStore(Store):
         return data
 
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
+        if self._settle_early_write() is not snapshot:
+            data, alarm, is_troubled = self._columns(snapshot)
+            self._write(data, alarm, is_troubled)
+            self.queue.has_saved_trouble |= is_troubled
+
+    def _columns(self, snapshot: Snapshot) -> tuple[bytes, Alarm, bool]:
+        """Return the body of a snapshot's row, when to wake it, and whether a task is troubled."""
         books = snapshot.books
         at, failures = snapshot.alarm
         data = packed(Body(snapshot.data or b"", at, books))
@@ -79,8 +90,35 @@ class TableStore(Store):
             is_troubled = any(task.is_troubled for task in books.tasks.values())
             times = at, books.wakes_at, LAST_TIME if is_troubled else None
             at = min((time for time in times if time is not None), default=None)
-        self._write(data, Alarm(at, failures), is_troubled)
-        self.queue.has_saved_trouble |= is_troubled
+        return data, Alarm(at, failures), is_troubled
+
+    def early_write(self, waiting: Callable[[], Snapshot | None]) -> EarlyWrite | None:
+        """Prepare a write, which the caller must queue; for the horde's server.
+
+        ``waiting`` returns the snapshot, or None if the process may be writing. The lock holds back
+        a write that begins later.
+        """
+        with self.early_lock:
+            snapshot = waiting()
+            if snapshot is None or self.known.attempts:
+                return None
+            self.early = EarlyWrite(snapshot, self._attempt(*self._columns(snapshot)))
+            return self.early
+
+    def _settle_early_write(self) -> Snapshot | None:
+        """Wait for the early write, if there is one; return the snapshot that it has saved."""
+        with self.early_lock:
+            early = self.early
+        if early is None:
+            return None
+        if not early.is_over:
+            early.wait(self.new_job(None))
+        self.early = None
+        if early.job.result is not True:
+            return None  # the next write finds out why, and whether only the answer was lost
+        self.known = Known(self.tag)
+        self.vacant = ()
+        return early.snapshot
 
     def archive(self, receipts: Mapping[str, Receipt]) -> None:
         """Copy saved receipts to the archive. Raises ``StoreError``."""
@@ -92,6 +130,7 @@ class TableStore(Store):
         return found
 
     def delete(self, books: Books) -> None:
+        self._settle_early_write()
         if books.receipts:
             self.archive(books.receipts)
         for identity in self.unused:  # or the key would go on with one of those
@@ -143,17 +182,23 @@ class TableStore(Store):
             case _:
                 return None
 
-    def _write(self, data: bytes | None, alarm: Alarm, is_troubled: bool = False) -> None:
+    def _attempt(self, data: bytes | None, alarm: Alarm, is_troubled: bool) -> Write:
+        """Return the next write, and note its tag among the attempts."""
         marks = self.names.suffix(self.child[0], self.own_identity, self.identity, data or b"")
+        version, attempts = self.known
+        number = self.tag[:32]
+        if self.tag not in attempts or self.tag != number + marks:
+            last = int(number, 16) if number else self.queue.node.entropy.getrandbits(127)
+            self.tag = f"{last + 1:032x}{marks}"
+            self.known = Known(version, (*attempts, self.tag))
+        row = None if data is None else Row(data, self.tag, *alarm)
+        return Write(self.identity, self.child, version, row, is_troubled)
+
+    def _write(self, data: bytes | None, alarm: Alarm, is_troubled: bool = False) -> None:
         while True:
-            version, attempts = self.known
-            number = self.tag[:32]
-            if self.tag not in attempts or self.tag != number + marks:
-                last = int(number, 16) if number else self.queue.node.entropy.getrandbits(127)
-                self.tag = f"{last + 1:032x}{marks}"
-                self.known = Known(version, (*attempts, self.tag))
-            row = None if data is None else Row(data, self.tag, *alarm)
-            if self._ask("write", Write(self.identity, self.child, version, row, is_troubled)):
+            write = self._attempt(data, alarm, is_troubled)
+            row = write.row
+            if self._ask("write", write):
                 break
             found = self._read()
             if found is None and row is None:

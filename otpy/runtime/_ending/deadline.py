@@ -9,9 +9,11 @@ A process with an earlier limit of its own has that as its deadline, and so have
 """
 
 import logging
+from collections.abc import Iterable
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from otpy.runtime._ending.requests import StopTime, note_stop_request
 from otpy.runtime.logger import Logger
 from otpy.runtime.process_state import Process, behaviour_of
 from otpy.terms.pid import Pid
@@ -30,13 +32,14 @@ KEPT_LOSSES = 10  # texts that the host gets; the log has all
 
 
 class Limit(NamedTuple):
-    """An instant on the node's clock, and the seconds of reserve before it."""
+    """An instant on the node's clock, the seconds of reserve before it, and when it was set."""
 
     until: float
     reserve: float
+    began: float
 
 
-NO_LIMIT = Limit(inf, 0.0)
+NO_LIMIT = Limit(inf, 0.0, inf)
 
 
 class Deadline:
@@ -48,6 +51,7 @@ class Deadline:
         self._earlier: dict[Pid, Limit] = {}
         self._needing_reserve: list[Process] = []
         self.kept_by: set[Pid] = set()  # processes that are stopping, and limit all their waits
+        self.waits_for_tasks = True  # False in the cleanup after a test
         self.losses: list[str] = []
         self.killed: set[Pid] = set()  # processes that a loss has named
         self.killed_with_tree: set[Pid] = set()  # one loss stands for all processes of a tree
@@ -76,7 +80,8 @@ class Deadline:
 
     def _after(self, seconds: float) -> Limit:
         reserve = min(LONGEST_RESERVE, RESERVE_SHARE * seconds)
-        return Limit(self._node.clock.now() + seconds, reserve)
+        now = self._node.clock.now()
+        return Limit(now + seconds, reserve, now)
 
     def _of(self, pid: Pid) -> Limit:
         return min(self._limit, self._earlier.get(pid, NO_LIMIT))
@@ -85,8 +90,14 @@ class Deadline:
         """Return whether a process is part of a stop that has a deadline."""
         return self._of(pid).until < inf
 
+    def time_of(self, pids: Iterable[Pid]) -> StopTime | None:
+        """Return the deadline that was set first for the node or one of these processes, if any."""
+        limits = [self._limit, *map(self._of, pids)]
+        return min((StopTime(x.began, x.until) for x in limits if x.until < inf), default=None)
+
     def pass_on(self, parent: Pid, child: Pid, seconds: float | None = None) -> None:
         """Give a child the deadline of its parent, or an earlier one in ``seconds``."""
+        note_stop_request(self._node.procs.get(child), seconds)
         if self.applies_to(parent):
             own = NO_LIMIT if seconds is None else self._after(seconds)
             self._earlier[child] = min(self._of(parent), own)
@@ -100,7 +111,7 @@ class Deadline:
 
     def end_of(self, step: float, pid: Pid) -> float:
         """Return when a step must end that a process begins now, such as ``WORK``."""
-        until, reserve = self._of(pid)
+        until, reserve, _ = self._of(pid)
         left = max(0.0, until - self._node.clock.now())
         return until - (1 - step) * min(reserve, left)
 

@@ -1,0 +1,74 @@
+"""The time that the functions of saved tasks get in a graceful stop.
+
+A stop begins when the program's deadline is set, or when a supervisor above the horde is asked to
+stop. Other children may have their turn before the horde. Rules:
+
+1. Running functions have a share of the time, counted from the beginning. So several hordes share
+   one wait. Nobody waits for a function that had already run for longer than that share.
+2. No further function begins. The exception is a key that is still in use while other children
+   stop, because one of them, such as a web server, may wait for its task. The share of such a
+   function counts from its own beginning, as far as the remaining time allows.
+3. A tree that ends without being asked to, as with the task of ``asyncio.run`` that has started it,
+   waits for no function.
+"""
+
+from dataclasses import dataclass
+from math import inf
+
+from otpy.behaviours._internal_server import own_server
+from otpy.behaviours._singleton.holders import above
+from otpy.horde._hosting.horde import Horde, Hordes
+from otpy.horde._hosting.loop import KeyLoop
+from otpy.runtime.node import Node
+
+TASK_SHARE = 0.25  # the share of a stop's time for which functions may run on
+TASK_TIME = 2.0  # seconds that they get if the program has no deadline
+
+
+@dataclass(frozen=True, slots=True)
+class GracefulStop:
+    """The stop of which a horde is a part. Its instants are on the node's clock."""
+
+    began: float
+    share: float  # in seconds
+    until: float  # when the first of those who wait for the horde gives up
+
+
+def graceful_stop(horde: Horde) -> GracefulStop | None:
+    """Return the graceful stop that has begun for a horde, if any; from any thread."""
+    proc = horde.node.procs.get(horde.pid)
+    if proc is None:
+        return None
+    ancestry = [proc, *above(proc)]
+    servers = [server for server in map(own_server, ancestry) if server is not None]
+    times = [server.stop_request for server in servers if server.stop_request is not None]
+    deadline = horde.node.deadline.time_of(one.pid for one in ancestry)
+    if deadline is not None:
+        times.append(deadline)
+    elif not times or any(one.is_stopping and one.stop_request is None for one in servers):
+        return None
+    began = min(time.began for time in times)
+    end = min(time.began + TASK_SHARE * (time.until - time.began) for time in times)
+    share = min(end - began, TASK_TIME if deadline is None or end == inf else inf)
+    return GracefulStop(began, share, min(time.until for time in times))
+
+
+def is_in_use(loop: KeyLoop, stop: GracefulStop) -> bool:
+    """Return whether a key owes a reply, or has had a request since the beginning of the stop."""
+    has_had_request = loop.life.has_had_request and loop.last_request >= stop.began
+    return has_had_request or bool(loop.proc.deferred)
+
+
+def may_begin_function(loop: KeyLoop) -> bool:
+    """Return whether rule 2 lets a key begin a function."""
+    stop = graceful_stop(loop.horde)
+    if stop is None:
+        return True
+    is_turn_of_horde = any(horde.runner.is_stopping for horde in running_hordes(loop.proc.node))
+    return is_in_use(loop, stop) and not is_turn_of_horde
+
+
+def running_hordes(node: Node) -> list[Horde]:
+    """Return the hordes of a node whose servers have not ended; from any thread."""
+    hordes = [ref() for ref in node.own(Hordes).table.valuerefs()]
+    return [horde for horde in hordes if horde is not None and horde.pid in node.procs]

@@ -1,0 +1,131 @@
+"""What a horde's server waits for when it stops, before it stops any key.
+
+The horde works as usual meanwhile, so a task can call any key, even one that has yet to start.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from math import inf
+
+from otpy.horde._hosting.graceful_stop import GracefulStop, graceful_stop, running_hordes
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.key_move import SLOW_SAVE
+from otpy.horde._hosting.key_tasks import KeyTasks
+from otpy.horde._hosting.unfinished import (
+    EXIT_TIME,
+    POLL_INTERVAL,
+    UnfinishedCasts,
+    is_stored_here,
+    saved_loops,
+)
+from otpy.horde._routing.router import DRAIN_SHARE
+from otpy.horde._storage.early_write import EarlyWrite
+from otpy.horde._storage.queue import BATCHES
+from otpy.horde._tasks.runner import Run
+from otpy.runtime._current import current
+from otpy.runtime._ending.deadline import WORK
+from otpy.terms.errors import StoreError
+from otpy.terms.pid import Pid
+
+LAST_CASTS_TIME = 1.0  # seconds for which casts delay a stop that is not the end of a script
+LONGEST_SHARE = 0.5  # the share of the horde's time that saves and tasks may take together
+SILENCE_SHARE = 0.125  # the share of it after which a database without an answer counts as silent
+
+
+class LastWork:
+    """The waits of one stop. ``serve`` handles a message, or waits so many seconds for one."""
+
+    def __init__(self, horde: Horde, serve: Callable[[float], None]) -> None:
+        self.horde = horde
+        self.node = horde.node
+        self.now = horde.node.clock.now
+        self.serve = serve
+        self.stop = graceful_stop(horde)
+        time_left = inf if self.stop is None else self.stop.until - self.now()
+        self.until = min(
+            self.now() + LONGEST_SHARE * time_left, self.node.deadline.end_of(WORK, horde.pid)
+        )
+        self.patience = min(SLOW_SAVE, SILENCE_SHARE * time_left)
+
+    def _serve_for(self, seconds: float) -> None:
+        until = self.now() + seconds
+        while (left := until - self.now()) > 0:
+            self.serve(left)
+
+    def save_changes(self) -> None:
+        """Write what waits for the ``save_interval`` in batches, without waking the keys.
+
+        This includes the hordes that stop later, so that no change waits for this one's tasks.
+        Whatever this does not save, each key saves itself or hands to a successor when it stops.
+        """
+        for horde in running_hordes(self.node):
+            is_next = not horde.runner.is_stopping and graceful_stop(horde) is not None
+            if horde is self.horde or is_next:
+                self._save_changes_of(horde)
+
+    def _save_changes_of(self, horde: Horde) -> None:
+        queue = horde.storage.queue
+        if queue is None or horde.key_options.save_interval is None:
+            return
+        loops = [loop for loop in saved_loops(self.node) if loop.horde is horde]
+        writes = filter(None, (loop.saving.early_write() for loop in loops))
+        while batch := [*islice(writes, BATCHES["write"])]:
+            queue.submit("write", [write.job for write in batch])
+            if not self._await_writes(batch):
+                return
+
+    def _await_writes(self, batch: list[EarlyWrite]) -> bool:
+        """Wait while the database keeps answering; return whether to go on with another batch."""
+        for write in batch:
+            until = min(self.until, self.now() + self.patience)
+            while not write.is_over:
+                if self.now() >= until:
+                    return False
+                self._serve_for(POLL_INTERVAL)
+        return not all(isinstance(write.job.result, StoreError) for write in batch)
+
+    def finish_tasks(self) -> None:
+        """Wait for the running functions, by the rules of ``graceful_stop.py``."""
+        if self.stop is None or not self.node.deadline.waits_for_tasks:
+            return
+        runner = self.horde.runner
+        limits = {run: self._limit_of(run, self.stop) for run in runner.running_functions()}
+        while True:
+            unsaved = set(runner.running_functions())
+            awaited = (run for run, limit in limits.items() if self.now() < limit)
+            if not any(run in unsaved or _is_being_delivered(run) for run in awaited):
+                return
+            self._serve_for(POLL_INTERVAL)
+
+    def _limit_of(self, run: Run, stop: GracefulStop) -> float:
+        age = max(0.0, self.node.clock.wall() - run.began)
+        began = self.now() - age
+        if stop.began - began > stop.share:
+            return -inf
+        return min(self.until, max(stop.began, began) + stop.share)
+
+    def finish_casts(self) -> None:
+        """Go on until stored keys have handled this node's casts, if no other node could."""
+        node = self.node
+        if self.horde.replica.exchange.peers or node.state != "running":
+            return
+        began = self.now()
+        starter = current().ancestors[-1]  # such as the task of ``asyncio.run``
+        has_ended = isinstance(starter, Pid) and starter not in node.procs
+        longest = EXIT_TIME if has_ended else LAST_CASTS_TIME
+        while UnfinishedCasts(node, partial(is_stored_here, node)):
+            share = DRAIN_SHARE * (node.deadline.end_of(WORK, self.horde.pid) - began)
+            waited = self.now() - began
+            if waited >= min(longest, share):
+                return
+            self._serve_for(max(POLL_INTERVAL, waited / 10))  # a check visits all keys
+
+
+def _is_being_delivered(run: Run) -> bool:
+    """Return whether the ``then`` or ``on_error`` of a run is under way, or not saved yet."""
+    owner = run.owner
+    if not (isinstance(owner, KeyTasks) and owner.is_alive):
+        return False
+    task = owner.life.gate.saved_books.tasks.get(run.tasks[0].id)
+    return task is not None and task.deliveries > 0

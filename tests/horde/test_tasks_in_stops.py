@@ -1,0 +1,204 @@
+"""A graceful stop lets short tasks finish. All times are those of a simulation."""
+
+import pytest
+from tenacity import stop_after_attempt
+
+from otpy import GenServer, NoReply, Ok, gen_server, horde, process, supervisor
+from otpy._host import WebHost
+from otpy.horde import dynamic_supervisor
+from otpy.horde._hosting.horde import find
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.testing import Simulation, eventually
+from otpy.testing.case import Case
+from tests.horde.key_shop import errors
+from tests.horde.stored_shop import URL
+from tests.horde.workers import Worker, World, every_kind, running, work
+from tests.horde.workers import workshop as workshop
+
+pytestmark = pytest.mark.usefixtures("workshop")  # it resets ``World``
+
+
+def shop(name="carts", **options):
+    return horde.child_spec(name=name, store=URL, **options)
+
+
+def start_task(*args, name="carts", key="ann", **options):
+    horde.call(name, (Worker, key), running(lambda _: horde.start_task(*args, **options)))
+
+
+def attempted():
+    return [value for _, value in World.attempts]
+
+
+def seconds_to_stop(children, prepare, stop=supervisor.stop):
+    def body():
+        process.flag(trap_exit=True)
+        tree = supervisor.start_link(children)
+        prepare()
+        process.sleep(0.01)
+        began = process.monotonic_time()
+        stop(tree)
+        return round(process.monotonic_time() - began, 1)
+
+    return Simulation(seed=1).run(body)
+
+
+def with_deadline(seconds):
+    host = WebHost(seconds, logger("otpy.asgi"))
+
+    def stop(tree):
+        host.note_start(tree)
+        assert host.stop_tree(current().node, lambda: None, with_node=False)
+
+    return stop
+
+
+class Sibling(GenServer, green=True):
+    """A child that calls a function when it stops."""
+
+    def init(self, function):
+        process.flag(trap_exit=True)
+        return Ok(function)
+
+    def terminate(self, reason, function):
+        function()
+
+
+@every_kind
+def test_short_tasks_finish_on_a_stopping_node_and_the_others_move(workshop, caplog, cls):
+    s = workshop(cls)
+    home, other, _ = s.places()
+    node = s.sim.nodes[home]
+    s.start(work, "short", 1.5, then=cls.note)
+    s.start(work, "long", 3, then=cls.note)
+    s.start(work, "later", 1.5, then=cls.note, after=1)
+    s.stop_node(home)
+    s.sim.let_pass(1.2)
+    assert s.call(other, "pid").node == home
+    assert sorted(attempted()) == ["long", "short"]
+    assert s.after(8) == ["short", "later", "long"]
+    assert sorted(attempted()) == ["later", "long", "long", "short"]
+    assert node.deadline.losses == errors(caplog) == []
+
+
+@pytest.mark.parametrize(
+    ("stop", "expected"),
+    [
+        (supervisor.stop, 2.0),
+        (with_deadline(40), 10.0),
+        (lambda tree: supervisor.stop(tree, timeout=1.2), 0.3),
+        (lambda tree: supervisor.stop(tree, timeout=60), 2.0),
+        (lambda tree: supervisor.terminate_child(tree, "carts"), 2.0),
+        (lambda _: dynamic_supervisor.stop("carts"), 2.0),
+        (lambda _: dynamic_supervisor.stop("carts", "broken"), 0.0),
+    ],
+)
+def test_the_share_of_a_long_task(stop, expected):
+    assert seconds_to_stop([shop()], lambda: start_task(work, 1, 3600), stop) == expected
+
+
+def test_a_short_limit_in_the_child_spec_shortens_the_wait(caplog):
+    children = [supervisor.child_spec(shop(), shutdown=1.2)]
+    assert seconds_to_stop(children, lambda: start_task(work, 1, 3600)) == 0.3
+    assert errors(caplog) == []
+
+
+@pytest.mark.parametrize(("age", "expected"), [(1.8, 1.2), (2.2, 0.0)])
+def test_the_stop_ends_with_the_task_and_skips_an_old_one(age, expected):
+    def prepare():
+        start_task(work, 1, 3)
+        process.sleep(age)
+
+    assert seconds_to_stop([shop()], prepare) == expected
+
+
+@pytest.mark.parametrize("has_deadline", [False, True])
+def test_hordes_and_other_children_share_one_wait(has_deadline):
+    def prepare():
+        for name in ("carts", "orders"):
+            start_task(work, "long", 3600, name=name)
+            start_task(work, "later", after=0.5, name=name)
+        process.spawn(lambda: [process.sleep(1.5), start_task(work, "new")])
+
+    children = [shop(), shop("orders"), (Sibling, lambda: process.sleep(1))]
+    stop = with_deadline(8) if has_deadline else supervisor.stop
+    assert seconds_to_stop(children, prepare, stop) == 2.0
+    assert attempted() == ["long", "long"]
+
+
+def test_a_child_that_stops_earlier_can_wait_for_tasks():
+    def last_requests():
+        process.sleep(0.5)
+        while not horde.call("carts", (Worker, "ann"), Worker.notes()):
+            process.sleep(0.1)
+        process.sleep(2)
+        start_task(work, "last", 1, key="bob")
+
+    children = [shop(), (Sibling, last_requests)]
+    seconds_to_stop(children, lambda: start_task(work, "held", after=0.2, then=Worker.note))
+    assert World.finished == ["held", "last"]
+
+
+class Waiting(Worker):
+    def handle_call(self, request, from_, notes):
+        horde.start_task(work, request, after=0.5)
+        return NoReply()
+
+
+def test_a_key_that_owes_a_reply_begins_functions_until_the_turn_of_its_horde():
+    def prepare():
+        process.spawn(horde.call, "carts", (Waiting, 1), "awaited")
+
+    seconds_to_stop([shop(), (Sibling, lambda: process.sleep(1))], prepare)
+    assert World.finished == ["awaited"]
+
+
+@horde.task_options(stop=stop_after_attempt(1))
+def call_keys_and_fail():
+    process.sleep(0.5)
+    for key in ("ann", "new"):
+        horde.call("carts", (Worker, key), Worker.note("called"))
+    dynamic_supervisor.start_child("carts", (Sibling, attempted))
+    raise ValueError
+
+
+class Mourner(Worker):
+    @gen_server.request
+    def failed(self, notes, error):
+        process.sleep(0.2)
+        World.finished.append(horde.call("carts", (Worker, "new"), Worker.note(repr(error))))
+
+
+def test_a_task_and_its_on_error_can_call_keys_on_the_last_node(caplog):
+    request = running(lambda _: horde.start_task(call_keys_and_fail, on_error=Mourner.failed))
+    seconds_to_stop([shop()], lambda: horde.call("carts", (Mourner, 1), request))
+    assert World.finished == [2]
+    assert "ValueError" in caplog.text
+
+
+def test_a_tree_that_ends_with_its_starter_waits_for_no_task():
+    def script():
+        supervisor.start_link([shop()])
+        start_task(work, 1, 1)
+        process.sleep(0.1)
+
+    Simulation(seed=1).run(lambda: [process.spawn(script), process.sleep(5)])
+    assert (attempted(), World.finished) == ([1], [])
+
+
+def finish_in_stop():
+    """End once the horde has waited for a while. Only a wait lets this key start."""
+    runner = find(current().node, "carts").runner
+    eventually(lambda: runner.is_stopping, 60)
+    World.finished.append(horde.call("carts", (Worker, "new"), Worker.note(1)))
+
+
+def test_the_cleanup_after_a_test_waits_for_no_task(tmp_path):
+    case = Case()
+    try:
+        case.start_supervised(horde.child_spec(name="carts", store=f"sqlite:///{tmp_path}/db"))
+        start_task(finish_in_stop)
+    finally:
+        failures = case.close()
+    assert failures == World.finished == []
