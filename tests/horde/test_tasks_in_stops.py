@@ -202,3 +202,19 @@ def test_the_cleanup_after_a_test_waits_for_no_task(tmp_path):
     finally:
         failures = case.close()
     assert failures == World.finished == []
+
+
+def test_a_backlog_is_not_woken_while_another_child_stops():
+    def prepare():
+        for key in range(10):
+            start_task(work, key, 1.5, key=key)
+        for key in range(1, 10):
+            horde.stop("carts", (Worker, key))
+
+    def count_keys_later():
+        process.sleep(4)
+        counts.append(dynamic_supervisor.count_children("carts").active)
+
+    counts = []
+    seconds_to_stop([shop(max_running_tasks=1), (Sibling, count_keys_later)], prepare)
+    assert (attempted(), counts) == ([0], [1])

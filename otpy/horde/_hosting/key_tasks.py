@@ -7,6 +7,7 @@ from typing import Any
 
 from otpy.distribution.codec import DecodeError, decode_exact
 from otpy.distribution.codec._copying import copied
+from otpy.horde._hosting.graceful_stop import may_begin_function
 from otpy.horde._hosting.loop import Step
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.saving import LOG
@@ -144,9 +145,15 @@ class KeyTasks:
             run = self.runner.runs.get(id_)
             if run is not None and run.owner is not self:
                 self.runner.drop(run)
+        functions = {task.id for task, _ in due if task.receiver is None}
+        held = functions if functions and not may_begin_function(self.loop) else set[str]()
+
+        def reserve(tasks: list[Task]) -> bool:
+            return tasks[0].id not in held and self._reserve(tasks)
+
         with room.turn_of(key):
-            deliveries = self.schedule.begin(wall, self._reserve)
-            left = self.schedule.lacks_room
+            deliveries = self.schedule.begin(wall, reserve)
+            left = self.schedule.lacks_room - held
             room.wait(key, self, waits_of((self.needs[x.id], at) for x, at in due if x.id in left))
         return deliveries
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from otpy import process
 from otpy.distribution.codec import DecodeError
+from otpy.horde._hosting.graceful_stop import graceful_stop
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.starts import Starts
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
@@ -125,7 +126,9 @@ class Waking:
 
     def notify(self) -> None:
         """Start the key, because a place is held for it; from any thread."""
-        self.wakings.start(self, has_place=True)
+        is_for_request = self.identity in self.wakings.room.requests.offered
+        if is_for_request or graceful_stop(self.wakings.horde) is None:  # else it would not begin
+            self.wakings.start(self, has_place=True)
 
 
 class Wakings:

@@ -71,6 +71,7 @@ class Runner:
         self.orphans = self.room.shared.orphans
         self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
         self.subjects = node.own(Subjects)
+        self.is_stopping = False
         self.warned_at: dict[Name, float] = {}
 
     def open(self) -> None:
@@ -81,6 +82,7 @@ class Runner:
 
     def begin_stop(self) -> None:
         """Let no further function begin, because the horde is about to stop."""
+        self.is_stopping = True
         self.room.close()
 
     def running_functions(self) -> list[Run]:
