@@ -35,6 +35,7 @@ CASES = {  # the number of keys, ``recover_keys``, ``--shutdown``, and the growt
     "full-without-recovery": (1_000_000, False, SHUTDOWN, GROWTH),
     # With recovery, every node tracks all 100,000 running keys. A stop then takes 5 to 10 s of a
     # modest core, so the default limit would test the machine's speed; the manual says to raise it.
+    # Saving first does not shorten it: without a ``save_interval``, idle keys have nothing to save.
     # A host also grows by up to a third in its first deploy.
     "full-with-recovery": (1_000_000, True, 20, 1.5),
 }

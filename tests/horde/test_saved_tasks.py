@@ -133,7 +133,7 @@ def test_an_interrupted_task_runs_again_with_its_id(workshop, batches, fault):
     s = workshop()
     home, *_ = s.places()
     id_ = s.start(work_once, "paid", 6, **BOTH)
-    s.sim.let_pass(1)
+    s.sim.let_pass(2.5)  # a stop does not wait for a task of this age
     Store.is_away = "outage" in fault
     if fault == "kill":
         s.sim.kill(home)
