@@ -1,5 +1,7 @@
 """A horde that stops writes the changes of its keys in batches, before it wakes any of them."""
 
+import re
+
 import pytest
 
 from otpy import horde, process, supervisor
@@ -121,3 +123,17 @@ def test_a_silent_database_leaves_time_for_a_hand_off(workshop, monkeypatch, cap
     s.sim.let_pass(3)
     assert s.call(other, "pid", timeout=0.5).node != home
     assert (s.saved(), errors(caplog)) == ([1], [])
+
+
+class SlowToEnd(Worker):
+    def terminate(self, reason, notes):
+        process.sleep(60)
+
+
+def test_a_stop_that_runs_out_of_time_has_saved_all_and_says_so(last_node, caplog):
+    s = last_node()
+    s.sim.call(A, lambda: [note(key, 1, SlowToEnd) for key in range(700)])
+    s.sim.nodes[A].halt("normal", 0.25)
+    s.sim.let_pass(1)
+    assert len(stored(s)) == 700
+    assert re.search(r"(\d+) start elsewhere .* For \1 of them the store has all", caplog.text)

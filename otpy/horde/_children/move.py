@@ -37,6 +37,11 @@ class Move:
         return self.collected
 
     @property
+    def is_saved(self) -> bool:
+        """True if the horde's table has all changes of the child."""
+        return False
+
+    @property
     def is_ending(self) -> bool:
         """True if the child is known to have run all of its code, so its exit is on the way."""
         return False

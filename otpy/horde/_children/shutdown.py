@@ -61,13 +61,15 @@ class Shutdown:
 
     def report(self, unfinished: Iterable[Move], total: int) -> None:
         """Log what is lost with a server that had ``total`` children. It may have been killed."""
-        if lost := sum(not move.secured and move.local.data is None for move in unfinished):
-            self.member.node.deadline.report_loss(
-                LOG,
-                f"the horde {self.member.name} ran out of time while it stopped: {total - lost} of "
-                f"its {counted(total)} have moved, and {lost} start elsewhere without their "
-                "unsaved state",
+        if lost := [move for move in unfinished if not move.secured and move.local.data is None]:
+            text = (
+                f"the horde {self.member.name} ran out of time while it stopped: "
+                f"{total - len(lost)} of its {counted(total)} have moved, and {len(lost)} start "
+                "elsewhere without their unsaved state"
             )
+            if saved := sum(move.is_saved for move in lost):
+                text += f". For {saved} of them the store has all changes"
+            self.member.node.deadline.report_loss(LOG, text)
         if not self._is_known(to_leaving=False) and (count := self._hand_offs()):
             self._report_hand_offs(count)
 

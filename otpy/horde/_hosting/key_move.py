@@ -37,6 +37,10 @@ class KeyMove(Move):
         return (None if self.key_loop is None else self.key_loop.handed_off) or self.collected
 
     @property
+    def is_saved(self) -> bool:
+        return self.key.saving is not None and self.key.saving.is_in_table()
+
+    @property
     def is_ending(self) -> bool:
         return self.has_handed_off and self.key.pid not in self.loop.proc.node.procs
 

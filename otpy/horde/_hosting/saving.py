@@ -195,6 +195,14 @@ class Saving:
             return None
         return next(iter(self.life.gate.unsaved[-1:]), None)
 
+    def is_in_table(self) -> bool:
+        """Return whether the table has the latest snapshot, even if the process does not know."""
+        if not isinstance(self.store, TableStore) or self.life.phase == "unsaved":
+            return False
+        early = self.store.early
+        written = early.snapshot if early is not None and early.job.result is True else None
+        return all(last is written for last in self.life.gate.unsaved[-1:])
+
     def flush_after_kill(self) -> None:
         """Try once to save the latest snapshot of a process that was killed."""
         for last in self.life.gate.unsaved[-1:]:
