@@ -84,6 +84,16 @@ def redacted(text: str) -> str:
     return _hidden(text, _IN_PROSE)
 
 
+def redacted_error(text: str, secrets: Iterable[str]) -> str:
+    """Return the text of a user's error without some known secrets, and without ``token=x``.
+
+    ``redacted`` keeps that form, because in otpy's own messages a token is the number of a term.
+    """
+    for secret in secrets:
+        text = text.replace(secret, HIDDEN)
+    return _hidden(redacted(text), (rf"""(?i)(?P<kept>{_SECRET}=)(?!b?['"])[^\s&,)'"]+""",))
+
+
 def redacted_value(text: str) -> str:
     """Return a str that a program holds, which may be an address as a whole, without secrets."""
     if re.match(_BEGINS_AS_URL, text[:LONGEST_SECRET]):

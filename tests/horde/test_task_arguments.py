@@ -1,5 +1,6 @@
 """An operator sees the arguments of a saved task, but none of its secrets."""
 
+import functools
 import sys
 from dataclasses import dataclass
 
@@ -10,6 +11,7 @@ from otpy.distribution.codec import encode_stored
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks.methods import saved_request
 from otpy.horde._tools.task_arguments import arguments_of
+from tests.horde.workers import workshop as workshop
 
 
 @dataclass
@@ -102,3 +104,30 @@ def test_large_arguments_are_cut():
     text = "".join(arguments_of(task, User))
     assert len(text) < 2000
     assert "hunter2" not in text
+
+
+def with_session(function):
+    return functools.wraps(function)(lambda *args: function("session", *args))
+
+
+@with_session
+def log_in(session, user, password, remember=False):
+    raise OSError(f"{password} is wrong; retry with token=abc123")
+
+
+def forward(*args):
+    log_in(*args)
+
+
+def plain(user, password, remember):
+    log_in(user, password)
+
+
+@pytest.mark.parametrize("function", [log_in, forward, plain])
+def test_neither_a_decorator_nor_an_error_reveals_a_password(workshop, function):
+    s = workshop(hosts="a")
+    s.start(function, "ann", "hunter2", True)
+    s.sim.let_pass(0.1)
+    (task,) = s.tasks()
+    assert task.error == "OSError: *** is wrong; retry with token=***"
+    assert "hunter2" not in str(arguments_of(task, User))

@@ -5,6 +5,7 @@ from tenacity import stop_after_attempt
 
 from otpy import GenServer, NoReply, Ok, gen_server, horde, process, supervisor
 from otpy._host import WebHost
+from otpy.election.memory import Memory, MemoryServer
 from otpy.horde import dynamic_supervisor
 from otpy.horde._hosting.horde import find
 from otpy.runtime._current import current
@@ -218,3 +219,32 @@ def test_a_backlog_is_not_woken_while_another_child_stops():
     counts = []
     seconds_to_stop([shop(max_running_tasks=1), (Sibling, count_keys_later)], prepare)
     assert (attempted(), counts) == ([0], [1])
+
+
+def call_users():
+    process.sleep(0.5)
+    horde.dynamic_supervisor.wait_for_quorum("users", 5)
+    World.finished.append(horde.call("users", (Worker, 1), Worker.note(1)))
+
+
+def test_a_task_can_call_a_horde_that_stops_before_its_own(workshop):
+    seconds_to_stop([shop(), shop("users")], lambda: start_task(call_users))
+    assert World.finished == [1]
+
+
+def test_a_horde_whose_leader_has_lost_its_lease_waits_for_no_task(workshop):
+    def body():
+        server = MemoryServer(process.monotonic_time)
+        tree = {"id": "tree", "start": (supervisor.start_link, ([shop()],)), "type": "supervisor"}
+        supervisor.start_link(
+            [supervisor.child_spec(tree, election=Memory("x", server=server, ttl=6))]
+        )
+        process.sleep(1)
+        carts = find(current().node, "carts")
+        server.delete("x")
+        while not carts.runner.is_stopping:
+            start_task(work, "mail", 60)
+            process.sleep(0.1)
+        return process.alive(carts.pid)
+
+    assert not Simulation(seed=1).run(body)

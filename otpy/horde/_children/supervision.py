@@ -666,5 +666,6 @@ class Supervision:
     def _is_served(self, message: Any) -> bool:
         if isinstance(message, Call):
             request = as_request(message.request)
-            return bool(request) and request[0] in self.refused_in_stop + self.answered_in_stop
+            known = self.refused_in_stop + self.answered_in_stop
+            return bool(request) and (request[0] in known or not self.member.is_leaving)
         return isinstance(message, (Report, Response, Exit, Down, tuple, NodeUp, NodeDown))

@@ -24,7 +24,8 @@ from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.queue import BATCHES
 from otpy.horde._tasks.runner import Run
 from otpy.runtime._current import current
-from otpy.runtime._ending.deadline import WORK
+from otpy.runtime._ending.deadline import SAVING, WORK
+from otpy.runtime._ending.term import has_lost_term
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 
@@ -43,9 +44,16 @@ class LastWork:
         self.serve = serve
         self.stop = graceful_stop(horde)
         time_left = inf if self.stop is None else self.stop.until - self.now()
-        self.until = min(
-            self.now() + LONGEST_SHARE * time_left, self.node.deadline.end_of(WORK, horde.pid)
-        )
+        half = self.now() + LONGEST_SHARE * time_left
+        self.saves_until = min(half, self.node.deadline.end_of(SAVING, horde.pid))
+        self.tasks_until = min(half, self.node.deadline.end_of(WORK, horde.pid))
+        # This includes the hordes that stop later. Their changes must not wait for this one's
+        # tasks, and their tasks may call its keys.
+        self.hordes = [
+            one
+            for one in running_hordes(self.node)
+            if one is horde or (not one.runner.is_stopping and graceful_stop(one) is not None)
+        ]
         self.patience = min(SLOW_SAVE, SILENCE_SHARE * time_left)
 
     def _serve_for(self, seconds: float) -> None:
@@ -56,13 +64,10 @@ class LastWork:
     def save_changes(self) -> None:
         """Write what waits for the ``save_interval`` in batches, without waking the keys.
 
-        This includes the hordes that stop later, so that no change waits for this one's tasks.
         Whatever this does not save, each key saves itself or hands to a successor when it stops.
         """
-        for horde in running_hordes(self.node):
-            is_next = not horde.runner.is_stopping and graceful_stop(horde) is not None
-            if horde is self.horde or is_next:
-                self._save_changes_of(horde)
+        for horde in self.hordes:
+            self._save_changes_of(horde)
 
     def _save_changes_of(self, horde: Horde) -> None:
         queue = horde.storage.queue
@@ -78,7 +83,7 @@ class LastWork:
     def _await_writes(self, batch: list[EarlyWrite]) -> bool:
         """Wait while the database keeps answering; return whether to go on with another batch."""
         for write in batch:
-            until = min(self.until, self.now() + self.patience)
+            until = min(self.saves_until, self.now() + self.patience)
             while not write.is_over:
                 if self.now() >= until:
                     return False
@@ -89,21 +94,23 @@ class LastWork:
         """Wait for the running functions, by the rules of ``graceful_stop.py``."""
         if self.stop is None or not self.node.deadline.waits_for_tasks:
             return
-        runner = self.horde.runner
-        limits = {run: self._limit_of(run, self.stop) for run in runner.running_functions()}
-        while True:
-            unsaved = set(runner.running_functions())
+        limits = {run: self._limit_of(run, self.stop) for run in self._runs()}
+        while not has_lost_term(current()):  # else a successor may already lead
+            unsaved = set(self._runs())
             awaited = (run for run, limit in limits.items() if self.now() < limit)
             if not any(run in unsaved or _is_being_delivered(run) for run in awaited):
                 return
             self._serve_for(POLL_INTERVAL)
+
+    def _runs(self) -> list[Run]:
+        return [run for horde in self.hordes for run in horde.runner.running_functions()]
 
     def _limit_of(self, run: Run, stop: GracefulStop) -> float:
         age = max(0.0, self.node.clock.wall() - run.began)
         began = self.now() - age
         if stop.began - began > stop.share:
             return -inf
-        return min(self.until, max(stop.began, began) + stop.share)
+        return min(self.tasks_until, max(stop.began, began) + stop.share)
 
     def finish_casts(self) -> None:
         """Go on until stored keys have handled this node's casts, if no other node could."""

@@ -1,6 +1,6 @@
 """One attempt of a saved function. It gets a process of its own, which a time limit can kill."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from functools import partial
 from traceback import walk_tb
@@ -13,6 +13,7 @@ from otpy.horde._children.reports import LOG
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._tasks._machines.schedule import HAS_RETURNED, Blocked, Ended, Failed, Outcome
 from otpy.horde._tasks.options import options_of
+from otpy.horde._tasks.secrets import secrets_in
 from otpy.horde._tasks.traces import note_error
 from otpy.runtime._current import current
 from otpy.runtime.signatures import signature
@@ -23,7 +24,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
 from otpy.terms.plain import error_name, sendable
 from otpy.terms.reasons import KILL
-from otpy.terms.secrets import redacted
+from otpy.terms.secrets import redacted_error
 from otpy.terms.texts import shown, text_of
 
 TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
@@ -32,9 +33,9 @@ MAX_FRAMES = 1_000  # bytes of the traceback of a final failure
 End = tuple[Any, Exception | None]  # a result, or an error
 
 
-def error_text(error: BaseException) -> str:
+def error_text(error: BaseException, secrets: Iterable[str] = ()) -> str:
     """Return an error as the row keeps it."""
-    return sendable(redacted(f"{error_name(error)}: {text_of(error)}"))[:MAX_ERROR]
+    return sendable(redacted_error(f"{error_name(error)}: {text_of(error)}", secrets))[:MAX_ERROR]
 
 
 def last_frames(error: BaseException) -> str | None:
@@ -92,7 +93,8 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
         pause = None if is_success else options.pause(task, result, error)
     except Exception as mistake:  # noqa: BLE001 - nobody knows whether it may run again
         LOG.error("a policy of the task %s of %s has failed", task.name, key, exc_info=mistake)
-        why = f"a policy in its task_options has raised {error_text(mistake)}"
+        raised = error_text(mistake, secrets_in(function, args, keywords))
+        why = f"a policy in its task_options has raised {raised}"
         return Failed(HAS_RETURNED + why if error is None else why, None, last_frames(mistake))
     if is_success:
         return Ended(True, result, stored_or_empty(result) if task.then else b"")
@@ -101,9 +103,10 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"
     text = "attempt %d of the task %s of %s has failed, and %s"
     LOG.warning(text, task.failures + 1, task.name, key, sequel, exc_info=error)
+    saved = error_text(error, secrets_in(function, args, keywords))
     if pause is None:
-        return Ended(False, error, stored_or_empty(error), error_text(error), last_frames(error))
-    return Failed(error_text(error), pause)
+        return Ended(False, error, stored_or_empty(error), saved, last_frames(error))
+    return Failed(saved, pause)
 
 
 def _end_of(worker: Pid, ends: list[End], timeout: float | None) -> End:

@@ -13,8 +13,8 @@ from otpy.distribution.codec.format import read
 from otpy.distribution.codec.salvaging import salvaged
 from otpy.distribution.codec.unpacking import missing_in
 from otpy.horde._storage._machines.books import Task
+from otpy.horde._tasks.secrets import named_arguments
 from otpy.horde._tools.views import formats_status
-from otpy.runtime.signatures import signature
 from otpy.terms.plain import sendable
 from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, is_secret_name, redacted
 from otpy.terms.texts import shown
@@ -67,12 +67,8 @@ def _of_request(request: Any) -> list[str]:
 
 
 def _positional(function: Any, args: Iterable[Any], keywords: dict[str, Any]) -> list[str]:
-    try:
-        parameters = signature(function)
-        parameters.bind(*args, **keywords)  # if they do not fit, the names may be the wrong ones
-        return _named(parameters.bind_partial(*args).arguments)
-    except (TypeError, ValueError):
-        return [HIDDEN_STATE for _ in args]
+    named = named_arguments(function, args, keywords)
+    return [HIDDEN_STATE for _ in args] if named is None else _named(named)
 
 
 def _named(arguments: dict[str, Any]) -> list[str]:
