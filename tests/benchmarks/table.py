@@ -88,7 +88,7 @@ def shown(value: float, unit: Unit) -> str:
     if unit == "B":
         return f"{value / 1e6:.1f} MB" if value >= 1e5 else f"{value:,.0f} B"
     if unit == "n":
-        return f"{value:.3g}"
+        return f"{value:,.0f}" if value >= 1000 else f"{value:.3g}"
     if unit == "core":
         return f"{value:.3f} cores"
     for factor, name in ((1.0, "s"), (1e3, "ms")):
