@@ -46,6 +46,9 @@ SAMPLES = {
     ),
     "the table `otpy_keys` | 1 | 0.4": f"otpy-keys-*-1.sql {TABLES_OF_KEYS}",
     "saved tasks, saved requests and receipts in a key's row | `saved tasks 1` | 0.5": SAVED_TASKS,
+    "a saved task's frames, trace, and proof that it was not handled | `saved tasks 1` | 0.6": (
+        "otpy-saved-tasks-1-traces.sql"
+    ),
     "the archive of receipts in `otpy_keys` | `otpy receipt 1` | 0.5": SAVED_TASKS,
     "the digests of request ids, and the fingerprints of requests | none | 0.5": SAVED_TASKS,
     "the suffix `-troubled` of rows with failed or stuck tasks | none | 0.5": TABLES_OF_KEYS,
