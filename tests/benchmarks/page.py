@@ -9,10 +9,11 @@ import sys
 from pathlib import Path
 
 PAGE = Path(__file__).parents[2] / "docs" / "speed.md"
-FACTORS = {"s": 1, "ms": 1e3, "µs": 1e6, "kB": 1e-3, "MB": 1e-6}
+FACTORS = {"s": 1, "ms": 1e3, "µs": 1e6, "kB": 1e-3, "MB": 1e-6, "%": 100}
 EXECUTOR, SQL = "ProcessPoolExecutor", "SELECT FOR UPDATE, UPDATE"
 KINDS = ("otpy green", "otpy thread", "otpy async")
 JOINING = ("otpy, cluster=", "otpy, a cookie")
+RELEASES = ("otpy", "0.5")
 OTHERS = ("Pykka", "asyncio actor", "BEAM")
 
 
@@ -37,6 +38,9 @@ class Run:
 
     def count(self, row, candidate):
         return rounded(self.values[row, candidate])
+
+    def exact(self, row, *candidates):
+        return [f"{self.values[row, one]:,.0f}" for one in candidates]
 
     def rates(self, row, *candidates):
         return [rounded(1 / self.values[row, one]) for one in candidates]
@@ -113,6 +117,21 @@ def lines(run: Run) -> dict[str, list[str]]:
         "write, 1 MB": run.durable("write, 1 MB"),
         "increments with a `request_id`": run.rates("increments with ids", "otpy", "DBOS"),
         "transfers with `horde.tell`": run.rates("transfers", "otpy", "DBOS"),
+        "a payment's delay behind 10,000 mails of half a second": run.amounts(
+            "s", "payment behind mails", *RELEASES
+        ),
+        "with a backlog, the most keys that run": run.exact("backlog, running keys", *RELEASES),
+        "with a backlog, calls made": run.exact("backlog, calls", *RELEASES),
+        "with a backlog, calls that fail": run.exact("backlog, failed calls", *RELEASES),
+        "CPU of a node with 100 long tasks, in % of a core": run.numbers(
+            "%", "waiting tasks, node", "otpy, none waiting", "0.5, none waiting"
+        ),
+        "the same while 1,000 more wait for room": run.numbers(
+            "%", "waiting tasks, node", *RELEASES
+        ),
+        "CPU time of a call and the quick task that it starts": run.amounts(
+            "ms", "task, CPU", *RELEASES
+        ),
         "hand-over": run.each("hand_over_{}", *ledgers, "etcd", "consul", "kubernetes"),
         "from `cron.run_now` to the job's start": run.each("ledger {}, run", *ledgers),
         "first request of a program without `Cron`": run.each("ledger {}, first request", *ledgers),

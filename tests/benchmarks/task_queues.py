@@ -166,7 +166,9 @@ def costs(plan: Plan, shops) -> list[Figure]:
         "overdue task": ("overdue payment", "store_payments"),
         "overdue alarm": ("alarm", "store_alarms", -60),
     }.items():
-        taken[row] = {name: [overdue(shop, *load)] for name, shop in shops.items()}
+        # A round is too long to repeat, so both run at once and meet the same disturbances.
+        times = at_once(partial(overdue, shop, *load) for shop in shops.values())
+        taken[row] = {name: [one] for name, one in zip(shops, times, strict=True)}
     made = []
     for row, rounds in taken.items():
         found = figures(f"{row}, CPU", "s", rounds)
