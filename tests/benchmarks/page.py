@@ -132,6 +132,9 @@ def lines(run: Run) -> dict[str, list[str]]:
         "CPU time of a call and the quick task that it starts": run.amounts(
             "ms", "task, CPU", *RELEASES
         ),
+        "CPU time until a stop has saved 10,000 idle keys": run.amounts(
+            "s", "last saves, CPU time", *RELEASES
+        ),
         "hand-over": run.each("hand_over_{}", *ledgers, "etcd", "consul", "kubernetes"),
         "from `cron.run_now` to the job's start": run.each("ledger {}, run", *ledgers),
         "first request of a program without `Cron`": run.each("ledger {}, first request", *ledgers),

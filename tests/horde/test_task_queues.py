@@ -15,6 +15,8 @@ from otpy.horde._hosting import answers, host, table_watch
 from otpy.horde._hosting import start as key_start
 from otpy.horde._hosting.horde import Hordes
 from otpy.horde._hosting.starts import MAX_STARTS
+from otpy.horde._hosting.waker import PAGE
+from otpy.horde._key_values import identity
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage import row_names
 from otpy.horde._storage.table import Table
@@ -335,6 +337,24 @@ def test_a_long_wait_gets_one_warning_and_is_no_problem(workshop, caplog):
 
 
 # The waker.
+
+
+@pytest.mark.second_tier
+def test_the_newest_alarm_does_not_wait_until_a_backlog_is_read(workshop, monkeypatch):
+    s = workshop(hosts="a", max_running_tasks=1)
+    for_keys(s, range(2 * PAGE), lambda key: horde.start_task(mail, key, 100, after=1000))
+    s.do(lambda _: horde.set_alarm(2000))
+    load = Table.load
+    read = []
+
+    def noting(table, identities):
+        read.extend(identities)
+        return load(table, identities)
+
+    monkeypatch.setattr(Table, "load", noting)
+    after_a_weekend(s)
+    assert s.saved() == ["alarm"]
+    assert read.index(identity((Worker, "ann"))) < read.index(identity((Worker, PAGE)))
 
 
 def test_slow_starts_are_bounded_and_delay_no_other_class(workshop, monkeypatch):

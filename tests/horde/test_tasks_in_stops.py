@@ -234,6 +234,7 @@ def test_a_task_can_call_a_horde_that_stops_before_its_own(workshop):
 
 def test_a_horde_whose_leader_has_lost_its_lease_waits_for_no_task(workshop):
     def body():
+        process.flag(trap_exit=True)
         server = MemoryServer(process.monotonic_time)
         tree = {"id": "tree", "start": (supervisor.start_link, ([shop()],)), "type": "supervisor"}
         supervisor.start_link(
@@ -247,4 +248,4 @@ def test_a_horde_whose_leader_has_lost_its_lease_waits_for_no_task(workshop):
             process.sleep(0.1)
         return process.alive(carts.pid)
 
-    assert not Simulation(seed=1).run(body)
+    assert Simulation(seed=1).run(body) is False

@@ -134,6 +134,7 @@ class Waker:
             self._sweep(queue)
         else:
             self._read_news(queue)
+        self._catch_up(queue)
         failures = (
             f"cannot wake {one.due.text} for its alarm: {one.failure}"
             for one in self.rows.values()
@@ -149,14 +150,16 @@ class Waker:
         return self.clock.now() < self.waits_until and len(self.horde.members()) == 1
 
     def _sweep(self, queue: TableQueue) -> None:
-        """Read all due rows. What becomes due meanwhile does not wait for the end of that."""
+        """List all due rows. What becomes due meanwhile does not wait for the end of that."""
         self.unseen = {*self.rows}
         self.read_until = self.clock.wall()
         self.polls_at = self.clock.now() + POLL_INTERVAL
         for page in self._pages(queue, None):
-            self._consider(queue, page)
+            # Reading the states of a backlog takes far longer, and is left to the next polls.
+            is_long = len(self.rows) > PAGE
+            self._consider(queue, [one for one in page if not (is_long and one.is_unread)])
             self._read_ended(queue)
-            if len(page) == PAGE and self.clock.now() >= self.polls_at:
+            if is_long and self.clock.now() >= self.polls_at:
                 self._read_news(queue)
         for id_ in self.unseen:
             self._forget(id_)
@@ -164,17 +167,33 @@ class Waker:
         self.polls_at = self.swept_at + POLL_INTERVAL
 
     def _read_news(self, queue: TableQueue) -> None:
-        """Read the rows that have become due since the last poll, and those that need a look."""
+        """Read the rows that have become due since the last poll."""
         wall = self.clock.wall()
         since = min(wall, self.read_until) - POLL_INTERVAL  # a save takes a moment to be seen
         for page in self._pages(queue, since):
             self._consider(queue, page)
         self.read_until = wall
-        now = self.clock.now()
-        rows = [one for one in self.rows.values() if one.rests_until <= wall + POLL_INTERVAL]
-        rows = [one for one in rows if one.is_ready(now) and one.due.identity]
-        self._read_rows(queue, {one.due.identity: False for one in rows if one.due.alarm < since})
         self.polls_at = self.clock.now() + POLL_INTERVAL
+
+    def _catch_up(self, queue: TableQueue) -> None:
+        """Read the known rows that need a look, until it is time for the next poll."""
+        until = self.clock.wall() + POLL_INTERVAL
+        now = self.clock.now()
+        rows = [one for one in self.rows.values() if one.rests_until <= until]
+        rows = [one for one in rows if one.is_ready(now) and one.due.identity]
+        timers = [one for one in rows if one.is_waiting]
+        others = deque(one for one in rows if not one.is_waiting)
+        self._read_wanted(queue, timers)
+        while others:
+            # An alarm that became due during a restart stands behind the whole backlog.
+            for take in (others.pop, others.popleft):
+                self._read_wanted(queue, [take() for _ in range(min(PAGE, len(others)))])
+            self._read_ended(queue)
+            if self.clock.now() >= self.polls_at:
+                return
+
+    def _read_wanted(self, queue: TableQueue, rows: list[Waking]) -> None:
+        self._read_rows(queue, {one.due.identity: False for one in rows if self._is_wanted(one)})
 
     def _read_ended(self, queue: TableQueue) -> None:
         ended = dict(self.ended.popleft() for _ in range(len(self.ended)))
@@ -190,12 +209,13 @@ class Waker:
             page: list[Due] = queue.query(methodcaller("due_among", until, part))
             for identity in sorted({*part} - {due.identity for due in page}):
                 self._forget(queue.table._id(identity))
-            for due in page:
-                if has_waited.get(due.identity):
-                    self._waking(due).take_over()
-            self._consider(queue, page)
+            wakings = [*map(self._waking, page)]
+            for waking in wakings:
+                if has_waited.get(waking.due.identity):
+                    waking.take_over()
+            self._consider(queue, wakings)
 
-    def _pages(self, queue: TableQueue, since: float | None) -> Iterator[list[Due]]:
+    def _pages(self, queue: TableQueue, since: float | None) -> Iterator[list[Waking]]:
         until = self.clock.wall() + POLL_INTERVAL
         for troubled in (False, True) if self.watch.may_have_trouble else (False,):
             last = None
@@ -203,7 +223,7 @@ class Waker:
                 read = methodcaller("due", until, last, PAGE, troubled, since)
                 page: list[Due] = queue.query(read)
                 self.wakings.is_store_away = False
-                yield page
+                yield [*map(self._waking, page)]
                 if len(page) < PAGE:
                     break
                 last = page[-1]
@@ -227,8 +247,8 @@ class Waker:
             waking.is_forgotten = True
             self.room.leave(waking.identity, waking)
 
-    def _consider(self, queue: TableQueue, page: list[Due]) -> None:
-        wanted = [*filter(self._is_wanted, map(self._waking, page))]
+    def _consider(self, queue: TableQueue, page: list[Waking]) -> None:
+        wanted = [*filter(self._is_wanted, page)]
         until = self.clock.wall() + POLL_INTERVAL
         unread = [one for one in wanted if one.needs_plan(until)]
         plan = partial(plan_of, self.horde.storage.names, until)

@@ -98,14 +98,18 @@ class Waking:
         """True if the key only waits for room, on this node or another one."""
         return self.rests_until > -inf
 
+    @property
+    def is_unread(self) -> bool:
+        """True until its state has been read. That of a row with a damaged identity cannot be."""
+        return self.plan is None and bool(self.due.identity)
+
     def is_ready(self, now: float) -> bool:
-        """Return whether neither a start nor the pause after one is under way."""
-        return not self.is_starting and now >= self.next_at
+        """Return whether it is current, and neither a start nor a pause is under way."""
+        return not (self.is_forgotten or self.is_starting) and now >= self.next_at
 
     def needs_plan(self, until: float) -> bool:
         """Return whether the row must be read, also because more of it is due by now."""
-        is_outdated = self.plan is None or -inf < self.plan.wakes_at <= until
-        return is_outdated and bool(self.due.identity)
+        return self.is_unread if self.plan is None else -inf < self.plan.wakes_at <= until
 
     def update(self, due: Due) -> bool:
         """Take a later reading of the row; return False if its key has made progress since."""

@@ -7,7 +7,7 @@ a row of ``__main__`` in that way only if the row has the mark of its file (``sc
 
 import sys
 from collections import OrderedDict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -203,7 +203,12 @@ class RowNames:
     def class_of(self, name: str, marks: frozenset[str]) -> type | None:
         """Return the loaded class to which a row with this name and these marks belongs."""
         module, _, qualname = name.partition(":")
-        for one in (module, *self._modules(marks if module in MAIN else marks_of(module))):
+
+        def modules() -> Iterator[str]:
+            yield module  # nearly always the right one, so the search for the others is put off
+            yield from self._modules(marks if module in MAIN else marks_of(module))
+
+        for one in modules():
             with suppress(DecodeError, NotSendable):
                 cls = loaded(f"{one}:{qualname}")
                 if isinstance(cls, type) and self.of(cls).owns(name, marks):

@@ -13,6 +13,7 @@ from zlib import crc32
 
 MAIN = ("__main__", "__mp_main__")  # a script, and the same in a child of ``multiprocessing``
 MARK_LENGTH = 8  # a tag has room for four marks
+NO_MARKS = frozenset[str]()  # the rows of a backlog share this object
 
 
 def import_names(module: str) -> list[str]:
@@ -68,4 +69,6 @@ def writer_marks(tag: str) -> frozenset[str]:
 
 def _marks(tag: str, position: int) -> frozenset[str]:
     text = f"{tag}--".split("-")[position]
+    if not text:
+        return NO_MARKS
     return frozenset(text[at : at + MARK_LENGTH] for at in range(0, len(text), MARK_LENGTH))
