@@ -241,11 +241,10 @@ def test_a_horde_whose_leader_has_lost_its_lease_waits_for_no_task(workshop):
             [supervisor.child_spec(tree, election=Memory("x", server=server, ttl=6))]
         )
         process.sleep(1)
-        carts = find(current().node, "carts")
+        carts = process.whereis("carts")
+        start_task(work, "mail", 60)
         server.delete("x")
-        while not carts.runner.is_stopping:
-            start_task(work, "mail", 60)
-            process.sleep(0.1)
-        return process.alive(carts.pid)
+        process.sleep(0.5)
+        return process.alive(carts)
 
     assert Simulation(seed=1).run(body) is False
