@@ -64,6 +64,11 @@ def tasks_of(key: Item) -> Iterator[Item]:
         yield task | about | {"row_id": key["id"], "function": function, "state": _state(task)}
 
 
+def is_of(task: Item, function: str) -> bool:
+    """Return whether a task belongs to a function, whose name may include its module."""
+    return function in (task["function"], task.get("full_name"))
+
+
 def _state(task: Item) -> str:
     if task["status"] != "pending":
         return str(task["status"])
@@ -135,7 +140,7 @@ class HordeTasks:
 
     def of_function(self, function: str, state: str) -> list[Item]:
         """Return all failed tasks of a function, or all that are stuck."""
-        tasks = (task for task in self.tasks(troubled=True) if task["function"] == function)
+        tasks = (task for task in self.tasks(troubled=True) if is_of(task, function))
         return [*{task["id"]: task for task in tasks if task["state"] == state}.values()]
 
     def find(self, ids: Collection[str], troubled: bool) -> list[Item]:

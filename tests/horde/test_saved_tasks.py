@@ -255,11 +255,12 @@ def gives_a_lock():
     return threading.Event()
 
 
-def test_a_result_need_not_be_storable_or_small(workshop):
+def test_a_result_need_not_be_storable_or_small(workshop, caplog):
     s = workshop()
     s.start(gives_a_lock, then=partial(Worker.pair, 1))
     s.start(bytes, 5_000_000, then=partial(Worker.pair, 2))
     assert s.after(1) == [(1, "Event"), (2, "bytes")]
+    assert "The result of the task gives_a_lock cannot be saved" in caplog.text
 
 
 @pytest.mark.parametrize("missing", ["function", "method"])

@@ -248,3 +248,9 @@ def test_a_horde_whose_leader_has_lost_its_lease_waits_for_no_task(workshop):
         return process.alive(carts)
 
     assert Simulation(seed=1).run(body) is False
+
+
+def test_the_log_names_the_tasks_that_a_stop_interrupts(caplog):
+    caplog.set_level("INFO", "otpy")
+    seconds_to_stop([shop()], lambda: [start_task(work, n, n) for n in (1, 5, 6)])
+    assert "gives tasks 2.0 s, so these will run again: work (2)" in caplog.text

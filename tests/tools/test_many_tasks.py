@@ -46,6 +46,10 @@ def test_all_failed_tasks_of_a_function_are_retried_once(shop):
     shop.do("until(failed=1, pending=1)")
     assert shop.do("SENT.total()") == 60
     assert shop.json("tasks", "--function", "send_mail")["items"][0]["state"] == "scheduled"
+    (task,) = shop.json("tasks", "--function", "send_mail")["items"]
+    assert task["full_name"].endswith("mail_shop.send_mail")
+    for name, count in {task["full_name"]: 1, "other.send_mail": 0}.items():
+        assert len(shop.json("tasks", "--counts", "--function", name)["items"]) == count
 
 
 def test_requests_are_grouped_by_name_and_retried_in_their_order(shop):

@@ -3,6 +3,7 @@
 The horde works as usual meanwhile, so a task can call any key, even one that has yet to start.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from itertools import islice
@@ -12,6 +13,7 @@ from otpy.horde._hosting.graceful_stop import GracefulStop, graceful_stop, runni
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.key_move import SLOW_SAVE
 from otpy.horde._hosting.key_tasks import KeyTasks
+from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.unfinished import (
     EXIT_TIME,
     POLL_INTERVAL,
@@ -99,8 +101,16 @@ class LastWork:
             unsaved = set(self._runs())
             awaited = (run for run, limit in limits.items() if self.now() < limit)
             if not any(run in unsaved or _is_being_delivered(run) for run in awaited):
-                return
+                break
             self._serve_for(POLL_INTERVAL)
+        runs = self.horde.runner.running_functions()
+        if unfinished := Counter(run.tasks[0].name for run in runs if run.outcomes is None):
+            LOG.info(
+                "the stop of the horde %s gives tasks %.1f s, so these will run again: %s",
+                self.horde.name,
+                self.stop.share,
+                ", ".join(f"{name} ({count})" for name, count in unfinished.items()),
+            )
 
     def _runs(self) -> list[Run]:
         return [run for horde in self.hordes for run in horde.runner.running_functions()]

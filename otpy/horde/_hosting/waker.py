@@ -155,6 +155,8 @@ class Waker:
         self.read_until = self.clock.wall()
         self.polls_at = self.clock.now() + POLL_INTERVAL
         for page in self._pages(queue, None):
+            for waking in page:
+                waking.own_sweeps = max(0, waking.own_sweeps - 1)
             # Reading the states of a backlog takes far longer, and is left to the next polls.
             is_long = len(self.rows) > PAGE
             self._consider(queue, [one for one in page if not (is_long and one.is_unread)])
@@ -261,7 +263,7 @@ class Waker:
             self.wakings.attend(waking, until)
 
     def _is_wanted(self, waking: Waking) -> bool:
-        if not waking.is_ready(self.clock.now()) or (self._is_meeting() and not waking.was_here):
+        if not waking.is_ready(self.clock.now()) or (self._is_meeting() and not waking.own_sweeps):
             return False
         is_overdue = self.clock.wall() >= waking.due.alarm + POLL_INTERVAL
         return is_overdue or not self.wakings.runs(waking.identity)

@@ -70,12 +70,12 @@ class Waking:
         "is_forgotten",
         "is_starting",
         "next_at",
+        "own_sweeps",
         "pid",
         "plan",
         "rests_until",
         "starts",
         "wakings",
-        "was_here",
     )
 
     def __init__(self, wakings: "Wakings", due: Due) -> None:
@@ -85,7 +85,7 @@ class Waking:
         self.plan: Plan | None = None
         self.next_at = -inf  # the end of its pause, on the node's monotonic clock
         self.rests_until = -inf  # while it only waits for room: its plan's ``wakes_at``
-        self.was_here = False  # True if its process has waited on this node, whoever owns it
+        self.own_sweeps = 0  # those for which this node waits for it, whoever owns its shard
         self.is_starting = False
         self.is_forgotten = False
         self.attempts = 0
@@ -125,7 +125,7 @@ class Waking:
         """Wait in place of a process that has stopped on this node."""
         if not self.attempts:
             self.next_at = -inf
-        self.was_here = True
+        self.own_sweeps = 3  # by then the owner has found the row in a sweep of its own
         self.attempts = self.starts = 0
 
     def notify(self) -> None:
@@ -180,7 +180,7 @@ class Wakings:
         share = self._share(waking)
         if self.runs(identity):
             self.room.leave(identity, waking)
-        elif waking.was_here or share[1] == self.horde.pid or share in self.helped:
+        elif waking.own_sweeps or share[1] == self.horde.pid or share in self.helped:
             if not is_queued:
                 with self.room.turn_of(identity):
                     self.room.wait(identity, waking, plan.waits)
@@ -231,7 +231,7 @@ class Wakings:
 
     def _attempt(self, waking: Waking) -> Pid | None:
         waking.attempts += 1
-        waking.was_here = False
+        waking.own_sweeps = 0
         pid = None
         try:
             pid = self._find(waking)

@@ -16,6 +16,7 @@ from otpy.horde._tasks.options import options_of
 from otpy.horde._tasks.secrets import secrets_in
 from otpy.horde._tasks.traces import note_error
 from otpy.runtime._current import current
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime.signatures import signature
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.awaitables import is_coroutine, is_coroutine_function
@@ -30,6 +31,10 @@ from otpy.terms.texts import shown, text_of
 TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
 MAX_ERROR = 300  # characters of an error that are saved for operators
 MAX_FRAMES = 1_000  # bytes of the traceback of a final failure
+UNSTORED = (
+    "The result of the task {} cannot be saved, so its function runs again if the method that gets "
+    "the result crashes, or if its key restarts first. Return plain data, such as response.json()"
+)
 End = tuple[Any, Exception | None]  # a result, or an error
 
 
@@ -97,7 +102,10 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
         why = f"a policy in its task_options has raised {raised}"
         return Failed(HAS_RETURNED + why if error is None else why, None, last_frames(mistake))
     if is_success:
-        return Ended(True, result, stored_or_empty(result) if task.then else b"")
+        data = stored_or_empty(result) if task.then else b""
+        if task.then and not data:
+            warn_once(current().node, UNSTORED.format(task.name))
+        return Ended(True, result, data)
     error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
     note_error(error)
     sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"

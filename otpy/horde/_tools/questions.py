@@ -193,7 +193,7 @@ def _tasks(
         rows, cursor = ask_table(current(), horde, seconds, "task_page", troubled, cursor)
     except OtpyError as error:
         return {"items": [], "failed": text_of(error)}
-    items = [views.listed(_names(node, horde), Columns(*row)) for row in rows]
+    items = [views.with_full_names(_names(node, horde), Columns(*row)) for row in rows]
     return {"items": items, "failed": None, "cursor": cursor}
 
 

@@ -14,7 +14,8 @@ from otpy.horde._storage.browsing import PREFIX_DIGITS, Columns
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.row_names import RowNames, is_of_script
 from otpy.horde._storage.sql import RowRefused
-from otpy.horde._storage.stored_key import StoredTask, class_in, key_in, stored_key
+from otpy.horde._storage.stored_key import StoredTask, body_in, class_in, key_in, stored_key
+from otpy.horde._tasks.room import need_of
 from otpy.horde._tools.json_form import JsonForm
 from otpy.inspection._key_labels import label_of
 from otpy.terms.plain import class_name, error_name, sendable
@@ -60,6 +61,16 @@ def listed(names: RowNames, row: Columns) -> View:
         "tasks": sorted(map(_of_task, stored.tasks), key=lambda task: not task["is_troubled"]),
         "is_deleting": stored.is_deleting,
     }
+
+
+def with_full_names(names: RowNames, row: Columns) -> View:
+    """Describe a key as ``listed`` does, with the names that its functions have in the metrics."""
+    view = listed(names, row)
+    tasks = body_in(names, row, None).books.tasks if view["tasks"] else {}
+    for one in view["tasks"] or ():
+        task = tasks[one["id"]]
+        one["full_name"] = need_of(task).name if task.work and task.receiver is None else None
+    return view
 
 
 def _of_task(task: StoredTask) -> View:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection._saved_tasks import STATES, HordeTasks, Result, hordes_in, tasks_of
+from otpy.inspection._saved_tasks import STATES, HordeTasks, Result, hordes_in, is_of, tasks_of
 from otpy.terms.errors import StoreError
 from otpy.tools.look._progress import Progress
 from otpy.tools.look._stored import moment, title
@@ -64,7 +64,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for name, text in COMMANDS.items():
         action(f"--{name}", metavar="ID", nargs="*", action="extend", help=text)
     parser.add_argument(
-        "--function", metavar="NAME", action="append", help="a function, as --counts names it"
+        "--function", metavar="NAME", action="append", help="a function, with or without its module"
     )
 
 
@@ -114,7 +114,7 @@ class Tasks:
             yield from horde.stored(troubled)
 
     def _is_wanted(self, item: Item) -> bool:
-        return not self.functions or item["function"] in self.functions
+        return not self.functions or any(is_of(item, name) for name in self.functions)
 
     def _report_unreadable(self, key: Item) -> None:
         self.has_problem = True
@@ -150,9 +150,10 @@ class Tasks:
         """Print how many tasks each function has in each state."""
         samples = [horde.sample() for horde in self.hordes]
         for sample in samples:
+            sample.tasks = {id_: x for id_, x in sample.tasks.items() if self._is_wanted(x)}
             for key in sample.unreadable.values():
                 self._report_unreadable(key)
-        rows = [row for sample in samples for row in sample.counts() if self._is_wanted(row)]
+        rows = [row for sample in samples for row in sample.counts()]
         is_complete = not any(sample.incomplete for sample in samples)
         if self.output.json:
             self.output.document(self.answers, rows, is_complete=is_complete)
@@ -191,7 +192,8 @@ class Tasks:
                 text = f"{function!r} has no {state} tasks; otpy tasks --counts lists the functions"
                 raise CommandError(text)
             for horde, tasks in found.items():
-                chosen[horde] += tasks
+                known = {task["id"] for task in chosen[horde]}  # a function has two names
+                chosen[horde] += (task for task in tasks if task["id"] not in known)
         return chosen
 
     # Showing and changing the chosen tasks.
