@@ -12,8 +12,6 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from otpy.terms.errors import StoreError
-
 if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
@@ -25,6 +23,10 @@ SAMPLE_TASKS = 1_000  # a part of a sample ends with the key that reaches this n
 SAMPLE_PAGES = 16  # or else after this many pages, each with about 1 MiB or 500 keys at most
 BATCH = 50  # tasks that one question changes
 OLDER_NODE = "its node runs otpy 0.5, which cannot fail a task; upgrade that node"
+
+
+class NoNode(Exception):
+    """None of a horde's nodes can answer. The text has the failure of the last one."""
 
 
 class Result(NamedTuple):
@@ -78,7 +80,7 @@ def _state(task: Item) -> str:
 
 
 class HordeTasks:
-    """The tasks of one horde. A read raises ``StoreError`` if none of its nodes can answer."""
+    """The tasks of one horde. A read raises ``NoNode`` if none of its nodes can answer."""
 
     def __init__(self, cluster: "Cluster", name: str, answers: list[Item]) -> None:
         self.cluster = cluster
@@ -96,7 +98,7 @@ class HordeTasks:
     def _node(self, row_id: str = "") -> str:
         """Choose a node, if possible one that has the class of a row and is up to date."""
         if not self.nodes:
-            raise StoreError(self.failure)
+            raise NoNode(self.failure)
         return min(
             self.nodes, key=lambda x: (not row_id.startswith(self.prefixes[x]), x in self.older)
         )

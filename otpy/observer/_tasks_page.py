@@ -4,10 +4,17 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from otpy.inspection._saved_tasks import STATES, TROUBLED, HordeTasks, Result, Sample, hordes_in
+from otpy.inspection._saved_tasks import (
+    STATES,
+    TROUBLED,
+    HordeTasks,
+    NoNode,
+    Result,
+    Sample,
+    hordes_in,
+)
 from otpy.observer.poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller
 from otpy.observer.threads import begin
-from otpy.terms.errors import StoreError
 
 Data = dict[str, Any]
 MAX_LISTED = 100  # tasks on the page
@@ -31,7 +38,7 @@ def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
             sample = read.result()
             if task := sample.tasks.get(query.get("of", "")):
                 chosen = poller._shared(("task", task["id"]), partial(horde.detailed, task))
-        except StoreError as error:
+        except NoNode as error:
             notes.append(f"The tasks of {horde.name} cannot be read: {error}.")
             continue
         counts += [row | place for row in sample.counts()]
@@ -87,7 +94,7 @@ def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) ->
     for horde in hordes_in(poller.cluster, _stores(poller)):
         try:
             found = _ordered(horde, order, ids)
-        except StoreError as error:
+        except NoNode as error:
             errors.append(str(error))
             continue
         ids -= {task["id"] for task in found}

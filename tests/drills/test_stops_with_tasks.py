@@ -84,7 +84,8 @@ def test_a_script_and_then_a_node_end_during_the_same_tasks(tmp_path):
         script.stdin.close()
         assert script.wait(PATIENT) == 0
     command = "-m", "otpy", "run", "slow_shop:children", "--shutdown", "4"
-    with running(tmp_path, *command) as (node, ids), within(3.0):
+    share = 1.0  # the quarter of that deadline for which the node waits for its tasks
+    with running(tmp_path, *command) as (node, ids), within(share + 3.0):
         node.terminate()
         assert node.wait(PATIENT) == 0
     assert ids == first_ids

@@ -16,9 +16,10 @@ COMMANDS = dict.fromkeys(
 )
 NAMES = [f"otpy {name}" for name in ("top", "trace", "events -f", "inspect", "eval")]  # no lines
 NAMES += [line for line in COMMANDS if line.startswith(("otpy observer", "otpy run"))]
+TASKS = [line for line in COMMANDS if line.startswith("otpy tasks")]  # see ``test_many_tasks.py``
 
 
-@pytest.mark.parametrize("line", [line for line in COMMANDS if line not in NAMES])
+@pytest.mark.parametrize("line", [line for line in COMMANDS if line not in NAMES + TASKS])
 def test_each_command_of_the_page_answers(shop, line):
     _, name, *words = shlex.split(line)
     hosts = {"app@10.0.0.5:9100": f"b@127.0.0.1:{shop.eval('b', 'node.router.port')}"}

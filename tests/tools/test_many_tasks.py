@@ -1,6 +1,7 @@
 """``otpy tasks`` counts tasks, shows them in detail, and changes many at once."""
 
 import re
+import shlex
 from contextlib import closing
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from otpy.testing import eventually
 from tests.tools.looking import Terminal, rows
 from tests.tools.mailing import Mailing
+from tests.tools.test_look_operations import TASKS
 
 pytestmark = pytest.mark.second_tier
 
@@ -23,6 +25,16 @@ def node(tmp_path_factory):
 def shop(node):
     yield node
     node.do("clear()")
+
+
+@pytest.mark.parametrize("line", TASKS)
+def test_each_command_of_the_manual_answers(shop, line):
+    shop.do("mail('a')")
+    later = shop.do("mail('bc', 1, 9000)")
+    shop.do("until(failed=1, pending=2)")
+    words = [later.pop() if x == "ID" else x for x in shlex.split(line, comments=True)[1:]]
+    is_listing = words[1:] in ([], ["--counts"])
+    assert "send_mail" in shop.look(*words, code=int(is_listing))
 
 
 def test_ids_can_follow_one_flag_or_several_and_precede_the_horde(shop):

@@ -66,8 +66,10 @@ def listed(names: RowNames, row: Columns) -> View:
 def with_full_names(names: RowNames, row: Columns) -> View:
     """Describe a key as ``listed`` does, with the names that its functions have in the metrics."""
     view = listed(names, row)
-    tasks = body_in(names, row, None).books.tasks if view["tasks"] else {}
-    for one in view["tasks"] or ():
+    if not view["tasks"]:
+        return view
+    tasks = body_in(names, row, None).books.tasks
+    for one in view["tasks"]:
         task = tasks[one["id"]]
         one["full_name"] = need_of(task).name if task.work and task.receiver is None else None
     return view

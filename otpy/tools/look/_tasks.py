@@ -5,8 +5,15 @@ from collections.abc import Iterator
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
-from otpy.inspection._saved_tasks import STATES, HordeTasks, Result, hordes_in, is_of, tasks_of
-from otpy.terms.errors import StoreError
+from otpy.inspection._saved_tasks import (
+    STATES,
+    HordeTasks,
+    NoNode,
+    Result,
+    hordes_in,
+    is_of,
+    tasks_of,
+)
 from otpy.tools.look._progress import Progress
 from otpy.tools.look._stored import moment, title
 from otpy.tools.look._stores import find_classes
@@ -86,7 +93,7 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         state = "stuck" if command == "fail" else "failed"
         chosen = tasks.with_ids(ids) if ids else tasks.of_functions(state)
         return tasks.show(chosen) if command == "show" else tasks.change(command, chosen)
-    except StoreError as error:
+    except NoNode as error:
         raise NoAnswer(clean(f"the output is incomplete: {error}")) from None
 
 
