@@ -55,4 +55,4 @@ groups:
           severity: warning
         annotations:
           summary: "A task {{ $labels.function }} has waited for room for over five minutes"
-          description: "`otpy tasks` shows the backlog. Raise `concurrency` or `max_running_tasks`, or add a node."
+          description: "`otpy tasks` shows the backlog. If your database has connections to spare, raise `concurrency` or `max_running_tasks`, or add a node."

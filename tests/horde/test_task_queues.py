@@ -373,7 +373,7 @@ def fails():
     raise ConnectionError
 
 
-def test_no_query_for_a_report_prevents_the_waking(workshop, monkeypatch):
+def test_no_query_for_a_report_prevents_the_waking(workshop, monkeypatch, caplog):
     def times_out(*_):
         raise StoreError("statement timeout")
 
@@ -383,6 +383,7 @@ def test_no_query_for_a_report_prevents_the_waking(workshop, monkeypatch):
     s.start(fails)
     for_keys(s, ("ann", "bob"), lambda _: horde.set_alarm(8))
     assert s.after(8.5) == s.saved("bob") == ["alarm"]
+    assert caplog.text.count("cannot search its table for failed tasks") == 1
 
 
 def test_a_failing_alarm_stays_reported_however_many_come_before_it(workshop, monkeypatch):

@@ -16,6 +16,7 @@ from otpy.horde._storage.table import Due
 from otpy.horde._storage.task_rows import first_troubled
 from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tasks.expiry import expire_receipts
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime.problems import Problem
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
@@ -25,6 +26,11 @@ FAILING_INTERVAL = 10.0  # seconds between two searches otherwise
 FAILING_ATTEMPTS = 3  # from this attempt on, an alarm is a problem
 PAUSE_PER_SECOND = 5  # seconds without searches for each one that they have kept a connection
 EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
+LONE_FAILURES = 5  # failed searches in a row, while other queries succeed, that get a warning
+UNSEARCHED = (
+    "The horde {} cannot search its table for failed tasks, although the database answers other "
+    "queries. So the problem horde_tasks may be missing or outdated; check with 'otpy tasks'"
+)
 
 
 def _failing_text(alarm: str) -> str:
@@ -71,11 +77,19 @@ class TableWatch:
     def run(self, queue: TableQueue) -> None:
         """Search until the waker ends. That reports an outage of the database."""
         now = self.node.clock.now
+        answers = lone_failures = 0
         while True:
             began = now()
-            for search in (self._find_trouble, self._find_failing):
-                with suppress(StoreError):
-                    search(queue)
+            try:
+                self._find_trouble(queue)
+                lone_failures = 0
+            except StoreError:
+                lone_failures = lone_failures + 1 if queue.answers > answers else 0
+            answers = queue.answers
+            if lone_failures == LONE_FAILURES:
+                warn_once(self.node, UNSEARCHED.format(self.horde.name))
+            with suppress(StoreError):  # the waker still reports such an alarm when it is due
+                self._find_failing(queue)
             self._expire_receipts(queue)
             pause = min(EXPIRY_INTERVAL, PAUSE_PER_SECOND * (now() - began))
             process.sleep(max(CHECK_INTERVAL, pause))

@@ -85,7 +85,7 @@ class Waking:
         self.plan: Plan | None = None
         self.next_at = -inf  # the end of its pause, on the node's monotonic clock
         self.rests_until = -inf  # while it only waits for room: its plan's ``wakes_at``
-        self.own_sweeps = 0  # those for which this node waits for it, whoever owns its shard
+        self.own_sweeps = 0  # for so many sweeps it waits here, even if another node owns it
         self.is_starting = False
         self.is_forgotten = False
         self.attempts = 0
