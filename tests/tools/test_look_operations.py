@@ -1,22 +1,15 @@
 """Each command of ``docs/operations.md`` runs."""
 
-import re
 import shlex
 import signal
-from pathlib import Path
 
 import pytest
 
 from otpy.tools.look import LOOKS
+from tests.tools.manual_commands import COMMANDS, PAGE, TASKS
 
-DOCS = Path(__file__).parents[2] / "docs"
-PAGE = (DOCS / "operations.md").read_text()
-COMMANDS = dict.fromkeys(
-    re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(?:\$ )?(otpy .*)$", PAGE, re.MULTILINE)
-)
 NAMES = [f"otpy {name}" for name in ("top", "trace", "events -f", "inspect", "eval")]  # no lines
 NAMES += [line for line in COMMANDS if line.startswith(("otpy observer", "otpy run"))]
-TASKS = [line for line in COMMANDS if line.startswith("otpy tasks")]  # see ``test_many_tasks.py``
 
 
 @pytest.mark.parametrize("line", [line for line in COMMANDS if line not in NAMES + TASKS])

@@ -9,7 +9,7 @@ import pytest
 from otpy.testing import eventually
 from tests.tools.looking import Terminal, rows
 from tests.tools.mailing import Mailing
-from tests.tools.test_look_operations import TASKS
+from tests.tools.manual_commands import TASKS
 
 pytestmark = pytest.mark.second_tier
 

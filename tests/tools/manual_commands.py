@@ -1,0 +1,11 @@
+"""The commands that ``docs/operations.md`` shows."""
+
+import re
+from pathlib import Path
+
+DOCS = Path(__file__).parents[2] / "docs"
+PAGE = (DOCS / "operations.md").read_text()
+COMMANDS = dict.fromkeys(
+    re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(?:\$ )?(otpy .*)$", PAGE, re.MULTILINE)
+)
+TASKS = [line for line in COMMANDS if line.startswith("otpy tasks")]  # these need a store
