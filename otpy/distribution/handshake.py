@@ -45,6 +45,7 @@ NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.
 WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
 DIGESTS = "digests"  # it reads the frames N, S and L
 BROWSES = "browses"  # its hordes answer the queries of ``horde/_storage/browsing.py``
+REFRESHES = "rows"  # its hordes take the steps of ``horde/_storage/refresh.py``
 SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_routing/_machines/directory.py``
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
@@ -58,6 +59,7 @@ UNDERSTOOD = (
     SHARDS,
     WHOLE_VALUES,
     IDLE_CALLS,
+    REFRESHES,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]

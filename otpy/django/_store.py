@@ -9,9 +9,13 @@ from django.db import DEFAULT_DB_ALIAS
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
+from otpy.horde._rows.row import Row
+from otpy.horde._rows.user_table import UserTable
 from otpy.horde._storage.sql import Dialect, MySQL, Postgres
 from otpy.horde._storage.sqlite import Memory, Sqlite
 from otpy.horde._storage.table import Table
+from otpy.runtime._current import current
+from otpy.runtime._mistakes import warn_once
 from otpy.terms.errors import StoreRefused
 
 
@@ -33,9 +37,15 @@ class DatabaseStore:
             raise StoreRefused("the horde has outlived the tests that started it")
         memory = database_of_test(self.using, Table)
         try:
-            return Memory(memory.path) if memory else _dialect(address_of(self.using))
+            return _RolledBack(memory.path) if memory else _dialect(address_of(self.using))
         except Exception as error:  # each test runner forbids the database in its own way
             raise StoreRefused(str(error)) from error
+
+
+class _RolledBack(Memory):
+    """The database of a ``TestCase``, which lacks the tables of the models."""
+
+    vendor = None
 
 
 class _TableOfTest(Table):
@@ -46,6 +56,17 @@ class _TableOfTest(Table):
         self._seen.clear()
         with closing(self), super()._request() as dialect:
             yield dialect
+
+    def user_table(self, row: Row) -> UserTable:
+        found = super().user_table(row)
+        self.user_tables.clear()
+        if found.vendor is None:
+            warn_once(
+                current().node,
+                f"{row!r} writes no rows in a TestCase, because its rollback could not undo them. "
+                "To query the table, use TransactionTestCase, or django_db(transaction=True)",
+            )
+        return found
 
 
 def _dialect(address: Address) -> Dialect:

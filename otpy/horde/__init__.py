@@ -92,6 +92,8 @@ from otpy.horde import _program_end, dynamic_supervisor, registry
 from otpy.horde._key_alarms import get_alarm, set_alarm
 from otpy.horde._key_tasks import after_save, cancel_task, start_task, task_id, tell
 from otpy.horde._keys import call, cast, delete, stop
+from otpy.horde._refresh_rows import RefreshedRows, refresh_rows
+from otpy.horde._rows.row import Row
 from otpy.horde._storage.stored_key import StoredKey, StoredTask
 from otpy.horde._stored_keys import stored_keys, stored_states
 from otpy.horde._tasks.options import task_options
@@ -105,8 +107,10 @@ _program_end.register()  # this early, so that the program's own exit functions 
 __all__ = [
     "DynamicSupervisor",
     "Horde",
+    "RefreshedRows",
     "Registry",
     "RequestIdReused",
+    "Row",
     "StoredKey",
     "StoredTask",
     "TaskFailed",
@@ -120,6 +124,7 @@ __all__ = [
     "dynamic_supervisor",
     "get_alarm",
     "handed_over",
+    "refresh_rows",
     "registry",
     "set_alarm",
     "start_task",

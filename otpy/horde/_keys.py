@@ -10,7 +10,7 @@ from otpy.distribution.codec import PLAIN, encode
 from otpy.horde._children.member import Name
 from otpy.horde._hosting.copies import copy_of_request
 from otpy.horde._hosting.durable_loop import DurableLoop
-from otpy.horde._hosting.horde import find
+from otpy.horde._hosting.horde import Hordes, find
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity, plain_child
 from otpy.horde._routing._machines.routes import Key
@@ -18,6 +18,7 @@ from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
 from otpy.horde._routing.router import router
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._routing.targets import Targets
+from otpy.horde._rows.row import ClassRows, check_rows_of
 from otpy.horde._storage.turns import LENDABLE_TURN, lending
 from otpy.horde._tasks.request_ids import Id, call_with_id
 from otpy.runtime._current import THREAD, current, current_for_blocking, current_or_none
@@ -262,6 +263,10 @@ def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
     key = local_key(horde), identity(child)
     if me.node.router is None:
         find(me.node, horde)  # no other node can run it
+    if rows := me.node.own(ClassRows)[child[0]]:
+        hosted = me.node.own(Hordes).table.get(key[0])
+        lacks_store = hosted and hosted.pid in me.node.procs and hosted.storage.queue is None
+        check_rows_of(child[0], rows, key[0] if lacks_store else None)
     return key
 
 

@@ -28,6 +28,9 @@ delete = _wrap.on_node(_sync.delete)
 stored_keys = _wrap.on_node(_sync.stored_keys)
 """Return a page of the keys of a class that the horde's ``store`` has."""
 
+refresh_rows = _wrap.on_node(_sync.refresh_rows)
+"""Write the ``Row`` of every stored key of a class from its saved state."""
+
 __all__ = [
     "after_save",
     "call",
@@ -36,6 +39,7 @@ __all__ = [
     "delete",
     "dynamic_supervisor",
     "get_alarm",
+    "refresh_rows",
     "registry",
     "set_alarm",
     "start_task",

@@ -18,18 +18,24 @@ from otpy.horde._hosting.listing import keys_here
 from otpy.horde._hosting.loop import loop_of
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
+from otpy.horde._routing.table_questions import REFRESH_ROWS
+from otpy.horde._rows.row import row_of
 from otpy.horde._storage import browsing
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.refresh import Refresh
+from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
 from otpy.runtime.process_state import From
 from otpy.terms.errors import StoreError
 from otpy.terms.messages import Response
 from otpy.terms.pid import Pid, Ref
+from otpy.terms.plain import class_name
+from otpy.terms.texts import text_of, type_name
 
 ELSEWHERE = ("elsewhere", None)
-QUERIES = ("keys", "remove", *browsing.QUERIES)  # the first two are methods of the table
+QUERIES = ("keys", "remove", REFRESH_ROWS, *browsing.QUERIES)
 
 
 class Errand(NamedTuple):
@@ -71,6 +77,9 @@ class Gateway(InternalServer[Errands]):
                     return Reply(ELSEWHERE)
                 if (queue := horde.storage.queue) is None:
                     return Reply(("no_store", None))
+                if method == REFRESH_ROWS:
+                    process.spawn(_refresh, queue, horde.storage.names, arguments, from_)
+                    return NoReply()
                 owner = Table if is_proof else horde.storage.names
                 query = browsing.queries(horde.storage.names).get(method) or getattr(owner, method)
                 process.spawn(_query, queue, query, arguments, from_, green=True)
@@ -121,3 +130,18 @@ def _query(queue: TableQueue, query: Callable[..., Any], arguments: list[Any], f
         reply(from_, ("done", queue.query(lambda table: query(table, *arguments))))
     except StoreError as error:
         reply(from_, ("failed", str(error)))
+
+
+def _refresh(queue: TableQueue, names: RowNames, arguments: list[Any], from_: From) -> None:
+    try:
+        cls, cursor, *_ = arguments
+        if (row := row_of(cls)) is None:
+            raise StoreError(
+                f"{class_name(cls)} has no horde.Row on {queue.node.name}; refresh the rows once "
+                "all nodes run the new code"
+            )
+        reply(from_, ("done", tuple(Refresh(queue, names, cls, row).step(cursor))))
+    except StoreError as error:
+        reply(from_, ("failed", str(error)))
+    except Exception as error:  # noqa: BLE001 - of a model's field; the caller must not wait in vain
+        reply(from_, ("failed", f"{type_name(error)}: {text_of(error)}"))

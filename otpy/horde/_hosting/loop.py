@@ -26,6 +26,7 @@ from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._key_values import DELETED, HAND_OFF, IGNORED, TAKEN, Displaced, Posted, key_text
+from otpy.horde._rows.row import ClassRows, check_rows_of
 from otpy.horde._unsendable import explained
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.mailbox import hold, queue_length, unread
@@ -33,7 +34,7 @@ from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, Cast, From
 from otpy.terms.awaitables import is_awaitable, is_coroutine
-from otpy.terms.errors import NotSendable
+from otpy.terms.errors import BadArgument, NotSendable
 from otpy.terms.messages import Exit, Notice
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import class_name
@@ -112,6 +113,15 @@ class KeyLoop(ChildLoop):
         return sender == self.parent
 
     # The start.
+
+    def run_init(self) -> Any:
+        horde, cls = self.horde, self.child[0]
+        if rows := horde.node.own(ClassRows)[cls]:  # the caller's node may not know the horde
+            try:
+                check_rows_of(cls, rows, None if horde.storage.queue else horde.name)
+            except BadArgument as error:
+                self._init_failed(error)
+        return ChildLoop.run_init(self)
 
     def handed_over(self, default: Any) -> Any:
         self.init_reads_state = True

@@ -87,7 +87,11 @@ class Saving:
                 f"A key of {class_name(self.child[0])} has too many unsaved changes, so save_state "
                 "will not see each of them. Only horde.call and horde.cast wait for room",
             )
-        return self.life.record(data, digest_of(data))
+        digest = digest_of(data)
+        is_saved_later = self.life.saves == "interval" and self.life.phase != "starting"
+        if is_saved_later and digest != self.life.gate.saved_digest:
+            self.store.prepare(data)  # a failure at the save would lose changes that were answered
+        return self.life.record(data, digest)
 
     def detach(self) -> bool:
         """Copy the latest replies; return whether further messages cannot change what waits."""

@@ -13,8 +13,9 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from otpy.horde._storage._machines.books import Receipt, Sender
+from otpy.horde._storage.batches import by_halves
 from otpy.horde._storage.sql import TIMEOUT, Change, Dialect, RowRefused, listed
-from otpy.horde._storage.table import Table, _digest, _readable, _timestamp, _written
+from otpy.horde._storage.table import Table, _digest, _readable, _timestamp
 from otpy.terms.errors import StoreError
 
 RETENTION = 24 * 3600.0  # seconds
@@ -111,11 +112,11 @@ def _attempt(
     sql: Dialect, changes: list[Change], until: float
 ) -> tuple[dict[str, bool | StoreError], list[Change]]:
     """Return the outcomes of the writes, and the changes that the table still lacks."""
-    written = _written(sql, changes, until)
+    written = by_halves(sql, changes, {}, until)
     rest = [one for one in changes if written.get(one.id) is not True]
     if not rest:
         return written, []
-    written |= _written(sql, [x._replace(expected=OPEN) for x in rest if x.tag == DONE], until)
+    written |= by_halves(sql, [x._replace(expected=OPEN) for x in rest if x.tag == DONE], {}, until)
     ids = listed(one.id for one in rest)
     tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {ids}"))
     return written, [one for one in rest if tags.get(one.id) not in (DONE, one.tag)]

@@ -171,6 +171,11 @@ def rows_of_id(table: Table, id_: str) -> Rows:
         return sql.ask(f"{_select(sql)} WHERE id = :id", id=id_)
 
 
+def rows_of_ids(table: Table, ids: list[str]) -> Rows:
+    """Return those of some rows that still exist."""
+    return [row for id_ in ids for row in rows_of_id(table, id_)]
+
+
 def rows_of_identity(table: Table, identity: bytes) -> Rows:
     """Return the row of one key of one class, if it has one."""
     return rows_of_id(table, table._id(identity))

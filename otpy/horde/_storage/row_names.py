@@ -245,7 +245,7 @@ class RowNames:
     def remove(self, table: Table, identity: bytes) -> None:
         """Delete the rows of a key, whatever they hold."""
         for one in reversed(self.rows_of(table, identity)):
-            remove_row(table, one)
+            remove_row(table, one, self.class_of(name_in(identity), frozenset()))
 
     def keys(self, table: Table, cls: type, after: bytes | None, limit: int) -> list[bytes]:
         """Return a page of the keys of a class, under its own name. It lists name after name."""

@@ -3,8 +3,9 @@
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -13,10 +14,12 @@ from otpy._stores import mysql, postgres
 from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
 from otpy._stores.dialer import has_ended
 from otpy._stores.tables import report_vanished
+from otpy.horde._rows.change import RowChange, Statement
+from otpy.horde._rows.vendors import MySQLVendor, PostgresVendor, Vendor
 from otpy.terms.errors import StoreError, StoreRefused
 
 if TYPE_CHECKING:
-    from otpy._stores.mysql_connection import Connection
+    from otpy._stores.mysql_connection import Connection, Result
 
 FORMAT = 1  # the format of each row; the default of that column is the format of the table
 TIMEOUT = 5.0  # seconds for a request; a server gives up a second earlier
@@ -37,6 +40,7 @@ saved_at = CURRENT_TIMESTAMP, alarm = :alarm, failures = :failures, horde_id = :
 UPDATE = f"UPDATE otpy_keys {SET}"
 MATCHES = f"WHERE otpy_keys.id = :id AND otpy_keys.tag = :expected AND format = {FORMAT}"
 Rows = list[tuple[Any, ...]]
+UserRows = Mapping[str, RowChange]  # for the user's table, by the id of the change that they follow
 
 
 class RowRefused(StoreRefused):
@@ -45,6 +49,10 @@ class RowRefused(StoreRefused):
 
 class Contended(StoreError):
     """A transaction was rolled back because another one has one of its rows."""
+
+
+class Locked(StoreError):
+    """One write was left out, because another transaction has locked a row that it needs."""
 
 
 class Change(NamedTuple):
@@ -61,6 +69,11 @@ class Change(NamedTuple):
     class_name: str
     key_text: str
     horde_id: str
+
+    @property
+    def only_locks(self) -> bool:
+        """True if it serves only to write the user's row. All changes of its batch are like it."""
+        return self.tag == self.expected
 
     def statement(self) -> str:
         change = "DELETE FROM otpy_keys" if self.tag is None else UPDATE
@@ -81,6 +94,7 @@ class Dialect(ABC):
     zone = ""  # the suffix of a time in UTC
     path = ""  # the path of SQLite's file
     has_unicode = True
+    vendor: Vendor | None  # None if this stands in for the database that has the user's tables
 
     @abstractmethod
     def ask(self, sql: str, **values: Any) -> Rows:
@@ -89,6 +103,10 @@ class Dialect(ABC):
     @abstractmethod
     def write(self, changes: list[Change]) -> list[str]:
         """Commit the changes whose rows are as expected and not locked; return their ids."""
+
+    @abstractmethod
+    def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
+        """Do as ``write``. Each change is committed together with its row, or not at all."""
 
     @abstractmethod
     def close(self) -> None: ...
@@ -151,24 +169,38 @@ class Postgres(Dialect):
     alarm = "to_json(alarm) #>> '{}'"
     saved_at = "to_json(saved_at) #>> '{}'"
     zone = "+00"
+    vendor = PostgresVendor()
     # With outdated statistics, the planner would read the whole table for each batch, or collect
     # and sort all due alarms for each page of them.
     BEGIN = """SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = '4s';
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;"""
     # The short timeout begins after the wait for the table, so it concerns only single rows.
-    WRITE = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
+    HELD = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
     WITH given ({", ".join(Change._fields)}) AS (
         SELECT j->>0, j->>1, decode(j->>2, 'base64'), j->>3, CAST(j->>4 AS timestamptz),
         CAST(j->>5 AS int), decode(j->>6, 'base64'), j->>7, j->>8, j->>9, j->>10
         FROM jsonb_array_elements(%(changes)s) j),
     held AS (SELECT c.* FROM given c,
-        LATERAL (SELECT FROM otpy_keys {MATCHES} FOR UPDATE SKIP LOCKED) k),
+        LATERAL (SELECT FROM otpy_keys {MATCHES} FOR UPDATE SKIP LOCKED) k)""".replace(":", "c.")
+    CHANGED = f"""{HELD},
     updated AS ({UPDATE} FROM held c {MATCHES} AND :tag IS NOT NULL RETURNING :id),
     deleted AS (DELETE FROM otpy_keys USING held c {MATCHES} AND :tag IS NULL RETURNING :id),
     inserted AS ({INSERT} FROM given c
         WHERE :expected IS NULL AND (SELECT 1 FROM otpy_keys WHERE id = :id) IS NULL
-        ON CONFLICT (id) DO NOTHING RETURNING id)
-    TABLE updated UNION ALL TABLE deleted UNION ALL TABLE inserted""".replace(":", "c.")
+        ON CONFLICT (id) DO NOTHING RETURNING id)""".replace(":", "c.")
+    DONE = "TABLE updated UNION ALL TABLE deleted UNION ALL TABLE inserted"
+    WRITE = f"{CHANGED} {DONE}"
+    # A setting of the transaction tells the statements for the user's table which keys it has
+    # changed. The tag cannot, because an earlier attempt whose answer was lost had the same one.
+    NOTE_IDS = """SELECT unnest(string_to_array(set_config('otpy.saved',
+    COALESCE(string_agg(id, ' '), ''), TRUE), ' ')) FROM ({}) done"""
+    NOTE_ID = "set_config('otpy.saved', id, TRUE)"
+    IS_NOTED = "strpos(current_setting('otpy.saved', TRUE), '{}') > 0"
+    # This wait is far below ``deadlock_timeout``, so a deadlock ends otpy's transaction rather than
+    # the user's. The user's triggers and times get the settings that they have in other sessions.
+    FOR_ROWS = """SET LOCAL lock_timeout = '20ms'; SET LOCAL timezone TO DEFAULT;
+    SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT"""
+    FOR_ONE_ROW = "SET LOCAL enable_seqscan TO DEFAULT"
     # Planning that statement takes longer than the whole of a plain one. A plain one cannot skip a
     # locked row, so it soon gives up, and leaves the change to that statement.
     BEGIN_ONE = """SET LOCAL lock_timeout = '5ms';
@@ -177,6 +209,7 @@ class Postgres(Dialect):
     CONTENDED = ("55P03", "40P01")  # the SQLSTATEs of a lock's timeout and of a deadlock
     # The classes of SQLSTATE that no single row causes. A trigger may raise any other.
     GENERAL = ("08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX")
+    WRONG_TYPE = ("42804", "42846")  # these come from a single value all the same
     SWITCHED_OFF = """SELECT name FROM pg_settings
     WHERE name IN ('fsync', 'synchronous_commit') AND setting = 'off'"""
     PERSISTENCE = "SELECT relpersistence FROM pg_class WHERE oid = to_regclass('otpy_keys')"
@@ -210,38 +243,76 @@ class Postgres(Dialect):
         return risks
 
     def ask(self, sql: str, **values: Any) -> Rows:
-        return self._ask(self.BEGIN + sql, values)
+        results = self._ask(_for_driver(self.BEGIN + sql), values)
+        return results[-1] if results else []
 
-    def _ask(self, sql: str, values: dict[str, Any], is_write: bool = False) -> Rows:
+    def _ask(self, sql: Any, values: dict[str, Any], is_write: bool = False) -> list[Rows]:
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
             self.close()
         # A write that was repeated after its commit would seem to have lost against another one.
-        results = self._database.ask(
-            _for_driver(sql), values, TIMEOUT, once=True, is_write=is_write
-        )
-        return results[-1] if results else []
+        return self._database.ask(sql, values, TIMEOUT, once=True, is_write=is_write)
 
     def write(self, changes: list[Change]) -> list[str]:
         if len(changes) == 1:
-            (one,) = changes
-            if_new = self.IF_NEW if one.expected is None else ""
-            sql = f"{self.BEGIN_ONE} {one.statement()} {if_new} RETURNING id"
             with suppress(Contended):
-                return self._write(sql, one._asdict())
-        values = {"changes": msgspec.json.encode(changes).decode()}
-        return self._write(self.BEGIN + self.WRITE, values)
+                return self._write_one(changes[0], "id")
+        return self._write_all(self.WRITE, changes)
 
-    def _write(self, sql: str, values: dict[str, Any]) -> list[str]:
+    def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
+        def statements(settings: str, changes: list[Change]) -> list[Statement]:
+            groups = (rows[one.id].statements(self.IS_NOTED.format(one.id)) for one in changes)
+            return [Statement(settings, ()), *chain.from_iterable(groups)]
+
+        first = changes[0]
+        start, done = (self.HELD, "TABLE held") if first.only_locks else (self.CHANGED, self.DONE)
+        sql = f"{start} {self.NOTE_IDS.format(done)}"
+        with suppress(Contended):
+            if len(changes) == 1 and not first.only_locks:
+                return self._write_one(first, self.NOTE_ID, statements(self.FOR_ONE_ROW, changes))
+            return self._write_all(sql, changes, statements(self.FOR_ROWS, changes))
+        free = self._with_free_rows(changes, rows)
+        return self._write_all(sql, free, statements(self.FOR_ROWS, free)) if free else []
+
+    def _with_free_rows(self, changes: list[Change], rows: UserRows) -> list[Change]:
+        """Leave out the changes whose rows in the user's table are locked."""
+        own = [rows[one.id] for one in changes]
+        probes = [row.probe("UPDATE" if row.values is None else "NO KEY UPDATE") for row in own]
+        lock = Statement(f"LOCK {own[0].table} IN ROW EXCLUSIVE MODE", ())
         try:
-            rows = self._ask(sql, values, is_write=True)
+            results = self._write(self.BEGIN + self.FOR_ROWS, {}, [lock, *probes])
+        except Contended:  # the whole table is locked, as in a migration
+            return []
+        found = zip(changes, results, strict=True)
+        return [one for one, [(exists, is_held)] in found if is_held or not exists]
+
+    def _write_one(self, change: Change, result: str, more: Sequence[Statement] = ()) -> list[str]:
+        if_new = self.IF_NEW if change.expected is None else ""
+        sql = f"{self.BEGIN_ONE} {change.statement()} {if_new} RETURNING {result}"
+        return [id_ for (id_,) in self._write(sql, change._asdict(), more)[0]]
+
+    def _write_all(
+        self, sql: str, changes: list[Change], more: Sequence[Statement] = ()
+    ) -> list[str]:
+        values = {"changes": msgspec.json.encode(changes).decode()}
+        return [id_ for (id_,) in self._write(self.BEGIN + sql, values, more)[0]]
+
+    def _write(self, sql: str, values: dict[str, Any], more: Sequence[Statement]) -> list[Rows]:
+        texts = [(one.sql % one.parameters).replace("%", "%%") for one in more]
+        try:
+            return self._ask(";".join([_for_driver(sql), *texts]), values, is_write=True)
         except StoreError as error:
-            code = getattr(error.__cause__, "sqlstate", None)
+            cause: Any = error.__cause__
+            if not (code := getattr(cause, "sqlstate", None)):
+                raise
             if code in self.CONTENDED:
                 raise Contended from error
-            if code and not code.startswith(self.GENERAL):  # further lines would show the state
-                raise RowRefused(str(error).partition("\n")[0]) from None
-            raise
-        return [id_ for (id_,) in rows]
+            # Further lines would show the state, and a text after a colon one of its values.
+            text = str(error).partition("\n")[0].partition(': "')[0]
+            is_policy = cause.diag.source_function == "ExecWithCheckOptions"  # row-level security
+            is_of_user_row = more and (code in self.WRONG_TYPE or is_policy)
+            if is_of_user_row or not code.startswith(self.GENERAL):
+                raise RowRefused(text) from None
+            raise type(error)(text) from None
 
     def close(self) -> None:
         self._database.close()
@@ -264,12 +335,17 @@ class MySQL(Dialect):
     saved_at = "CAST(saved_at AS CHAR)"
     after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"  # only this uses the index
     by_alarm = "FORCE INDEX (otpy_keys_alarm)"
+    vendor = MySQLVendor()
     BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # this level locks no gaps
     # The first query also finds the rows that others are inserting. ``wait_timeout`` ends the
     # transaction of a frozen node.
     LOCK = """SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; {0};
     SET wait_timeout = 5, innodb_lock_wait_timeout = 1, time_zone = '+0:00';
     START TRANSACTION; {0}; {0} FOR UPDATE SKIP LOCKED"""
+    # Only MariaDB runs these comments. MySQL cannot wait less than a second for a lock.
+    FOR_PROBES = "SET lock_wait_timeout = 1 /*M!, lock_wait_timeout = 0 */"
+    FOR_ROWS = "SET time_zone = DEFAULT /*M!, innodb_lock_wait_timeout = 0 */"
+    RESET = "SET wait_timeout = DEFAULT, lock_wait_timeout = 4, innodb_lock_wait_timeout = 1"
     BEGIN_ONE = f"{BEGIN} SET innodb_lock_wait_timeout = 1, time_zone = '+0:00';"
     # One row, unless it is locked. An administrator could write even to a former primary.
     FREE_ROW = """(SELECT id AS free_id FROM otpy_keys WHERE id = :id LIMIT 1
@@ -282,6 +358,9 @@ class MySQL(Dialect):
     DUPLICATE = 1062
     CONTENDED = (1205, 1213)
     REFUSED = (1366, 1644, 3819)
+    REFUSED_VALUES = (1267, 1364, 3988)  # these too, if the user's table is written
+    NO_TABLE = 1146
+    VALUE = re.compile(r"(?<=entry|alue:) '.*'(?= for (key|column) )", re.DOTALL)  # in an error
     PACKET = 16 * 2**20  # bytes that the largest batch needs
     PACKET_MARGIN = 16  # bytes of a packet beside the statements
 
@@ -311,7 +390,7 @@ class MySQL(Dialect):
             return
         if len(message.encode(errors="surrogateescape")) + self.PACKET_MARGIN <= self._packet:
             return
-        undo = "ROLLBACK; SET wait_timeout = DEFAULT"
+        undo = f"ROLLBACK; {self.RESET}"
         if self.ask(f"{undo}; SELECT @@global.max_allowed_packet")[0][0] > self._packet:
             raise StoreError("max_allowed_packet has grown, which needs a new connection")
         raise RowRefused(self._small_packet())
@@ -327,45 +406,86 @@ class MySQL(Dialect):
         until = time.monotonic() + TIMEOUT
         if len(changes) == 1 and changes[0].expected is not None:
             return self._write_one(changes[0], until)
-        ids = listed(one.id for one in changes)
-        lock = self.LOCK.format(f"SELECT id FROM otpy_keys FORCE INDEX (PRIMARY) WHERE {ids}")
-        results = self._primary.ask(self.BEGIN + lock, {}, until)
-        present = {row for one in results for row in one.rows}
-        held = set(results[-1].rows)
-        free = [
+        free = self._free(changes, self._primary.ask(self._lock(changes), {}, until))
+        self._write(self._message(free, []), free, until)
+        return [one.id for one in free]
+
+    def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
+        until = time.monotonic() + TIMEOUT
+        connection = self._primary.dialer.connected(until)
+        probes = [connection.bound(*rows[one.id].probe("UPDATE")) for one in changes]
+        message = ";".join([self._lock(changes), mysql.IS_READ_ONLY, self.FOR_PROBES, *probes])
+        try:
+            results = self._write(message, changes, until, has_rows=True)
+        except Contended:  # the whole table is locked, as in a migration
+            return []
+        *locks, flags, _ = results[: -len(changes)]
+        self._primary.check(flags)
+        probed = dict(zip((one.id for one in changes), results[-len(changes) :], strict=True))
+        free: list[Change] = []
+        more = [Statement(self.FOR_ROWS, ())]
+        for one in self._free(changes, locks):
+            [(exists, is_held)] = probed[one.id].rows
+            if is_held or not exists:
+                free.append(one)
+                # Even an insert of no rows fails if the table has a new column without a default.
+                more += rows[one.id].statements(may_be_new=not is_held)
+        self._write(self._message(free, more), free, until, has_rows=True)
+        return [one.id for one in free]
+
+    def _lock(self, changes: list[Change]) -> str:
+        rows = f"otpy_keys FORCE INDEX (PRIMARY) WHERE {listed(one.id for one in changes)}"
+        return self.BEGIN + self.LOCK.format(f"SELECT id, tag, format FROM {rows}")
+
+    def _free(self, changes: list[Change], locks: "list[Result]") -> list[Change]:
+        """Return the changes that will succeed, given the results of ``_lock``."""
+        present = {id_ for one in locks for id_, *_ in one.rows}
+        held = set(locks[-1].rows)
+        return [
             c
             for c in changes
-            if ((c.id,) not in present if c.expected is None else (c.id,) in held)
+            if (c.id not in present if c.expected is None else (c.id, c.expected, FORMAT) in held)
         ]
+
+    def _connection(self) -> "Connection":
         connection = self._primary.dialer.connection  # a new one would not be in the transaction
         assert connection is not None
-        statements = [connection.bound(_for_driver(one.statement()), one._asdict()) for one in free]
-        message = ";".join([*statements, "COMMIT; SET wait_timeout = DEFAULT"])
-        counts = self._commit(connection, message, until)
-        return [one.id for one, count in zip(free, counts, strict=False) if count]
+        return connection
+
+    def _message(self, changes: list[Change], more: list[Statement]) -> str:
+        bound = self._connection().bound
+        own = [bound(_for_driver(x.statement()), x._asdict()) for x in changes if not x.only_locks]
+        return ";".join([*own, *(bound(*one) for one in more), "COMMIT", self.RESET])
 
     def _write_one(self, change: Change, until: float) -> list[str]:
         connection = self._primary.dialer.connected(until)
         sql = self.DELETE_ONE if change.tag is None else self.UPDATE_ONE
         message = connection.bound(_for_driver(sql), change._asdict())
-        return [change.id] if self._commit(connection, message, until)[-1] else []
+        return [change.id] if self._write(message, [change], until)[-1].count else []
 
-    def _commit(self, connection: "Connection", message: str, until: float) -> list[int]:
-        """Send the statements that change rows; return how many each one has matched."""
+    def _write(
+        self, message: str, changes: list[Change], until: float, has_rows: bool = False
+    ) -> "list[Result]":
+        """Send statements that lock or change rows, and roll back if one of the rows fails."""
         from pymysql import Error
 
         self._check_size(message)
         try:
-            return [result.count for result in connection.ask(message, until)]
+            return self._connection().ask(message, until)
         except Error as error:
             code = error.args[0]
             failure = self._primary.error(error)
+            if has_rows and code == self.NO_TABLE:
+                raise StoreRefused(str(failure)) from None
             state = getattr(error, "sqlstate", None) or "HY"
-            if state.startswith(self.GENERAL) and code not in self.CONTENDED + self.REFUSED:
+            of_one_row = self.CONTENDED + self.REFUSED + (self.REFUSED_VALUES if has_rows else ())
+            if state.startswith(self.GENERAL) and code not in of_one_row:
                 raise failure from None
-            self.ask("ROLLBACK; SET wait_timeout = DEFAULT")
-            is_race = code in self.CONTENDED or (code == self.DUPLICATE and "PRIMARY" in str(error))
-            raise (Contended if is_race else RowRefused)(str(failure)) from None
+            self.ask(f"ROLLBACK; {self.RESET}")
+            # The server shortens the duplicate value in its message.
+            is_own = code == self.DUPLICATE and any(x.id[:48] in str(error) for x in changes)
+            kind = Contended if is_own or code in self.CONTENDED else RowRefused
+            raise kind(self.VALUE.sub("", str(failure))) from None
 
     def close(self) -> None:
         self._primary.dialer.close()

@@ -9,11 +9,24 @@ from functools import partial
 from typing import Any
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
-from otpy.horde._storage.sql import INDEX, TABLE, TIMEOUT, Change, Dialect, RowRefused, Rows
+from otpy.horde._rows.change import Statement
+from otpy.horde._rows.vendors import SqliteVendor, Vendor
+from otpy.horde._storage.sql import (
+    INDEX,
+    MATCHES,
+    TABLE,
+    TIMEOUT,
+    Change,
+    Dialect,
+    RowRefused,
+    Rows,
+    UserRows,
+)
 from otpy.terms.errors import StoreRefused
 
 # The name of the table in a statement that lists the ids of its rows, and names no index.
 TABLE_WITH_IDS = re.compile(r"otpy_keys(?= +(SET|WHERE) [^;]*?\bid IN \(')")
+MISSING = re.compile("no such|has no column")  # in the errors that no single row causes
 
 
 class Sqlite(SqliteFile, Dialect):
@@ -21,6 +34,7 @@ class Sqlite(SqliteFile, Dialect):
     columns = "SELECT name, dflt_value FROM pragma_table_info('otpy_keys')"
     comment = "SELECT sql FROM sqlite_master WHERE name = 'otpy_keys'"
     request_timeout = TIMEOUT
+    vendor: Vendor | None = SqliteVendor()
     # In a row the tag stands behind the state, so SQLite would read all pages of that to reach it.
     TAG_INDEX = "otpy_keys_tag"
 
@@ -35,10 +49,14 @@ class Sqlite(SqliteFile, Dialect):
         return self.schema.replace("(", f"( /* {comment} */", 1)
 
     @contextmanager
-    def _transaction(self, only_reads: bool) -> Generator[sqlite3.Connection, None, None]:
+    def _transaction(
+        self, only_reads: bool, has_rows: bool = False
+    ) -> Generator[sqlite3.Connection, None, None]:
         try:
             with self._connected() as connection:
                 connection.text_factory = partial(bytes.decode, errors="replace")
+                if has_rows:  # as Django has it; inside a transaction this has no effect
+                    connection.execute("PRAGMA foreign_keys = ON")
                 # In memory, a reader would make a writer fail at once.
                 if only_reads and not isinstance(self, SqliteMemory):
                     connection.execute("BEGIN")
@@ -64,14 +82,36 @@ class Sqlite(SqliteFile, Dialect):
             return connection.execute(sql.replace(self.by_tag, ""), values).fetchall()
 
     def write(self, changes: list[Change]) -> list[str]:
-        done: list[str] = []
         with self._transaction(False) as connection:
-            for one in changes:
-                is_new = " WHERE NOT EXISTS (SELECT 1 FROM otpy_keys WHERE id = :id)"
-                sql = one.statement() + (is_new if one.expected is None else "")
-                if connection.execute(sql, one._asdict()).rowcount:
-                    done.append(one.id)
+            return [one.id for one in changes if _make(connection, one)]
+
+    def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
+        with self._transaction(False, has_rows=True) as connection:
+            done = [one.id for one in changes if _make(connection, one)]
+            for id_ in done:
+                for statement in rows[id_].statements():
+                    _write_row(connection, statement)
         return done
+
+
+def _make(connection: sqlite3.Connection, change: Change) -> bool:
+    """Make a change if its row is as expected; return whether it is."""
+    values = change._asdict()
+    if change.only_locks:  # the transaction has locked the whole database
+        return bool(connection.execute(f"SELECT 1 FROM otpy_keys {MATCHES}", values).fetchall())
+    is_new = " WHERE NOT EXISTS (SELECT 1 FROM otpy_keys WHERE id = :id)"
+    sql = change.statement() + (is_new if change.expected is None else "")
+    return connection.execute(sql, values).rowcount > 0
+
+
+def _write_row(connection: sqlite3.Connection, statement: Statement) -> None:
+    sql, parameters = statement
+    try:
+        connection.execute(sql % (("?",) * len(parameters)), parameters)
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
+            raise
+        raise (StoreRefused if MISSING.search(str(error)) else RowRefused)(str(error)) from None
 
 
 class Memory(SqliteMemory, Sqlite):
@@ -84,6 +124,8 @@ class Memory(SqliteMemory, Sqlite):
 
 class Twin(Memory):
     """The database of a simulation. No request yields, so all nodes can share one connection."""
+
+    vendor = None
 
     def __init__(self) -> None:
         super().__init__(":memory:")

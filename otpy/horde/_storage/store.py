@@ -96,6 +96,9 @@ class Store(ABC):
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
         """Save a snapshot, whose state may be at hand. Raises ``Refused`` and ``Superseded``."""
 
+    def prepare(self, data: bytes | None) -> None:  # noqa: B027 - only the table needs it
+        """Run the user's code that a later save of this ``data`` needs. Raises ``Refused``."""
+
     def delete(self, books: Books) -> None:
         """Remove the row, which has these books. Only the table can. Raises as ``save``."""
         raise NotImplementedError

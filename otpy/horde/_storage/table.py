@@ -20,13 +20,16 @@ from otpy._stores import address, mysql, postgres
 from otpy._stores.tables import report_vanished
 from otpy.distribution.codec import encode_key
 from otpy.horde._key_values import MAX_TEXT, KeyedChild, key_text
+from otpy.horde._rows.change import RowChange
+from otpy.horde._rows.row import Row as UserRow
+from otpy.horde._rows.user_table import UserTable
+from otpy.horde._storage.batches import written
 from otpy.horde._storage.risks import Risks
 from otpy.horde._storage.scripts import owner_marks
 from otpy.horde._storage.sql import (
     FORMAT,
     TIMEOUT,
     Change,
-    Contended,
     Dialect,
     MySQL,
     Postgres,
@@ -39,7 +42,6 @@ from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.plain import class_name
 
 MAX_STATE = 4 * 2**20  # bytes
-MAX_BATCH = 6 * 2**20  # bytes of states and keys; in hex they fit MariaDB's packet of 16 MiB
 COMPARE_INTERVAL = 5.0  # seconds between two checks that the table is still the same
 SEARCHED_ALARMS = 1000  # how many of the earliest alarms are searched for a failing one
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -61,6 +63,7 @@ class Write(NamedTuple):
     expected: str | None  # the tag that the row must have, or None if there must be no row
     row: Row | None  # None deletes the row
     is_troubled: bool = False  # True if it has a task that is a problem
+    user_row: RowChange | None = None  # for the user's table, in the same transaction
 
 
 class Due(NamedTuple):
@@ -93,6 +96,7 @@ class Table:
         # Where this object or a copy has found the table, with its ``Dialect.creation``.
         self._seen: dict[str, str | None] = {}
         self._compared_at = 0.0
+        self.user_tables: dict[UserRow, UserTable] = {}  # those that were found; copies share this
 
     def again(self) -> "Table":
         """Return the same table with a connection of its own."""
@@ -166,16 +170,12 @@ class Table:
             changes = [self._change(one, sql) for one in writes]
             # All nodes insert in the same order, so that they do not deadlock.
             wanted = sorted(one for one in changes if (one.expected, one.tag) != (None, None))
-            results = _written(sql, wanted, time.monotonic() + TIMEOUT)
-            if rest := {one.id: one.expected for one in wanted if one.id not in results}:
-                query = f"SELECT id, tag FROM otpy_keys WHERE format = {FORMAT} AND {listed(rest)}"
-                tags: dict[str, str] = dict(sql.ask(query))
-                locked = StoreError("another transaction has locked the row in the table otpy_keys")
-                results |= {id_: locked for id_, tag in rest.items() if tags.get(id_) == tag}
+            rows = {c.id: w.user_row for c, w in zip(changes, writes, strict=True) if w.user_row}
+            results = written(sql, wanted, rows if sql.vendor else {})
         return [results.get(one.id, False) for one in changes]
 
     def _change(self, write: Write, sql: Dialect) -> Change:
-        identity, (cls, key), expected, row, is_troubled = write
+        identity, (cls, key), expected, row, is_troubled, _ = write
         state, tag, alarm, failures = row or (b"", None, None, 0)
         at = None if alarm is None else _timestamp(alarm, 1) + sql.zone
         horde_id = self.troubled_id if is_troubled else self._horde_id
@@ -195,6 +195,16 @@ class Table:
             text,
             horde_id,
         )
+
+    def user_table(self, row: UserRow) -> UserTable:
+        """Return the table of a ``horde.Row``, which is checked at its first use."""
+        if (found := self.user_tables.get(row)) is None:
+            try:
+                with self._request() as sql:
+                    found = self.user_tables[row] = UserTable(row, sql.vendor, sql.ask)
+            except BadArgument as error:
+                raise StoreRefused(f"the table of {row!r} cannot be used: {error}") from None
+        return found
 
     def remove(self, identity: bytes) -> None:
         """Delete the row of a key, whatever it holds."""
@@ -293,22 +303,6 @@ def _intact(identity: object, id_: object) -> bytes:
 
 def _digest(value: bytes, digits: int) -> str:
     return sha256(value).hexdigest()[:digits]
-
-
-def _written(sql: Dialect, changes: list[Change], until: float) -> dict[str, bool | StoreError]:
-    """Return the outcomes by id, without skipped rows. A batch that one row fails is halved."""
-    if time.monotonic() > until:
-        return {one.id: StoreError("the table otpy_keys is too slow") for one in changes}
-    try:
-        if sum(len(one.state) + len(one.identity) for one in changes) > MAX_BATCH:
-            raise RowRefused(f"its key and state have more than {MAX_BATCH} bytes")
-        return dict.fromkeys(sql.write(changes) if changes else (), True)
-    except (RowRefused, Contended) as error:
-        if len(changes) == 1:
-            refusal = RowRefused(f"the table otpy_keys refuses the row: {error}")
-            return {changes[0].id: refusal} if isinstance(error, RowRefused) else {}
-    half = len(changes) // 2
-    return _written(sql, changes[:half], until) | _written(sql, changes[half:], until)
 
 
 def _row(format_: Any, state: Any, tag: Any, alarm: Any, failures: Any) -> Row | RowRefused:

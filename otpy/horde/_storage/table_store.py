@@ -11,18 +11,28 @@ from typing import Any, NamedTuple
 
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
 from otpy.horde._key_values import KeyedChild
+from otpy.horde._rows.change import RowChange
+from otpy.horde._rows.row import ClassRows
+from otpy.horde._rows.row import Row as UserRow
+from otpy.horde._rows.user_table import UserTable
 from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Receipt
 from otpy.horde._storage._machines.gate import NO_ALARM, Alarm, Snapshot
 from otpy.horde._storage.early_write import EarlyWrite
+from otpy.horde._storage.key_row import KeyRow
 from otpy.horde._storage.queue import Kind
 from otpy.horde._storage.row_body import Body, packed, unpacked
 from otpy.horde._storage.row_checks import RowChecks
 from otpy.horde._storage.row_names import RowNames
+from otpy.horde._storage.sql import Locked
 from otpy.horde._storage.store import Known, Loaded, Maybe, Refused, Resumed, Store, Superseded
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write
 from otpy.horde._unsendable import cause_and_advice
 from otpy.terms.errors import NotSendable, StoreError
+
+# Seconds between the attempts before a locked row is reported. In a user's table, brief locks are
+# part of every day.
+LOCK_PAUSES = (0.02, 0.04, 0.08, 0.16, 0.3, 0.4)
 
 
 class MovingBooks(NamedTuple):
@@ -52,8 +62,12 @@ class TableStore(Store):
         self.tag = ""  # the tag of this process's attempts on the known version
         self.early: EarlyWrite | None = None  # until this process has taken its outcome
         self.early_lock = threading.RLock()
+        rows = self.queue.node.own(ClassRows)[child[0]]
+        self.user_row = KeyRow(rows[0], child[1]) if rows else None
 
     def load(self) -> Loaded | None:
+        if self.user_row is not None:
+            self._user_table(self.user_row.row)
         row = self._find()
         if row is None:
             return None
@@ -77,8 +91,23 @@ class TableStore(Store):
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
         if self._settle_early_write() is not snapshot:
             data, alarm, is_troubled = self._columns(snapshot)
-            self._write(data, alarm, is_troubled)
+            self._write(data, alarm, is_troubled, self._row_change(snapshot.data))
             self.queue.has_saved_trouble |= is_troubled
+
+    def prepare(self, data: bytes | None) -> None:
+        own = self.user_row
+        if own is not None and (table := self.queue.table.user_tables.get(own.row)):
+            own.change(table, data)
+
+    def _row_change(self, data: bytes | None) -> RowChange | None:
+        """Return the write to the user's table for an encoded state, or for a deletion."""
+        own = self.user_row
+        return None if own is None else own.change(self._user_table(own.row), data)
+
+    def _user_table(self, row: UserRow) -> UserTable:
+        known = self.queue.table.user_tables.get(row)
+        table: UserTable = known or self._ask("query", methodcaller("user_table", row))
+        return table
 
     def _columns(self, snapshot: Snapshot) -> tuple[bytes, Alarm, bool]:
         """Return the body of a snapshot's row, when to wake it, and whether a task is troubled."""
@@ -102,7 +131,10 @@ class TableStore(Store):
             snapshot = waiting()
             if snapshot is None or self.known.attempts:
                 return None
-            self.early = EarlyWrite(snapshot, self._attempt(*self._columns(snapshot)))
+            data, change = (snapshot.data, None) if self.user_row is None else self.user_row.latest
+            if data != snapshot.data:  # only the key's own process may run the user's function
+                return None
+            self.early = EarlyWrite(snapshot, self._attempt(*self._columns(snapshot), change))
             return self.early
 
     def _settle_early_write(self) -> Snapshot | None:
@@ -135,7 +167,7 @@ class TableStore(Store):
             self.archive(books.receipts)
         for identity in self.unused:  # or the key would go on with one of those
             self._ask("query", methodcaller("remove", identity))
-        self._write(None, NO_ALARM)
+        self._write(None, NO_ALARM, False, self._row_change(None))
 
     def is_outdated(self) -> bool:
         """Return whether another process has changed the row. Raises ``StoreError``."""
@@ -182,7 +214,9 @@ class TableStore(Store):
             case _:
                 return None
 
-    def _attempt(self, data: bytes | None, alarm: Alarm, is_troubled: bool) -> Write:
+    def _attempt(
+        self, data: bytes | None, alarm: Alarm, is_troubled: bool, change: RowChange | None
+    ) -> Write:
         """Return the next write, and note its tag among the attempts."""
         marks = self.names.suffix(self.child[0], self.own_identity, self.identity, data or b"")
         version, attempts = self.known
@@ -192,13 +226,18 @@ class TableStore(Store):
             self.tag = f"{last + 1:032x}{marks}"
             self.known = Known(version, (*attempts, self.tag))
         row = None if data is None else Row(data, self.tag, *alarm)
-        return Write(self.identity, self.child, version, row, is_troubled)
+        if self.user_row is not None:
+            change = self.user_row.unless_written(change, version)
+        return Write(self.identity, self.child, version, row, is_troubled, change)
 
-    def _write(self, data: bytes | None, alarm: Alarm, is_troubled: bool = False) -> None:
+    def _write(
+        self, data: bytes | None, alarm: Alarm, is_troubled: bool, change: RowChange | None
+    ) -> None:
+        pauses = () if self.user_row is None or self.known.attempts else LOCK_PAUSES
         while True:
-            write = self._attempt(data, alarm, is_troubled)
+            write = self._attempt(data, alarm, is_troubled, change)
             row = write.row
-            if self._ask("write", write):
+            if self._send(write, pauses):
                 break
             found = self._read()
             if found is None and row is None:
@@ -208,6 +247,16 @@ class TableStore(Store):
             self.known = Known(found.tag)  # only the answer to an earlier attempt was lost
         self.known = Known(row and row.tag)
         self.vacant = ()
+        if self.user_row is not None:
+            self.user_row.written = self.known.version, change
+
+    def _send(self, write: Write, pauses: Iterable[float]) -> Any:
+        for pause in pauses:
+            try:
+                return self._ask("write", write)
+            except Locked:
+                self.new_job(None).wait(lambda: None, self.queue.node.clock.now() + pause)
+        return self._ask("write", write)
 
     def _find(self) -> Row | None:
         """Read the row under all names of the class, and note which one it has."""

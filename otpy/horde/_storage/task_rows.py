@@ -1,18 +1,20 @@
 """The queries that read the saved tasks of keys without their processes."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from otpy.distribution.codec import DecodeError, decode
+from otpy.horde._rows.row import row_of
 from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Task
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.sql import Dialect, listed
-from otpy.horde._storage.table import PARTS, Row, Table
+from otpy.horde._storage.table import PARTS, Row, Table, Write
 from otpy.horde._storage.trouble import log_dropped
 from otpy.terms.errors import StoreError
 from otpy.terms.texts import shown
 
+REMOVE_ATTEMPTS = 5  # a process of the key may save it between the read of its tag and the deletion
 COUNTED_ROWS = 1_000  # troubled keys that are counted in the index
 COUNTED_BYTES = 2**20  # their rows are read up to the one that reaches this sum
 
@@ -90,11 +92,26 @@ def _troubled_in(state: object) -> list[Task | None]:
     return [None] if books is None else [x for x in books.tasks.values() if x.is_troubled]
 
 
-def remove_row(table: Table, identity: bytes) -> None:
+def remove_row(table: Table, identity: bytes, cls: type | None) -> None:
     """Delete a row whose key cannot do that itself. Its receipts stay."""
     books = books_in(table.load([identity])[0]) or NO_BOOKS
     if books.receipts and (error := archive.add(table, [(identity, books.receipts)])[0]):
         raise error
-    table.remove(identity)
     key = decode(bytes(PARTS.decode(identity)[2]))
+    _remove(table, identity, cls, key)
     log_dropped(f"{shown(key, 200)} of the horde {table.horde}", books.tasks.values())
+
+
+def _remove(table: Table, identity: bytes, cls: Any, key: Any) -> None:
+    """Delete a row together with that in the user's table, if its class has one."""
+    row = None if cls is None else row_of(cls)
+    if row is None or (change := table.user_table(row).change(key, None)) is None:
+        return table.remove(identity)
+    for _ in range(REMOVE_ATTEMPTS):
+        [[tag]] = table.tags([[table._id(identity)]])
+        [outcome] = table.write([Write(identity, (cls, key), tag, None, user_row=change)])
+        if isinstance(outcome, StoreError):
+            raise outcome
+        if outcome or tag is None:
+            return None
+    raise StoreError("the row in the table otpy_keys keeps changing, or has an unknown format")

@@ -1,0 +1,71 @@
+"""One write to a user's table, and its statements."""
+
+from typing import Any, NamedTuple
+
+from otpy.horde._rows.models import Expression
+
+Parameters = dict[str, Any]  # the results of ``Vendor.parameter``, by the quoted column
+
+
+class Statement(NamedTuple):
+    """SQL with a ``%s`` for each of its parameters."""
+
+    sql: str
+    parameters: tuple[Any, ...]
+
+
+class RowChange(NamedTuple):
+    """What becomes of the row of one key. It has only plain values, so any thread may use it.
+
+    There is no upsert. That of MySQL would take another key's row by any unique column, and that of
+    PostgreSQL fails even for an existing row if the table has gained a column without a default.
+    """
+
+    title: str  # the table's name for messages
+    table: str
+    own: Statement  # the condition for this key's row
+    values: Parameters | None  # None deletes the row
+    rest: Parameters  # what a new row has besides: the key, and the defaults
+
+    @property
+    def shape(self) -> tuple[str, ...]:
+        """Changes of one shape succeed or fail alike if a table, column or right is missing."""
+        return self.title, *sorted(self.values or ())
+
+    @property
+    def size(self) -> int:
+        """About how many bytes the values have."""
+        values = (*(self.values or {}).values(), *self.rest.values())
+        texts = (one.encode() if type(one) is str else one for one in values)
+        return sum(len(one) for one in texts if type(one) is bytes)
+
+    def statements(self, guard: str = "TRUE", may_be_new: bool = True) -> list[Statement]:
+        """Return the statements, which act only if the condition ``guard`` holds."""
+        own, key = self.own
+        if self.values is None:
+            return [Statement(f"DELETE FROM {self.table} WHERE {own} AND {guard}", key)]
+        statements: list[Statement] = []
+        if self.values:
+            pairs = ", ".join(f"{column} = %s" for column in self.values)
+            update = f"UPDATE {self.table} SET {pairs} WHERE {own} AND {guard}"
+            statements.append(Statement(update, (*self.values.values(), *key)))
+        if may_be_new:
+            new = self.values | self.rest
+            insert = (
+                f"INSERT INTO {self.table} ({', '.join(new)}) "
+                f"SELECT {', '.join(map(_placeholder, new.values()))} "
+                f"WHERE {guard} AND NOT EXISTS (SELECT 1 FROM {self.table} WHERE {own})"
+            )
+            given = (one for one in new.values() if type(one) is not Expression)
+            statements.append(Statement(insert, (*given, *key)))
+        return statements
+
+    def probe(self, lock: str) -> Statement:
+        """Return a query for whether the row exists, and whether it could be locked at once."""
+        own, key = self.own
+        row = f"SELECT 1 FROM {self.table} WHERE {own}"
+        return Statement(f"SELECT ({row}), ({row} FOR {lock} SKIP LOCKED)", key + key)
+
+
+def _placeholder(value: Any) -> str:
+    return value.sql.replace("%", "%%") if type(value) is Expression else "%s"

@@ -1,0 +1,113 @@
+"""What each database needs for a user's table: its catalog, its quotes, and its driver's values.
+
+The queries of the catalog take ``:schema``, which may be null, ``:name``, and both as ``:quoted``.
+"""
+
+import re
+from abc import ABC, abstractmethod
+from datetime import date, time, timedelta
+from decimal import Decimal
+from math import isfinite, isnan
+from typing import Any
+from uuid import UUID
+
+from otpy.terms.errors import BadArgument
+from otpy.terms.texts import shown, type_name
+
+NAME = re.compile(r"""[^"`%:;\0]+""")  # such a name needs quotes, but no escapes
+
+
+class Vendor(ABC):
+    """One kind of database."""
+
+    name: str  # as Django and SQLAlchemy call it
+    columns: str  # the query for the name and the type of each column
+    # The query for each column of a unique index, with its index and whether that is the primary.
+    unique: str
+    weak_engine = ""  # the query for the table's storage engine, if that has no transactions
+    # The condition that a column has exactly a text. A collation may give "Ann" the row of "ann".
+    same_text: str
+    quote = "`"
+    ignores_case = True  # in the names of columns
+
+    def quoted(self, name: str) -> str:
+        """Return a name as a statement has it. Raises ``BadArgument``."""
+        if not (isinstance(name, str) and NAME.fullmatch(name)):
+            raise BadArgument(f'{shown(name):.80} is no name, or has one of the signs " ` % : ;')
+        return f"{self.quote}{name}{self.quote}"
+
+    @abstractmethod
+    def parameter(self, value: Any) -> Any:
+        """Return a value as a ``Statement`` has it. Raises what would fail the whole batch."""
+
+
+class PostgresVendor(Vendor):
+    """Its parameters are literals, because only making one shows whether psycopg takes a value."""
+
+    name = "postgresql"
+    columns = """SELECT attname, format_type(atttypid, NULL) FROM pg_attribute
+    WHERE attrelid = to_regclass(:quoted) AND attnum > 0 AND NOT attisdropped"""
+    unique = """SELECT attname, indexrelid, indisprimary
+    FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS part (number, place)
+    LEFT JOIN pg_attribute ON (attrelid, attnum) = (indrelid, number)
+    WHERE indrelid = to_regclass(:quoted) AND indisunique AND indpred IS NULL
+    AND place <= indnkeyatts ORDER BY place"""
+    same_text = 'CAST({} AS text) COLLATE "C" = %s'
+    quote = '"'
+    ignores_case = False
+
+    def parameter(self, value: Any) -> str:
+        from psycopg.adapt import Transformer
+
+        return "NULL" if value is None else bytes(Transformer().as_literal(value)).decode()
+
+
+class MySQLVendor(Vendor):
+    OF_TABLE = "WHERE table_schema = COALESCE(:schema, DATABASE()) AND table_name = :name"
+    name = "mysql"
+    columns = f"""SELECT column_name, CAST(data_type AS CHAR)
+    FROM information_schema.columns {OF_TABLE}"""
+    unique = f"""SELECT column_name, index_name, index_name = 'PRIMARY'
+    FROM information_schema.statistics {OF_TABLE} AND non_unique = 0 ORDER BY seq_in_index"""
+    weak_engine = f"""SELECT engine FROM information_schema.tables
+    JOIN information_schema.engines USING (engine) {OF_TABLE} AND transactions = 'NO'"""
+    same_text = "CAST(CONVERT({} USING utf8mb4) AS BINARY) = CAST(%s AS BINARY)"
+
+    def parameter(self, value: Any) -> Any:
+        if isinstance(value, (float, Decimal)) and not isfinite(value):
+            raise ValueError(f"MySQL cannot store {value}")
+        # PyMySQL would write an object of any other type as its text.
+        return value if isinstance(value, (Decimal, UUID, date, time, timedelta)) else _plain(value)
+
+
+class SqliteVendor(Vendor):
+    name = "sqlite"
+    columns = "SELECT name, type FROM pragma_table_xinfo(:name, COALESCE(:schema, 'main'))"
+    unique = """SELECT * FROM (SELECT name, '', 1 FROM pragma_table_info(:name) WHERE pk ORDER BY pk
+    LIMIT -1) UNION ALL SELECT part.name, whole.name, 0 FROM pragma_index_list(:name) AS whole,
+    pragma_index_info(whole.name) AS part WHERE whole.`unique` AND NOT whole.partial"""
+    same_text = "{} COLLATE BINARY = %s"
+
+    def parameter(self, value: Any) -> Any:
+        import sqlite3
+
+        # Django registers an adapter for decimals.
+        value = _plain(sqlite3.adapt(value, sqlite3.PrepareProtocol, value))
+        if isinstance(value, int) and not -(2**63) <= value < 2**63:
+            raise OverflowError("SQLite cannot store an int of more than 64 bits")
+        if isinstance(value, float) and isnan(value):
+            raise ValueError("SQLite cannot store nan")
+        return value
+
+
+def _plain(value: Any) -> Any:
+    """Return a value of a subclass, such as a member of an enum, as one of the built-in type."""
+    if value is None:
+        return None
+    if isinstance(value, str):
+        return value.encode().decode()  # this raises for a lone surrogate
+    if issubclass(type(value), (bytes, bytearray, memoryview)):
+        return bytes(value)
+    if isinstance(value, (int, float)):
+        return int(value) if isinstance(value, int) else float(value)
+    raise TypeError(f"the database's driver takes no {type_name(value)}")

@@ -1,0 +1,148 @@
+"""The steps of ``horde.refresh_rows``, on a node that has the store.
+
+The steps first go through the pages of stored keys, and then through those of the user's table.
+A row is written only while its key is locked and still has the tag that was read with the state, so
+a newer save always wins. The key's own row is not changed, and running keys notice nothing.
+
+Each step runs in a process of its own, because it calls the user's code. Its cursor and its result
+are plain values, and any node can take the next one.
+"""
+
+from functools import partial
+from itertools import islice
+from operator import methodcaller
+from typing import Any, NamedTuple
+
+from otpy import process
+from otpy.horde._key_values import identity, plain_child
+from otpy.horde._rows.row import Row
+from otpy.horde._rows.user_table import UserTable
+from otpy.horde._storage import browsing
+from otpy.horde._storage.browsing import Columns
+from otpy.horde._storage.queue import TableQueue
+from otpy.horde._storage.row_names import RowNames
+from otpy.horde._storage.sql import Locked, RowRefused, Rows
+from otpy.horde._storage.stored_key import key_in, stored_key
+from otpy.horde._storage.table import Row as StoredRow
+from otpy.horde._storage.table import Table, Write
+from otpy.terms.errors import BadArgument, StoreError
+
+PAGE = 200  # keys or rows in a step
+BATCH = 25  # keys in one transaction; their own saves must wait for it
+PAUSES = (0.0, 0.0, 0.2, 0.8)  # seconds before each further attempt for a key that is locked
+
+
+class Step(NamedTuple):
+    """What a step has done. The last one has no ``cursor``."""
+
+    refreshed: int
+    failed: list[tuple[Any, str]]  # keys, with the causes
+    orphans: list[Any]
+    cursor: Any
+
+
+class Refresh:
+    """One step for one class. The methods raise ``StoreError``."""
+
+    def __init__(self, queue: TableQueue, names: RowNames, cls: Any, row: Row) -> None:
+        self.query = queue.query
+        self.names = names
+        self.cls = cls
+        self.prefixes = browsing.prefixes(names, queue.table, cls)
+        self.user_table: UserTable = queue.query(methodcaller("user_table", row))
+        self.failed: dict[str, tuple[Any, str]] = {}  # by the id of the key's row
+
+    def step(self, cursor: Any) -> Step:
+        """Take the step at a cursor, or for None the first one."""
+        prefixes, after = cursor or (self.prefixes, None)
+        return self._write_page(prefixes, after) if prefixes else self._find_orphans(after)
+
+    def _write_page(self, prefixes: list[str], after: browsing.Cursor | None) -> Step:
+        page, cursor = self.query(
+            lambda table: browsing.page(self.names, table, prefixes[0], after, True, self.cls)
+        )
+        again = self._write(page)
+        for pause in PAUSES:
+            locked = [id_ for id_ in again if self.failed.pop(id_, None)]
+            if locked:
+                process.sleep(pause)
+            if again:
+                again = self._write(self.query(partial(browsing.rows_of_ids, ids=again)))
+        rest = (prefixes, (cursor[0], min(PAGE, cursor[1]))) if cursor else (prefixes[1:], None)
+        return Step(len(page) - len(self.failed), [*self.failed.values()], [], rest)
+
+    def _write(self, rows: Rows) -> list[str]:
+        """Write the rows of some keys; return the ids of those that are worth another attempt.
+
+        A key that keeps changing does not count as failed, because its own saves write the row.
+        """
+        writes = {x.id: write for x in map(Columns._make, rows) if (write := self._write_of(x))}
+        results: list[bool | StoreError] = []
+        waiting = iter(writes.values())
+        while batch := [*islice(waiting, BATCH)]:
+            results += self.query(methodcaller("write", batch))
+        again: list[str] = []
+        for (id_, write), result in zip(writes.items(), results, strict=True):
+            if isinstance(result, (Locked, RowRefused)):
+                self.failed[id_] = write.child[1], str(result)
+            elif isinstance(result, StoreError):
+                raise result
+            if result is False or isinstance(result, Locked):
+                again.append(id_)
+        return again
+
+    def _write_of(self, columns: Columns) -> Write | None:
+        key = columns.key_text
+        try:
+            key = key_in(columns)
+            state = stored_key(self.names, columns, self.cls).state
+            change = self.user_table.change(key, self.user_table.values(state))
+        except (RowRefused, BadArgument) as error:
+            self.failed[columns.id] = key, str(error)
+            return None
+        if change is None:
+            return None
+        same = StoredRow(b"", columns.tag, None, 0)
+        return Write(columns.identity, (self.cls, key), columns.tag, same, user_row=change)
+
+    def _find_orphans(self, after: tuple[Any, ...] | None) -> Step:
+        page = self.query(partial(self._user_keys, after, None))
+        if not page:
+            return Step(0, [], [], None)
+        if suspects := self._without_key(page):
+            # A key that was deleted after the page was read has taken its row with it.
+            still_there = self.query(partial(self._user_keys, after, page[-1]))
+            suspects = self._without_key([row for row in still_there if row in suspects])
+        orphans = [plain_child((self.cls, self.user_table.keys_of(x)[0]))[1] for x in suspects]
+        return Step(0, [], orphans, ([], page[-1]))
+
+    def _user_keys(
+        self, after: tuple[Any, ...] | None, last: tuple[Any, ...] | None, table: Table
+    ) -> Rows:
+        """Return the key's columns of the next page of the user's table, or of a given range."""
+        if (vendor := self.user_table.vendor) is None:
+            return []
+        columns = [*map(vendor.quoted, self.user_table.key)]
+        key = ", ".join(columns)
+        terms = [f"{column} IS NOT NULL" for column in columns]
+        values: dict[str, Any] = {}
+        for name, operator, bound in (("after", ">", after), ("last", "<=", last)):
+            if bound is not None:
+                parts = {f"{name}{at}": part for at, part in enumerate(bound)}
+                terms.append(f"({key}) {operator} (:{', :'.join(parts)})")
+                terms.append(f"{columns[0]} {operator[0]}= :{name}0")  # for MySQL's index
+                values |= parts
+        query = (
+            f"SELECT {key} FROM {self.user_table.name} WHERE {' AND '.join(terms)} ORDER BY {key}"
+        )
+        with table._request() as sql:
+            return sql.ask(query if last else f"{query} LIMIT {PAGE}", **values)
+
+    def _without_key(self, rows: Rows) -> Rows:
+        groups = [*map(self._identities, rows)]
+        tags = self.query(lambda table: table.tags([[*map(table._id, one)] for one in groups]))
+        return [row for row, found in zip(rows, tags, strict=True) if not any(found)]
+
+    def _identities(self, row: tuple[Any, ...]) -> list[bytes]:
+        own = [identity((self.cls, key)) for key in self.user_table.keys_of(row)]
+        return [other for one in own for other in self.names.identities(self.cls, one)]
