@@ -171,7 +171,7 @@ class UserTable:
     def keys_of(self, row: Sequence[Any]) -> list[Any]:
         """Return the keys that have these values in the key's columns, the likeliest first."""
         readings = map(self._readings, self.key, row)
-        return [parts if len(parts) > 1 else parts[0] for parts in product(*readings)]
+        return [parts[0] if len(parts) == 1 else parts for parts in product(*readings)]
 
     def _readings(self, column: str, stored: Any) -> list[Any]:
         value = self.model.from_database(column, stored, self.backend)

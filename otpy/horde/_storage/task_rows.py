@@ -104,7 +104,7 @@ def remove_row(table: Table, identity: bytes, cls: type | None) -> None:
 
 def _remove(table: Table, identity: bytes, cls: Any, key: Any) -> None:
     """Delete a row together with that in the user's table, if its class has one."""
-    row = None if cls is None else row_of(cls)
+    row = cls and row_of(cls)
     if row is None or (change := table.user_table(row).change(key, None)) is None:
         return table.remove(identity)
     for _ in range(REMOVE_ATTEMPTS):
