@@ -97,10 +97,11 @@ from otpy.horde._rows.row import Row
 from otpy.horde._storage.stored_key import StoredKey, StoredTask
 from otpy.horde._stored_keys import stored_keys, stored_states
 from otpy.horde._tasks.options import task_options
+from otpy.horde._watching import watch
 from otpy.horde.dynamic_supervisor import DynamicSupervisor, child_spec, handed_over
 from otpy.horde.election import Horde
 from otpy.horde.registry import Registry
-from otpy.terms.errors import RequestIdReused, TaskFailed, TooManyTasks
+from otpy.terms.errors import KeyDeleted, RequestIdReused, TaskFailed, TooManyTasks
 
 _program_end.register()  # this early, so that the program's own exit functions run first
 
@@ -134,5 +135,7 @@ __all__ = [
     "task_id",
     "task_options",
     "tell",
+    "watch",
+    "KeyDeleted",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

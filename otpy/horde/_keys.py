@@ -182,7 +182,7 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
     body = encode(request)
     router(me.node)
     targets = me.node.own(Targets)
-    if not targets.cast(me, key, child, body, _is_process_of(me, key)):
+    if not targets.cast(me, key, child, body, is_process_of(me, key)):
         with lending():
             targets.cast_when_room(me, key, child, body)
 
@@ -215,7 +215,7 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     me = current_or_none() or current_for_blocking("horde.delete")
     request = new_request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
     check_stored("delete", child[0])
-    if isinstance(me.server, DurableLoop) and _is_process_of(me, request.key):
+    if isinstance(me.server, DurableLoop) and is_process_of(me, request.key):
         if me.server.life.ending is not None:
             raise BadArgument("horde.delete comes too late in terminate: the last save is over")
         me.server.life.deletes_itself = True
@@ -270,7 +270,7 @@ def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
     return key
 
 
-def _is_process_of(me: Process, key: Key) -> bool:
+def is_process_of(me: Process, key: Key) -> bool:
     loop: object = me.server
     return isinstance(loop, KeyLoop) and (loop.horde.name, loop.local.identity) == key
 

@@ -352,6 +352,10 @@ class RequestIdReused(BadArgument):
     """A key has already handled another request with this ``request_id``. This one is refused."""
 
 
+class KeyDeleted(OtpyError):
+    """The key that ``horde.watch`` was watching has been deleted."""
+
+
 class TooManyTasks(OtpyError):
     """A key cannot save another task or request before some of its earlier ones have ended."""
 

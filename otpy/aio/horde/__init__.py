@@ -4,6 +4,7 @@ from otpy import horde as _sync
 from otpy.aio import _wrappers
 from otpy.aio._keys import call
 from otpy.aio._stored_keys import stored_states
+from otpy.aio._watching import watch
 from otpy.aio.horde import dynamic_supervisor, registry
 from otpy.horde import (
     after_save,
@@ -49,5 +50,6 @@ __all__ = [
     "task_id",
     "task_options",
     "tell",
+    "watch",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

@@ -1,6 +1,6 @@
-"""The message loop of a key in the horde's table, with its saved tasks and its receipts.
+"""The message loop of a key in the horde's table, with its saved tasks, receipts and watchers.
 
-A key that uses neither makes no object for them.
+A key that has none of these makes no object for them.
 """
 
 from collections.abc import Callable
@@ -12,10 +12,12 @@ from otpy.horde._hosting._machines.life import Ending
 from otpy.horde._hosting.held_reply import HeldReply
 from otpy.horde._hosting.key_receipts import KeyReceipts
 from otpy.horde._hosting.key_tasks import KeyTasks, TaskStep
+from otpy.horde._hosting.key_watchers import KeyWatchers
 from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.table_loop import ALARM_IS_NEAR, TableKeyLoop
 from otpy.horde._key_values import DELETED, Displaced
 from otpy.horde._routing.repeats import FAIL_TASK, ONCE_ONLY, OWNER, TASK_COMMAND, Once
+from otpy.horde._routing.watch_calls import WATCH
 from otpy.horde._storage.store import Maybe
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks.ids import DerivedIds
@@ -26,11 +28,12 @@ from otpy.terms.values import type_of
 class DurableLoop(TableKeyLoop):
     """The loop of one key of a horde with ``store=``."""
 
-    __slots__ = ("ids", "receipts", "tasks")
+    __slots__ = ("ids", "receipts", "tasks", "watchers")
 
     def __init__(self, *arguments: Any) -> None:
         self.tasks: KeyTasks | None = None
         self.receipts: KeyReceipts | None = None
+        self.watchers: KeyWatchers | None = None
         self.ids: DerivedIds | None = None  # while it handles an outcome or a saved request
         TableKeyLoop.__init__(self, *arguments)
 
@@ -78,11 +81,39 @@ class DurableLoop(TableKeyLoop):
     def _record(self) -> Maybe:
         if self.tasks is not None:
             self.tasks.advance()
-        return SavedKeyLoop._record(self)
+        live = SavedKeyLoop._record(self)
+        if self.watchers is not None:
+            self.watchers.note_change()
+        return live
 
     def _has_work(self) -> bool:
         is_busy = self.tasks is not None and self.tasks.is_busy_within(ALARM_IS_NEAR)
         return is_busy or TableKeyLoop._has_work(self)
+
+    # Watchers.
+
+    def _add_watcher(self, call: Call) -> None:
+        if self.watchers is None:
+            self.watchers = KeyWatchers(self)
+            self.horde.watched[self.proc.pid] = None
+        self.watchers.add(call)
+
+    def drop_gone_watchers(self) -> None:
+        """Forget the watchers that no longer wait; this is a step of the loop."""
+        if self.watchers is not None:
+            self.watchers.drop_cancelled()
+            if not self.watchers.waiting:
+                self.watchers = None
+                del self.horde.watched[self.proc.pid]
+
+    def _note_row(self) -> None:
+        SavedKeyLoop._note_row(self)
+        if self.watchers is not None:
+            self.watchers.note_change()
+
+    def _owes_reply(self) -> bool:
+        watchers = 0 if self.watchers is None else self.watchers.count()
+        return len(self.proc.deferred or ()) > watchers
 
     # Requests with ids, and the commands of operators.
 
@@ -112,6 +143,8 @@ class DurableLoop(TableKeyLoop):
             return self._hold(call)
         if request.name in (TASK_COMMAND, FAIL_TASK):
             return SavedKeyLoop.handle(self, TaskStep(partial(self._obey, call)))
+        if request.name == WATCH:
+            return SavedKeyLoop.handle(self, TaskStep(partial(self._add_watcher, call)))
         if request.name != ONCE_ONLY or self.life.saves == "interval":
             return SavedKeyLoop.handle(self, call)  # which refuses it as unknown
         once = Once.received(request)
@@ -177,6 +210,8 @@ class DurableLoop(TableKeyLoop):
 
     def _finish(self, reason: Any) -> None:
         TableKeyLoop._finish(self, reason)
+        if self.watchers is not None:
+            self.watchers.finish(reason)
         if self.life.phase == "deleted" and (self.life.books.tasks or self.tasks is not None):
             log_dropped(self.local.title, self.life.books.tasks.values())
             self.saved_tasks().kill_runs()

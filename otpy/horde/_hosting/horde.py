@@ -73,6 +73,7 @@ class Horde(Member):
         self.changed_keys: deque[bytes] = deque()
         self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
         self.watched_requests: dict[type, int] = {}  # see ``attributes.py``
+        self.watched: dict[Pid, None] = {}  # the keys at which calls of ``horde.watch`` wait
         self.task_replies_lock = threading.RLock()
 
     @property

@@ -42,6 +42,7 @@ from otpy.horde._hosting.unfinished import (
     saved_loops,
 )
 from otpy.horde._hosting.waker import Waker
+from otpy.horde._hosting.watched_keys import WatchedKeys
 from otpy.horde._key_values import IGNORED, is_identity
 from otpy.horde._members._machines.admission import Verdict
 from otpy.horde._routing._machines.directory import shard_of
@@ -70,6 +71,7 @@ class KeySupervision(Supervision):
         self.answers = Answers(self.host)
         self.waker = Waker(horde)
         self.row_checks = horde.storage.checks
+        self.watched_keys = WatchedKeys(horde)
         self.stray_rows = StrayRows(horde)
 
     def begin(self) -> None:
@@ -185,6 +187,7 @@ class KeySupervision(Supervision):
     def _tick(self) -> None:
         if self.row_checks is not None:
             self.row_checks.tick()
+        self.watched_keys.tick()
         self.shards.contest()
         self.shards.sweep_timer_rows()
         self.host.tick()

@@ -140,7 +140,7 @@ class TableKeyLoop(SavedKeyLoop):
         """Take the row's state if that needs no restart, which a busy writer could outrun."""
         start_sees_state = self.init_reads_state or self.init_continues or self.has_hand_off
         # A task that owes a reply may go on to change the old state.
-        if start_sees_state or self.proc.deferred or self.life.gate.unsaved:
+        if start_sees_state or self._owes_reply() or self.life.gate.unsaved:
             return False
         # Senders may have given up their requests to this pid, and the row may have later ones.
         if self.store.checks.was_cut_off(self.started_at):
@@ -155,6 +155,9 @@ class TableKeyLoop(SavedKeyLoop):
                 self._arm_alarm()
                 return True
         return False
+
+    def _owes_reply(self) -> bool:
+        return bool(self.proc.deferred)
 
     def _leave_to_successor(self, taken: Maybe, is_request: bool) -> None:
         for item in taken:

@@ -74,7 +74,7 @@ def repeating(call: Callable[[float | None], Any], timeout: float | None, nodes:
             repeats += not same(error.reason, SUPERSEDED)
             nodes -= is_node_lost(error.reason)
             is_last = repeats > MAX_REPEATS or nodes < 0
-            if isinstance(error, CallTimeout) or is_last or not _passes(error.reason):
+            if isinstance(error, CallTimeout) or is_last or not is_passing(error.reason):
                 raise
             doubt = error
         except (NotHandled, StartError, ChildError) as error:
@@ -88,7 +88,7 @@ def is_node_lost(reason: Any) -> bool:
     return is_word(word_of(reason), "nodedown", "noconnection")
 
 
-def _passes(reason: Any) -> bool:
+def is_passing(reason: Any) -> bool:
     """Return whether a failure is one of the key's surroundings, not of its code."""
     words = "noproc", "killed", "not_saved"
     return is_shutdown(reason) or is_node_lost(reason) or is_word(word_of(reason), *words)

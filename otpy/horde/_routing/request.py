@@ -1,5 +1,6 @@
 """A call, stop or deletion whose key has no known process: it searches, or waits at the router."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -50,6 +51,7 @@ class KeyRequest:
         called: tuple[Any, ...],
         began: float,
         timeout: float | None,
+        ask: Callable[..., Any] = gen_server.call,
     ) -> None:
         self.node = node
         self.key = key
@@ -57,6 +59,7 @@ class KeyRequest:
         self.called = called
         self.began = began
         self.timeout = timeout
+        self.ask = ask  # makes the calls of the search
         self.targets = node.own(Targets)
         self.attempts = 0  # processes that were found, and did not handle it
         router(node)  # a stopping node waits only for the casts of a router that ran before
@@ -98,7 +101,7 @@ class KeyRequest:
         search = self.search(start)
         while (server := search.server) is not None:
             try:
-                search.answered(gen_server.call(server, search.question, self.left(), ONCE))
+                search.answered(self.ask(server, search.question, self.left(), ONCE))
             except CallTimeout:
                 search.answered(("pending", f"{STARTING}, or {server.node} does not answer"))
             except CallExit:
@@ -140,7 +143,7 @@ class KeyRequest:
         if why is None or self.left() != 0:
             request = ("find", self.key, self.child, is_repeated, start)
             try:
-                answer = gen_server.call(router(self.node), request, self.left())
+                answer = self.ask(router(self.node), request, self.left())
             except CallTimeout:
                 why = cause(self.node, self.key, why)
             else:

@@ -1,0 +1,85 @@
+"""The periodic check of a horde's watched keys, which wakes only those that have something to do.
+
+No message tells a key that a program outside the cluster has changed its row, or that a watcher
+was killed. So one process reads the tags of all watched rows together, and asks the node of each
+watcher whether it still waits. That process runs only while keys are watched.
+"""
+
+from collections import defaultdict
+from contextlib import suppress
+
+from otpy import process
+from otpy.horde._hosting.durable_loop import DurableLoop
+from otpy.horde._hosting.horde import Horde
+from otpy.horde._hosting.key_tasks import TaskStep
+from otpy.horde._hosting.loop import Step, loop_of
+from otpy.horde._storage.queue import BATCHES
+from otpy.runtime._current import current
+from otpy.runtime.process_state import From
+from otpy.terms.errors import StoreError
+from otpy.terms.pid import Pid
+from otpy.terms.signals import CancelCallSignal
+
+CHECK_INTERVAL = 1.5  # seconds between two checks at least; each begins at a tick of the horde
+
+
+class WatchedKeys:
+    """The checks of one server."""
+
+    def __init__(self, horde: Horde) -> None:
+        self.horde = horde
+        self.checker: Pid | None = None
+        self.due_at = 0.0
+
+    def tick(self) -> None:
+        """Begin a check if one is due."""
+        node = self.horde.node
+        if (
+            self.horde.watched
+            and self.checker not in node.procs
+            and node.clock.now() >= self.due_at
+        ):
+            self.due_at = node.clock.now() + CHECK_INTERVAL
+            self.checker = process.spawn(_check, self.horde, green=True)
+
+
+def _check(horde: Horde) -> None:
+    node = horde.node
+    loops: list[DurableLoop] = []
+    calls = defaultdict[str, list[From]](list)
+    for pid in horde.watched.copy():
+        loop = loop_of(node, pid)
+        if not isinstance(loop, DurableLoop):
+            horde.watched.pop(pid, None)
+        elif (watchers := loop.watchers) is not None and not loop.suspended:
+            loops.append(loop)
+            waiting = watchers.calls()
+            if not waiting or watchers.count() < len(waiting):
+                loop.proc.put(Step(loop.drop_gone_watchers))
+            for from_ in waiting:
+                calls[from_.pid.node].append(from_)
+    for name, waiting in calls.items():
+        if name in node.connections.peers:
+            process.spawn_request(cancel_abandoned, waiting, node=name, reply="no")
+        else:
+            cancel_abandoned(waiting)
+    if horde.key_options.check_rows:
+        with suppress(StoreError):  # the node has reported that its keys answer from memory
+            for first in range(0, len(loops), BATCHES["tags"]):
+                _wake_outdated(loops[first : first + BATCHES["tags"]])
+
+
+def cancel_abandoned(calls: list[From]) -> None:
+    """Cancel the calls for which no process of this node waits."""
+    me = current()
+    for from_ in calls:
+        caller = me.node.procs.get(from_.pid)
+        if caller is None or not caller.awaits(from_.tag):
+            me.node.delivery.send_signal(me, CancelCallSignal(from_.pid, from_.server, from_.ref))
+
+
+def _wake_outdated(loops: list[DurableLoop]) -> None:
+    tags = loops[0].store.checks.tags([loop.store._row_id() for loop in loops])
+    for loop, tag in zip(loops, tags, strict=True):
+        if loop.store._is_foreign(tag):
+            loop.proc.put(TaskStep(lambda: None))  # the loop checks its row before such a step

@@ -1,0 +1,242 @@
+"""``horde.watch``: one call after another, each of which waits until the reply has changed."""
+
+from collections import Counter
+from collections.abc import Generator
+from math import inf
+from typing import Any, TypeVar
+
+from otpy.behaviours._calls import call_exit, give_up
+from otpy.behaviours._methods import MethodCall
+from otpy.behaviours._requests import Request
+from otpy.behaviours._singleton.handover import is_connected
+from otpy.behaviours._start import TIMED_OUT, await_reply
+from otpy.distribution.codec import common_fingerprint, decode, encode
+from otpy.horde._children.member import Name
+from otpy.horde._hosting.horde import find
+from otpy.horde._key_values import KeyedChild, described, identity, plain_child
+from otpy.horde._keys import Timeout, is_process_of, known_process
+from otpy.horde._routing.repeats import MAX_REPEATS, is_passing, word_of
+from otpy.horde._routing.request import ONCE, KeyRequest
+from otpy.horde._routing.watch_calls import Seen, watch_call
+from otpy.horde._storage.turns import lending
+from otpy.runtime._current import current, current_for_blocking, current_or_none
+from otpy.runtime.arguments import check_timeout
+from otpy.runtime.node import Node
+from otpy.runtime.waiting import sleep_until
+from otpy.terms.backoff import Backoff
+from otpy.terms.errors import (
+    BadArgument,
+    CallExit,
+    CallTimeout,
+    KeyDeleted,
+    NotHandled,
+    maybe_handled,
+    with_request,
+)
+from otpy.terms.handover import Failure
+from otpy.terms.names import local_key
+from otpy.terms.pid import Pid
+from otpy.terms.reasons import MAILBOX_FULL, NOPROC, is_word
+from otpy.terms.texts import shown
+
+R = TypeVar("R")
+POLL_INTERVAL = 0.5  # seconds between two plain calls to a key that cannot keep watchers waiting
+RETRY_PAUSES = Backoff(0.02, 1.0)  # seconds between two attempts to reach a key
+ABSENCES = 3  # searches that must find no key; one also fails if a process ends as it starts
+
+
+def watch(
+    horde: Name, child: KeyedChild, request: Request[R], timeout: Timeout = None
+) -> Generator[R, None, None]:
+    """Yield the reply to a read-only request now, and again whenever a saved change alters it.
+
+    ``child`` is ``(class, key)``, as for ``call``, and the key starts if it has no process.
+    ``request`` comes from a method of that class with ``@gen_server.request(read_only=True)``::
+
+        for status in horde.watch("shop", (Order, 7), Order.status(), timeout=25):
+            if status != "paying":
+                break
+
+    You get the latest value, not each one: nothing is queued while your loop is busy. Each value is
+    your own copy. To stop watching, leave the loop; there is nothing to close.
+
+    The watch goes on through restarts, deploys and outages, and a watched key does not stop for
+    being idle. A change by a program outside the cluster arrives within about two seconds, unless
+    the horde has ``check_rows=False``. With a ``save_interval`` you see changes before they are
+    saved, as a call does. A key without a store, with ``save_state`` or on a node of otpy 0.5 is
+    called twice a second instead, and its deletion goes unnoticed.
+
+    ``timeout`` limits the whole loop, counted from this call. The loop raises ``TimeoutError`` when
+    it has passed, and ``KeyDeleted`` when the key is deleted. As ``call`` does, it raises an
+    exception that the method declares, ``MaybeHandled`` if the method crashes the key,
+    ``NotHandled`` if the key's node lacks the method, ``StartError`` and ``ChildError``. A reply
+    that cannot be sent to another node raises ``NotSendable``, even within one node.
+
+    The call itself raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a
+    cluster, and in a coroutine ``WouldBlockLoop``.
+    """
+    return Watcher(
+        current_for_blocking("horde.watch").node, horde, child, request, timeout
+    ).values()
+
+
+class Watcher:
+    """One watch. Each value may be fetched by another process of the node."""
+
+    def __init__(
+        self, node: Node, horde: Name, child: KeyedChild, request: Any, timeout: Timeout
+    ) -> None:
+        self.key = local_key(horde), identity(child)
+        self.child = plain_child(child)
+        _check_request(child[0], request)
+        self.timeout = check_timeout(timeout)
+        if node.router is None:
+            find(node, horde)  # no other node can run it
+        if (me := current_or_none()) is not None and is_process_of(me, self.key):
+            raise BadArgument("horde.watch: a key cannot watch itself; read its state directly")
+        self.called = "horde", "watch", (horde, child, request, timeout)
+        self.request = encode(request, "request")
+        self.now = node.clock.now
+        self.until = self.now() + (inf if self.timeout is None else self.timeout)
+        self.pauses_until = 0.0
+        self.seen = Seen()
+        self.polled: Pid | None = None  # a process that has refused to keep this watcher waiting
+        self.crashes = 0  # plain calls in a row during which the key has crashed
+        self.last: bytes | None = None  # the latest reply
+
+    def values(self) -> Generator[Any, None, None]:
+        """Yield each new value."""
+        while True:
+            yield self.next_value()
+
+    def next_value(self) -> Any:
+        """Wait for a value that differs from the previous one."""
+        while True:
+            pid = self.seen.pid
+            with lending():
+                data = self._next_reply()
+            value = decode(data)
+            if type(value) is Failure:
+                error = call_exit(value, None, None, None)
+                raise with_request(error, self.called) if isinstance(error, CallExit) else error
+            last, self.last = self.last, data
+            if last is None or not _is_repeat(last, data, value, has_moved=pid != self.seen.pid):
+                return value
+
+    def _next_reply(self) -> bytes:
+        """Ask the key's process, or its successors, until one answers."""
+        me = current_for_blocking("horde.watch")
+        pid = known_process(me, self.key[0], self.child)
+        attempts = 0
+        timed_out = TimeoutError(f"the watch has reached its timeout of {self.timeout} seconds")
+        while self._wait_for_turn():
+            try:
+                return self._ask(pid or self._find(attempts))
+            except CallTimeout as error:
+                for note in getattr(error, "__notes__", ()):  # why the key was not reached
+                    timed_out.add_note(note)
+                break
+            except CallExit as error:
+                if self.crashes > MAX_REPEATS:
+                    raise with_request(maybe_handled(error), self.called) from error.__cause__
+            pid = None
+            attempts += 1
+            self.pauses_until = self.now() + RETRY_PAUSES.pause(attempts, me.node.entropy.random())
+        raise timed_out
+
+    def _wait_for_turn(self) -> bool:
+        """Wait until the pause is over; return whether any time is left."""
+        if self.now() < self.pauses_until:
+            sleep_until(current(), self.now, min(self.pauses_until, self.until))
+        return self.now() < self.until
+
+    def _left(self) -> float | None:
+        return None if self.until == inf else max(0.0, self.until - self.now())
+
+    def _find(self, attempts: int) -> Pid:
+        """Return the key's process. A key that has had a row starts only if it still has one."""
+        node = current().node
+        search = KeyRequest(
+            node, self.key, self.child, self.called, self.now(), self._left(), _call
+        )
+        search.attempts = attempts
+        for _ in range(ABSENCES):
+            if (pid := search.find("alarm" if self.seen.has_row else True)) is not None:
+                return pid
+        raise KeyDeleted(f"{described(self.key[0], self.child)} was deleted")
+
+    def _ask(self, pid: Pid) -> bytes:
+        if not is_connected(current(), pid):
+            raise NotHandled(NOPROC)
+        if pid == self.polled:
+            return self._poll(pid)
+        # It asks for no proof, because a process that stops would try to answer such a call first.
+        answer = _call(pid, watch_call(self.request, self.seen), self._left())
+        if type(answer) is Failure:
+            self.polled = pid
+            return self._poll(pid)
+        data: bytes = answer[1] or self._poll(pid)
+        self.seen = Seen.received(answer[0]) if answer[0] else self.seen
+        return data
+
+    def _poll(self, pid: Pid) -> bytes:
+        try:
+            reply = _call(pid, decode(self.request), self._left(), ONCE)
+        except CallExit as error:
+            is_refused = isinstance(error, NotHandled) or is_word(
+                word_of(error.reason), MAILBOX_FULL
+            )
+            self.crashes += not (is_refused or is_passing(error.reason))
+            raise
+        self.crashes = 0
+        self.seen = self.seen._replace(pid=pid)
+        self.pauses_until = self.now() + POLL_INTERVAL
+        return encode(reply, "reply")
+
+
+def _check_request(cls: Any, request: object) -> None:
+    owners = [base.__name__ for base in cls.__mro__]
+    if not (type(request) is MethodCall and request.owner in owners):
+        raise BadArgument(
+            f"horde.watch: {shown(request):.80} is not a request of {cls.__name__}; expected the "
+            f"call of a method with @gen_server.request(read_only=True), as in {cls.__name__}.get()"
+        )
+    method = cls._otpy_methods.get(request.name)
+    if method is None or not method.is_read_only:
+        raise BadArgument(
+            f"horde.watch: {cls.__name__}.{request.name} may change the state. If it only reads, "
+            "declare it with @gen_server.request(read_only=True)"
+        )
+
+
+def _call(pid: Pid, request: Any, timeout: float | None, proof: int = 0) -> Any:
+    """Make a call that is not traced or measured, and whose timeout is not reported.
+
+    Unlike ``gen_server.call``, this returns a ``Failure`` instead of raising its exception.
+    """
+    me = current()
+    deadline = None if timeout is None else me.node.clock.now() + timeout
+    tag = me.ask(pid, "call", request, None, proof, deadline)  # it may wait for room in the mailbox
+    left = None if deadline is None else deadline - me.node.clock.now()
+    ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
+    if ok:
+        return value
+    raise CallTimeout("timeout") if value is TIMED_OUT else call_exit(value, pid, request, timeout)
+
+
+def _is_repeat(last: bytes, data: bytes, value: Any, has_moved: bool) -> bool:
+    """Return whether a reply is the previous one, perhaps in another encoding.
+
+    Equality alone would hide changes, because a class may compare only some of its fields. The
+    order of a dict counts within one process, but another node may have built it from a set.
+    """
+    if data == last:
+        return True
+    previous = decode(last)
+    try:
+        if previous != value:
+            return False
+    except Exception:  # noqa: BLE001 - arrays, for example, have no plain comparison
+        return False
+    is_reordered = has_moved and Counter(data) == Counter(last)
+    return is_reordered or common_fingerprint(previous) == common_fingerprint(value)
