@@ -1,0 +1,171 @@
+"""The example of a chat with a language model in Chromium, through a deploy under uvicorn."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from examples.llm_chat.scripted_model import Provider
+from otpy.testing import eventually
+from tests.observer import browser
+
+pytestmark = pytest.mark.second_tier
+ROOT = Path(__file__).parents[2]
+PATIENT = 120.0  # seconds; for a busy machine
+STOPPED = "You stopped this answer."
+SCRIPTED_APP = """
+from functools import partial
+
+from examples.llm_chat import model, scripted_model
+from examples.llm_chat.app import app
+
+model.generate = partial(scripted_model.generate, {port})
+"""
+# A draft is late only by chance, so the test delivers an earlier one again.
+KEEP_DRAFTS = """
+window.lateDrafts = [];
+window.WebSocket = class extends WebSocket {
+  constructor(address) {
+    super(address);
+    this.addEventListener("message", (event) => {
+      if (JSON.parse(event.data).draft) lateDrafts.push(() => this.onmessage(event));
+    });
+  }
+};
+"""
+DELIVER_LATE_DRAFT = "lateDrafts[0]()"
+
+
+@pytest.fixture
+def page(tmp_path):
+    if not browser.FOUND:
+        pytest.skip("there is no Chromium on the PATH")
+    with closing(browser.Browser(tmp_path)) as page:
+        page.send("Page.addScriptToEvaluateOnNewDocument", source=KEEP_DRAFTS)
+        yield page
+
+
+@pytest.fixture
+def provider():
+    with closing(Provider()) as provider:
+        yield provider
+
+
+@pytest.fixture
+def listener():
+    """The socket that all servers accept from, which stands in for a load balancer."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener
+
+
+@pytest.fixture
+def start(tmp_path, listener, provider):
+    """Start servers that find only each other, and share the database in their directory."""
+    (tmp_path / "scripted.py").write_text(SCRIPTED_APP.format(port=provider.port))
+    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
+    env = {name: value for name, value in os.environ.items() if not name.startswith("OTPY_")}
+    env |= {**own, "LLM_CHAT_STORE": "sqlite:///chat.db", "PYTHONPATH": str(ROOT)}
+    line = [sys.executable, "-m", "uvicorn", "scripted:app", f"--fd={listener.fileno()}"]
+    started = []
+
+    def start():
+        log = tmp_path / f"server-{len(started)}.log"
+        with log.open("w") as output:
+            server = subprocess.Popen(
+                line, cwd=tmp_path, env=env, stderr=output, pass_fds=[listener.fileno()]
+            )
+        started.append(server)
+        eventually(lambda: "Uvicorn running" in log.read_text(), PATIENT)
+        return server
+
+    yield start
+    for server in started:
+        server.kill()
+        server.wait()
+
+
+def ask(page, question):
+    page.wait("!document.querySelector('#send').disabled")
+    page.run("document.querySelector('input').focus()")
+    page.send("Input.insertText", text=question)
+    page.click("Send")
+
+
+def wait_for(page, *texts):
+    """Wait until the conversation consists of exactly these texts."""
+    shown = "[...document.querySelectorAll('#log p')].map((one) => one.textContent)"
+    page.wait(f"JSON.stringify({shown}) === JSON.stringify({json.dumps(texts)})")
+
+
+def test_a_chat_goes_on_through_a_reload_a_deploy_and_a_stop(
+    page, start, listener, provider, tmp_path
+):
+    old = start()
+    page.open(f"http://127.0.0.1:{listener.getsockname()[1]}/")
+    ask(page, "How do I write bold text?")
+    answer = provider.next_answer()
+    answer.say("Like <b>this</b>.")
+    answer.finish()
+    texts = ["How do I write bold text?", "Like <b>this</b>."]
+    wait_for(page, *texts)
+
+    # After a reload, the next token brings the beginning of the answer back.
+    ask(page, "Count to three.")
+    texts.append("Count to three.")
+    answer = provider.next_answer()
+    answer.say("One, ")
+    wait_for(page, *texts, "One, ")
+    page.send("Page.reload")
+    wait_for(page, *texts, "")
+    answer.say("two, ")
+    wait_for(page, *texts, "One, two, ")
+
+    # The old server stops in spite of the open page, and the new one begins the answer again.
+    new = start()
+    old.terminate()
+    old.wait(PATIENT)
+    answer.wait_until_cancelled()
+    again = provider.next_answer()
+    assert again.messages == answer.messages
+    page.wait("document.querySelector('#notice').textContent === ''")
+    again.say("1, ")
+    wait_for(page, *texts, "1, ")
+    again.say("2, 3.")
+    again.finish()
+    texts.append("1, 2, 3.")
+    wait_for(page, *texts)
+
+    # The stop button ends the model's call, and a late draft shows neither now nor later.
+    ask(page, "Tell me a story.")
+    texts.append("Tell me a story.")
+    page.run("lateDrafts = []")
+    answer = provider.next_answer()
+    answer.say("Once ")
+    wait_for(page, *texts, "Once ")
+    page.click("Stop")
+    answer.wait_until_cancelled()
+    texts.append(STOPPED)
+    wait_for(page, *texts)
+    page.run(DELIVER_LATE_DRAFT)
+    wait_for(page, *texts)
+
+    ask(page, "A shorter one, please.")
+    texts += ["A shorter one, please.", "The end."]
+    answer = provider.next_answer()
+    answer.say("The end.")
+    wait_for(page, *texts)
+    page.run(DELIVER_LATE_DRAFT)
+    wait_for(page, *texts)
+    answer.finish()
+
+    new.terminate()
+    new.wait(PATIENT)
+    assert page.exceptions == []
+    for log in tmp_path.glob("server-*.log"):
+        assert "Application shutdown complete" in log.read_text()
+        assert "Traceback" not in log.read_text()
