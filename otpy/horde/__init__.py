@@ -108,6 +108,7 @@ _program_end.register()  # this early, so that the program's own exit functions 
 __all__ = [
     "DynamicSupervisor",
     "Horde",
+    "KeyDeleted",
     "RefreshedRows",
     "Registry",
     "RequestIdReused",
@@ -136,6 +137,5 @@ __all__ = [
     "task_options",
     "tell",
     "watch",
-    "KeyDeleted",
 ]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names
