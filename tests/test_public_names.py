@@ -338,7 +338,7 @@ MODULES = [
         "DynamicSupervisor Horde Registry StoredKey StoredTask "
         "call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
         "set_alarm stop stored_keys stored_states RequestIdReused TaskFailed TooManyTasks "
-        "after_save cancel_task start_task task_id task_options tell",
+        "after_save cancel_task start_task task_id task_options tell KeyDeleted watch",
     ),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (
@@ -375,7 +375,7 @@ MODULES = [
     (
         aio.horde,
         "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys "
-        "stored_states after_save cancel_task start_task task_id task_options tell",
+        "stored_states after_save cancel_task start_task task_id task_options tell watch",
     ),
     (aio.beam, "global_ pg"),
     (
@@ -669,7 +669,7 @@ def test_what_waits_is_seen() -> None:
 def test_whatever_waits_can_be_awaited_under_the_same_path_in_aio(path: str) -> None:
     value = operator.attrgetter(path_in_aio(path))(aio)
     # That of a stream is an iterator for ``async for``.
-    is_iterator = "async_stream" in path or path == "horde.stored_states"
+    is_iterator = "async_stream" in path or path in ("horde.stored_states", "horde.watch")
     assert inspect.iscoroutinefunction(value) or is_iterator
 
 

@@ -75,9 +75,8 @@ def watch(
     The call itself raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a
     cluster, and in a coroutine ``WouldBlockLoop``.
     """
-    return Watcher(
-        current_for_blocking("horde.watch").node, horde, child, request, timeout
-    ).values()
+    node = current_for_blocking("horde.watch").node
+    return Watcher(node, horde, child, request, timeout).values()
 
 
 class Watcher:
@@ -86,10 +85,10 @@ class Watcher:
     def __init__(
         self, node: Node, horde: Name, child: KeyedChild, request: Any, timeout: Timeout
     ) -> None:
+        self.timeout = check_timeout(timeout)
         self.key = local_key(horde), identity(child)
         self.child = plain_child(child)
         _check_request(child[0], request)
-        self.timeout = check_timeout(timeout)
         if node.router is None:
             find(node, horde)  # no other node can run it
         if (me := current_or_none()) is not None and is_process_of(me, self.key):
@@ -183,10 +182,9 @@ class Watcher:
         try:
             reply = _call(pid, decode(self.request), self._left(), ONCE)
         except CallExit as error:
-            is_refused = isinstance(error, NotHandled) or is_word(
-                word_of(error.reason), MAILBOX_FULL
-            )
-            self.crashes += not (is_refused or is_passing(error.reason))
+            is_full = is_word(word_of(error.reason), MAILBOX_FULL)
+            if not (is_full or isinstance(error, NotHandled) or is_passing(error.reason)):
+                self.crashes += 1
             raise
         self.crashes = 0
         self.seen = self.seen._replace(pid=pid)

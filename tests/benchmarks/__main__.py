@@ -56,6 +56,7 @@ from tests.benchmarks import (
     tasks,
     user_rows,
     values,
+    watchers,
     web,
     workers,
 )
@@ -149,6 +150,8 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "horde_backlog": task_queues.backlog,
     "horde_waiting": task_queues.waiting,
     "horde_task_costs": task_queues.costs,
+    "horde_watched_change": watchers.change,
+    "horde_watched_idle": watchers.idle,
     "pubsub_broadcast": pubsub.broadcast,
     "pubsub_tasks": web.broadcast,
     "presence": pubsub.presence,

@@ -504,6 +504,7 @@ OWN_WORK = {
     *("horde._hosting.waker.Waker.start", "horde._storage.queue.TableQueue._employ"),
     *("horde._hosting.gateway.Gateway.handle_call", "horde._children.moves.Moves._child_ended"),
     *("horde._hosting.host.KeyHost._prepare_for_keys", "horde._hosting.listing.keys_everywhere"),
+    *("horde._hosting.watched_keys.WatchedKeys.tick", "horde._hosting.watched_keys._check"),
     *("testing._cluster_node._serve", "testing._drill_node.start"),
 }
 # The functions that have a thread of the pool work for a process. That is never interrupted.

@@ -1,4 +1,4 @@
-"""Saved tasks and requests: what must check, and the mistakes that both checkers must find."""
+"""Saved tasks, requests and watches: what must check, and the mistakes that checkers must find."""
 
 from datetime import timedelta
 from functools import partial
@@ -61,3 +61,24 @@ async def view(header: str | None) -> None:
     assert_type(horde.call("shop", (Order, 1), Order.paid(""), request_id=header), int)
     assert_type(await aio.horde.call("shop", (Order, 1), Order.paid(""), request_id=7), int)
     horde.task_options(stop=3)  # wrong
+
+
+class Upload(GenServer[list[str]]):
+    @gen_server.request(read_only=True)
+    def progress(self, parts: list[str]) -> int:
+        return len(parts)
+
+    @gen_server.request(read_only=True)
+    async def parts(self, parts: list[str]) -> list[str]:
+        return parts
+
+
+async def watching() -> None:
+    for count in horde.watch("shop", (Upload, 1), Upload.progress(), timedelta(seconds=1)):
+        assert_type(count, int)
+        charge(str(count) + count)  # wrong
+    async for parts in aio.horde.watch("shop", (Upload, 1), Upload.parts(), timeout=25):
+        assert_type(parts, list[str])
+        charge(parts)  # wrong
+    horde.watch("shop", (Upload, 1), Upload.progress)  # wrong
+    aio.horde.watch("shop", (Upload, 1), ("progress",))  # wrong

@@ -19,7 +19,7 @@ FILES = {
     "options_that_check.py": 0,
     "options_that_do_not.py": 36,
     "request_methods.py": 10,
-    "saved_tasks.py": 10,
+    "saved_tasks.py": 14,
 }
 Lines = dict[str, set[int]]
 

@@ -104,7 +104,7 @@ class DurableLoop(TableKeyLoop):
             self.watchers.drop_cancelled()
             if not self.watchers.waiting:
                 self.watchers = None
-                del self.horde.watched[self.proc.pid]
+                self.horde.watched.pop(self.proc.pid, None)
 
     def _note_row(self) -> None:
         SavedKeyLoop._note_row(self)
@@ -112,8 +112,13 @@ class DurableLoop(TableKeyLoop):
             self.watchers.note_change()
 
     def _owes_reply(self) -> bool:
-        watchers = 0 if self.watchers is None else self.watchers.count()
-        return len(self.proc.deferred or ()) > watchers
+        return len(self.proc.deferred or ()) > self.count_watchers()
+
+    def count_watchers(self) -> int:
+        """Return how many of the calls that wait for a reply are watchers; from any thread."""
+        watchers = self.watchers
+        owed = self.proc.deferred or {}
+        return 0 if watchers is None else sum(from_.ref in owed for from_ in watchers.calls())
 
     # Requests with ids, and the commands of operators.
 
@@ -212,6 +217,7 @@ class DurableLoop(TableKeyLoop):
         TableKeyLoop._finish(self, reason)
         if self.watchers is not None:
             self.watchers.finish(reason)
+            self.watchers = None
         if self.life.phase == "deleted" and (self.life.books.tasks or self.tasks is not None):
             log_dropped(self.local.title, self.life.books.tasks.values())
             self.saved_tasks().kill_runs()

@@ -24,6 +24,7 @@ from otpy.runtime.process_state import Call, Cast, From
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import BadArgument, KeyDeleted, MaybeHandled, NotSendable
 from otpy.terms.handover import Failure, Unhandled
+from otpy.terms.values import type_of
 
 REST_PER_ANSWER = 0.0005  # seconds without reads, so that a crowd of watchers cannot slow writers
 MAILBOX_SHARE = 0.25  # the share of a ``max_queue`` that the next calls of watchers may fill
@@ -46,11 +47,6 @@ class KeyWatchers:
         """Return the calls that wait, including those that were given up; from any thread."""
         groups = [group for one in self.waiting.copy().values() for group in one.copy().values()]
         return [from_ for group in groups for from_ in group]
-
-    def count(self) -> int:
-        """Return how many of the calls that the process has put off are these; from any thread."""
-        owed = self.loop.proc.deferred or {}
-        return sum(from_.ref in owed for from_ in self.calls())
 
     def add(self, call: Call) -> None:
         """Take a call, for which the row has been checked."""
@@ -146,7 +142,7 @@ class KeyWatchers:
 
     def _answer(self, request: bytes, result: Any) -> None:
         loop = self.loop
-        data = _encoded(result.reply) if isinstance(result, Reply) else None
+        data = _encoded(result.reply) if issubclass(type_of(result), Reply) else None
         pid, has_row, state = self._version()
         seen = Seen(pid, has_row, state, digest_of(data or state), loop.proc.node.clock.wall())
         groups = self.waiting[request]

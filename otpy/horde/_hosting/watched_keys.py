@@ -54,13 +54,13 @@ def _check(horde: Horde) -> None:
         elif (watchers := loop.watchers) is not None and not loop.suspended:
             loops.append(loop)
             waiting = watchers.calls()
-            if not waiting or watchers.count() < len(waiting):
+            if not waiting or loop.count_watchers() < len(waiting):
                 loop.proc.put(Step(loop.drop_gone_watchers))
             for from_ in waiting:
                 calls[from_.pid.node].append(from_)
     for name, waiting in calls.items():
         if name in node.connections.peers:
-            process.spawn_request(cancel_abandoned, waiting, node=name, reply="no")
+            process.spawn_request(cancel_abandoned, waiting, node=name, green=True, reply="no")
         else:
             cancel_abandoned(waiting)
     if horde.key_options.check_rows:

@@ -8,6 +8,7 @@ wanted class, ``only`` is the name of that class.
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from otpy.horde._hosting.durable_loop import DurableLoop
 from otpy.horde._hosting.horde import Hordes
 from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.table_loop import TableKeyLoop
@@ -46,6 +47,12 @@ def add_questions(node: Node) -> None:
         stored_task_details=_task_details,
     )
     node.own(Subjects).details["stored"] = _of_process
+    node.own(Subjects).details["watchers"] = _watchers
+
+
+def _watchers(proc: Process) -> int | None:
+    loop = proc.server
+    return loop.count_watchers() if isinstance(loop, DurableLoop) else None
 
 
 def _answer(hordes: Iterable[str], items_of: Callable[[str], Iterable[Any]]) -> Answer:

@@ -135,6 +135,8 @@ def _living(about: dict[str, Any], short: Short) -> Iterator[Part]:
     if about.get("stack"):
         yield "stack", clean(" < ".join(about["stack"]))
     yield "queue", _queue(about)
+    if about.get("watchers"):
+        yield "watchers", f"{about['watchers']:,}"
     busy, often = share(about["busy_ratio"]), rate(about["messages_per_second"])
     yield "work", f"busy {busy}, {often} messages/s, {_handled(about)} since its start"
     yield "restarts", _restarts(about)

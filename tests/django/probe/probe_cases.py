@@ -457,7 +457,7 @@ class Querying(GenServer, green=True):
     def note(self, outcomes, outcome):
         outcomes.append(type(outcome).__name__)
 
-    @gen_server.request
+    @gen_server.request(read_only=True)
     def outcomes(self, outcomes):
         return outcomes
 
@@ -481,6 +481,19 @@ def test_saved_tasks_return_their_connections(opened, start_supervised, function
         ask(Querying.start(function), request_id=number)
     eventually(lambda: ask(Querying.outcomes()) == [outcome] * count, 60)
     all_are_returned(opened, count)
+
+
+@pytest.mark.django_db
+def test_a_key_can_be_watched_in_a_test_that_rolls_back(node):
+    server = horde.dynamic_supervisor.start_link(name="watched", store=DatabaseStore())
+    values = horde.watch("watched", (Querying, 1), Querying.outcomes(), timeout=60)
+    assert next(values) == []
+    horde.cast("watched", (Querying, 1), Querying.note(1))
+    assert next(values) == ["int"]
+    horde.delete("watched", (Querying, 1))
+    with pytest.raises(horde.KeyDeleted):
+        next(values)
+    gen_server.stop(server)
 
 
 class TestWithDataOfTheClass(TestCase):
