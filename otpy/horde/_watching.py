@@ -63,8 +63,8 @@ def watch(
     The watch goes on through restarts, deploys and outages, and a watched key does not stop for
     being idle. A change by a program outside the cluster arrives within about two seconds, unless
     the horde has ``check_rows=False``. With a ``save_interval`` you see changes before they are
-    saved, as a call does. A key without a store, with ``save_state`` or on a node of otpy 0.5 is
-    called twice a second instead, and its deletion goes unnoticed.
+    saved, as a call does. A key without a store, with ``save_state`` or on a node of an older
+    release is called twice a second instead, and its deletion goes unnoticed.
 
     ``timeout`` limits the whole loop, counted from this call. The loop raises ``TimeoutError`` when
     it has passed, and ``KeyDeleted`` when the key is deleted. As ``call`` does, it raises an
