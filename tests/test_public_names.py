@@ -338,7 +338,8 @@ MODULES = [
         "DynamicSupervisor Horde Registry StoredKey StoredTask "
         "call cast child_spec delete dynamic_supervisor get_alarm handed_over registry "
         "set_alarm stop stored_keys stored_states RequestIdReused TaskFailed TooManyTasks "
-        "after_save cancel_task start_task task_id task_options tell KeyDeleted watch",
+        "after_save cancel_task start_task task_id task_options tell KeyDeleted watch "
+        "RefreshedRows Row refresh_rows",
     ),
     (beam, "Atom Beam Tls charlist elixir global_ pg struct tagged to_bytes"),
     (
@@ -375,7 +376,7 @@ MODULES = [
     (
         aio.horde,
         "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys "
-        "stored_states after_save cancel_task start_task task_id task_options tell watch",
+        "stored_states after_save cancel_task start_task task_id task_options tell watch refresh_rows",
     ),
     (aio.beam, "global_ pg"),
     (

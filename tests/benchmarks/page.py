@@ -14,6 +14,7 @@ EXECUTOR, SQL = "ProcessPoolExecutor", "SELECT FOR UPDATE, UPDATE"
 KINDS = ("otpy green", "otpy thread", "otpy async")
 JOINING = ("otpy, cluster=", "otpy, a cookie")
 RELEASES = ("otpy", "0.5")
+WATCHED = ("otpy", "otpy, no watchers")
 OTHERS = ("Pykka", "asyncio actor", "BEAM")
 
 
@@ -60,6 +61,9 @@ class Run:
         ours = "otpy", "otpy, check_rows=False"
         ratios = [self.cpu_ratio(row, one, "plain SQL") for one in ours]
         return [*self.numbers("ms", f"{row}, CPU", ours[0], "plain SQL"), *ratios]
+
+    def added(self, row, *ways):
+        return self.amounts("ms", f"{row}, CPU", *(f"otpy, {way}" for way in ways))
 
     def isolated(self, measure):
         return self.numbers("ms", f"isolated_{measure}", "otpy isolated", EXECUTOR)
@@ -123,6 +127,16 @@ def lines(run: Run) -> dict[str, list[str]]:
         "with a backlog, the most keys that run": run.exact("backlog, running keys", *RELEASES),
         "with a backlog, calls made": run.exact("backlog, calls", *RELEASES),
         "with a backlog, calls that fail": run.exact("backlog, failed calls", *RELEASES),
+        "a save that changes the row": run.added("save with a row", "the row changes", "no row"),
+        "a save that leaves the row as it is": run.added(
+            "save with a row", "the row stays", "no row"
+        ),
+        "a save with 1,000 watchers whose value stays": run.amounts(
+            "ms", "watched change, CPU", *WATCHED
+        ),
+        "1,000 idle keys with a watcher each, in % of a core": run.numbers(
+            "%", "idle watched keys", *WATCHED
+        ),
         "CPU of a node with 100 long tasks, in % of a core": run.numbers(
             "%", "waiting tasks, node", "otpy, none waiting", "0.5, none waiting"
         ),

@@ -192,10 +192,10 @@ class Postgres(Dialect):
     WRITE = f"{CHANGED} {DONE}"
     # A setting of the transaction tells the statements for the user's table which keys it has
     # changed. The tag cannot, because an earlier attempt whose answer was lost had the same one.
-    NOTE_IDS = """SELECT unnest(string_to_array(set_config('otpy.saved',
+    NOTE_IDS = """SELECT unnest(string_to_array(set_config('otpy_keys.saved',
     COALESCE(string_agg(id, ' '), ''), TRUE), ' ')) FROM ({}) done"""
-    NOTE_ID = "set_config('otpy.saved', id, TRUE)"
-    IS_NOTED = "strpos(current_setting('otpy.saved', TRUE), '{}') > 0"
+    NOTE_ID = "set_config('otpy_keys.saved', id, TRUE)"
+    IS_NOTED = "strpos(current_setting('otpy_keys.saved', TRUE), '{}') > 0"
     # This wait is far below ``deadlock_timeout``, so a deadlock ends otpy's transaction rather than
     # the user's. The user's triggers and times get the settings that they have in other sessions.
     FOR_ROWS = """SET LOCAL lock_timeout = '20ms'; SET LOCAL timezone TO DEFAULT;

@@ -71,8 +71,8 @@ DEPENDENCIES = frozenset(
     (
         "asgiref",
         *("django", "dns", "greenlet", "msgspec", "numpy", "opentelemetry", "prometheus_client"),
-        *("psycopg", "pykka", "pymysql", "pytest", "redis", "starlette", "tenacity", "uvicorn"),
-        "zmq",
+        *("psycopg", "pykka", "pymysql", "pytest", "redis", "sqlalchemy", "starlette", "tenacity"),
+        *("uvicorn", "zmq"),
     )
 )
 # The special methods that otpy calls on purpose, as it calls any other function of the user.
