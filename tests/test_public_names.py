@@ -376,7 +376,8 @@ MODULES = [
     (
         aio.horde,
         "call cast delete dynamic_supervisor get_alarm registry set_alarm stop stored_keys "
-        "stored_states after_save cancel_task start_task task_id task_options tell watch refresh_rows",
+        "stored_states after_save cancel_task start_task task_id task_options tell watch "
+        "refresh_rows",
     ),
     (aio.beam, "global_ pg"),
     (
