@@ -24,8 +24,10 @@ from otpy.terms.errors import StoreError, StoreRefused
 Row = tuple[Any, ...]
 
 LOCK_TIMEOUT = 4  # seconds for which a statement waits for a lock
+# Without the last mode, the key 0 of a ``horde.Row`` would get an automatic number instead.
+MODES = "STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION,PIPES_AS_CONCAT,NO_AUTO_VALUE_ON_ZERO"
 SESSION = (
-    "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION,PIPES_AS_CONCAT', "
+    f"SET SESSION sql_mode = '{MODES}', "
     f"innodb_lock_wait_timeout = {LOCK_TIMEOUT}, lock_wait_timeout = {LOCK_TIMEOUT}"
 )
 OFF = ("0", "OFF")
