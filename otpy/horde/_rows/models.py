@@ -186,6 +186,7 @@ class AlchemyModel(Model):
                 values[column] = _expression(default.arg, backend)
             else:
                 values[column] = default.arg(context) if default.is_callable else default.arg
+                context.current_parameters[field.key] = values[column]
         return values
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
@@ -200,7 +201,7 @@ class AlchemyModel(Model):
 class InsertContext(NamedTuple):
     """What SQLAlchemy passes to a default that depends on the other values of its row."""
 
-    current_parameters: Values
+    current_parameters: dict[str, Any]
 
     def get_current_parameters(self, isolate_multiinsert_groups: bool = True) -> Values:
         return self.current_parameters
