@@ -142,11 +142,18 @@ class DjangoModel(Model):
 
 class AlchemyModel(Model):
     def __init__(self, given: Any, key: tuple[str, ...]) -> None:
+        from sqlalchemy import bindparam
+
         table = getattr(given, "__table__", given)
         mapper = getattr(given, "__mapper__", None)
         if mapper is not None and (mapper.inherits is not None or len(mapper.tables) > 1):
             raise _not_one_table(given)
         self.fields = {str(column.name): column for column in table.columns}
+        self.converted_in_sql = {
+            column
+            for column, field in self.fields.items()
+            if field.type.bind_expression(bindparam("value", type_=field.type)) is not None
+        }
         named = [*table.columns.items(), *(mapper or table).columns.items()]
         self.names = {name: str(x.name) for name, x in named if table.columns.contains_column(x)}
         super().__init__([str(name) for name in (table.schema, table.name) if name], key)
@@ -190,6 +197,8 @@ class AlchemyModel(Model):
         return values
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
+        if column in self.converted_in_sql:  # an encrypted column must not get the plain text
+            raise TypeError("its type has a bind_expression; convert the value in Python instead")
         convert = self.fields[column].type.dialect_impl(backend).bind_processor(backend)
         return value if convert is None else convert(value)
 
