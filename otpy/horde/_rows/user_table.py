@@ -174,6 +174,8 @@ class UserTable:
         return [parts[0] if len(parts) == 1 else parts for parts in product(*readings)]
 
     def _readings(self, column: str, stored: Any) -> list[Any]:
+        if self.types[column] == "character":  # PostgreSQL pads such a column with blanks
+            stored = stored.rstrip(" ")
         value = self.model.from_database(column, stored, self.backend)
         kinds = self.key_types[column]
         readings = [value] if isinstance(value, kinds) else []
