@@ -5,7 +5,7 @@ has its own ways to store a time or an enum, so the model converts the values, a
 """
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -17,6 +17,7 @@ from otpy.terms.texts import shown, type_name
 
 PLAIN = (type(None), bool, int, float, str, bytes)
 Values = Mapping[str, Any]  # by column
+Ask = Callable[..., list[tuple[Any, ...]]]  # runs a query in the horde's store
 
 
 class Expression(NamedTuple):
@@ -48,7 +49,7 @@ class Model:
         """Return the type of the keys in a column, if the model says."""
         return None
 
-    def backend(self, vendor: str) -> Any:
+    def backend(self, vendor: str, ask: Ask) -> Any:
         """Return what conversions must know of the database. This may block."""
 
     def defaults(self, given: Values, backend: Any) -> Values:
@@ -103,7 +104,7 @@ class DjangoModel(Model):
             return int
         return {"CharField": str, "SlugField": str, "TextField": str, "UUIDField": UUID}.get(kind)
 
-    def backend(self, vendor: str) -> Any:
+    def backend(self, vendor: str, ask: Ask) -> Any:
         from django.db import connections, router
 
         wrapper: Any = connections.create_connection(router.db_for_write(self.model))
@@ -173,11 +174,14 @@ class AlchemyModel(Model):
             return UUID if kind.as_uuid else str
         return int if isinstance(kind, Integer) else str if isinstance(kind, String) else None
 
-    def backend(self, vendor: str) -> Any:
+    def backend(self, vendor: str, ask: Ask) -> Any:
         from sqlalchemy import create_engine
 
         driver = {"postgresql": "+psycopg", "mysql": "+pymysql"}.get(vendor, "")
-        return create_engine(f"{vendor}{driver}://", paramstyle="named").dialect  # never connects
+        dialect = create_engine(f"{vendor}{driver}://", paramstyle="named").dialect
+        if vendor == "mysql":  # this engine never connects, so it cannot find that out itself
+            dialect.supports_sequences = "MariaDB" in ask("SELECT VERSION()")[0][0]
+        return dialect
 
     def defaults(self, given: Values, backend: Any) -> Values:
         context = InsertContext({self.fields[x].key: value for x, value in given.items()})

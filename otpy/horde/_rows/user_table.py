@@ -2,14 +2,14 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import product
 from typing import Any
 from uuid import UUID
 
 from otpy.horde._rows.change import Parameters, RowChange, Statement
-from otpy.horde._rows.models import Expression, Model, Values
+from otpy.horde._rows.models import Ask, Expression, Model, Values
 from otpy.horde._rows.row import Row
 from otpy.horde._rows.vendors import Vendor
 from otpy.terms.errors import BadArgument
@@ -24,7 +24,6 @@ KEY_TYPES: dict[re.Pattern[str], tuple[type, ...]] = {
     re.compile("bytea|binary|blob"): (bytes, UUID),
     re.compile(""): (str, UUID),
 }
-Ask = Callable[..., list[tuple[Any, ...]]]
 
 
 class UserTable:
@@ -44,7 +43,7 @@ class UserTable:
         self.types: dict[str, str] = {}  # of the key's columns, in the database
         if vendor is not None:
             self.name = ".".join(map(vendor.quoted, model.path))
-            self.backend = model.backend(vendor.name)
+            self.backend = model.backend(vendor.name, ask)
             self._look_up(vendor, ask)
         self.key_types = {column: self._key_types(column) for column in self.key}
 
