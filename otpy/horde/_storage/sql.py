@@ -210,6 +210,7 @@ class Postgres(Dialect):
     # The classes of SQLSTATE that no single row causes. A trigger may raise any other.
     GENERAL = ("08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX")
     WRONG_TYPE = ("42804", "42846")  # these come from a single value all the same
+    VALUE = re.compile(r': ".*| ".*"(?= is out of range)')  # in an error
     SWITCHED_OFF = """SELECT name FROM pg_settings
     WHERE name IN ('fsync', 'synchronous_commit') AND setting = 'off'"""
     PERSISTENCE = "SELECT relpersistence FROM pg_class WHERE oid = to_regclass('otpy_keys')"
@@ -306,8 +307,8 @@ class Postgres(Dialect):
                 raise
             if code in self.CONTENDED:
                 raise Contended from error
-            # Further lines would show the state, and a text after a colon one of its values.
-            text = str(error).partition("\n")[0].partition(': "')[0]
+            # Further lines would show the state.
+            text = self.VALUE.sub("", str(error).partition("\n")[0])
             is_policy = cause.diag.source_function == "ExecWithCheckOptions"  # row-level security
             is_of_user_row = more and (code in self.WRONG_TYPE or is_policy)
             if is_of_user_row or not code.startswith(self.GENERAL):
