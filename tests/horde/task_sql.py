@@ -94,7 +94,7 @@ def a_troubled_row_is_found_and_woken_until_it_recovers(table):
 def a_removed_row_loses_its_requests_and_keeps_its_receipts(table):
     save(table, None, "1", Books({"1": FAILED, "2": REQUEST}, {"a": DONE}), NOW)
     assert task_rows.request_ids(table, [ANN, BOB]) == [[REQUEST.request_id], []]
-    task_rows.remove_row(table, ANN)
+    task_rows.remove_row(table, ANN, None)
     assert table.load([ANN]) == [None]
     assert found(table, "a") == [DONE]
 

@@ -21,7 +21,7 @@ from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
-from otpy.horde._storage.sql import MySQL, Postgres
+from otpy.horde._storage.sql import Locked, MySQL, Postgres
 from otpy.horde._storage.sqlite import Sqlite
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
 from otpy.horde._storage.task_rows import COUNTED_BYTES, first_troubled
@@ -257,7 +257,7 @@ def test_a_single_write_skips_a_locked_row(db, table):
     for tag in ("2", None):
         with table._request() as sql:  # a wait would end with ``Contended``
             assert sql.write([table._change(put("a", "1", tag), sql)]) == []
-        assert kinds(table.write([put("a", "1", tag)])) == [StoreError]
+        assert kinds(table.write([put("a", "1", tag)])) == [Locked]
     assert table.write([put("b", "1", "2")]) == [True]
 
 
@@ -402,7 +402,7 @@ def test_rows_that_an_operator_keeps_locked_fail_alone(db, table):
     )
     locked = [put("a", "1", "2"), put("b", "1", None), put("c")]
     results = table.write([*locked, put("d", "1", "2"), put("e")])
-    assert kinds(results) == [StoreError] * 3 + [True] * 2
+    assert kinds(results) == [Locked] * 3 + [True] * 2
     assert table.write([put("a"), put("b")]) == [False, False]
     assert table.load([of("a")]) == [put("a").row]
     operator.execute("ROLLBACK")
