@@ -38,7 +38,7 @@ class Recorder:
         send = getattr(connection, method)
 
         def recording(self_, text, *rest):
-            self._note(text, next((one for one in rest if isinstance(one, dict)), {}))
+            self._note(text, next((one for one in rest if isinstance(one, (dict, tuple))), {}))
             return send(self_, text, *rest)
 
         monkeypatch.setattr(connection, method, recording)
@@ -58,13 +58,13 @@ class Recorder:
 
 
 def plans(kind, cursor, text, values):
-    """Yield each statement of a message that uses the rows of the table, with its plan."""
+    """Yield each statement of a message that uses the rows of a table, with its plan."""
     explain = {"sqlite": _sqlite_plan, "postgres": _postgres_plan}.get(kind, _mysql_plan)
     cursor.execute("BEGIN")
     for statement in map(str.strip, re.findall(r"(?:'(?:[^'\\]|\\.)*'|[^;'])+", text)):
         if statement.startswith("SET LOCAL") and "timeout" not in statement:
             cursor.execute(statement)  # it may concern the planner
-        elif re.search(r"(FROM|JOIN|UPDATE|INTO)\s+otpy_keys", statement):
+        elif re.search(r"(FROM|JOIN|UPDATE|INTO)\W+(otpy_keys|listing)", statement):
             yield statement, explain(cursor, statement, values)
     cursor.execute("ROLLBACK")
 

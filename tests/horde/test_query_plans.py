@@ -8,11 +8,12 @@ import ast
 import re
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import otpy
-from otpy import GenServer
+from otpy import GenServer, horde
 from otpy.horde._key_values import identity
-from otpy.horde._storage import archive, browsing, task_rows
+from otpy.horde._storage import archive, browsing, refresh, task_rows
 from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.row_body import Body, packed
@@ -22,6 +23,7 @@ from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.query_plans import Recorder, plans
+from tests.horde.row_shop import save_with_row
 
 NOW = 2e9
 GROUP = 2000  # rows of each kind
@@ -40,6 +42,10 @@ class Cart(GenServer):
 
 class Other(GenServer):
     pass
+
+
+class Listed(GenServer):
+    row = horde.Row("listing", lambda cents: {"cents": cents})
 
 
 def of(key):
@@ -87,11 +93,11 @@ def operations(table):
         "load many": lambda: table.load(keys),
         "check": lambda: table.tags([[table._id(key)] for key in keys]),
         "insert": lambda: table.write([put("new")]),
-        "update": lambda: table.write([put("new", "1", "1")]),
+        "update": lambda: table.write([put("new", "1", "2")]),
         "lose a race": lambda: table.write([put("new", "0", "2")]),
         "delete": lambda: table.write([put(("idle", 20), "1", None)]),
-        "batch": lambda: table.write([put(1), put("new", "1", "1"), put(("idle", 21), "1", None)]),
-        "remove": lambda: task_rows.remove_row(table, of(("idle", 22))),
+        "batch": lambda: table.write([put(1), put("new", "2", "3"), put(("idle", 21), "1", None)]),
+        "remove": lambda: task_rows.remove_row(table, of(("idle", 22)), Cart),
         "first alarms": lambda: table.due(NOW, None, PAGE),
         "further alarms": lambda: table.due(NOW, overdue, PAGE),
         "alarms since a time": lambda: table.due(NOW + 300, None, PAGE, since=NOW),
@@ -120,6 +126,39 @@ def operations(table):
     }
 
 
+def row_operations(db, table):
+    """Fill a table of the user, and return a call for each form of the statements that use it."""
+    db.sql(
+        "CREATE TABLE listing (name VARCHAR(9), n INT, cents INT, PRIMARY KEY (name, n))",
+        "INSERT INTO listing VALUES " + ", ".join(f"('{n}', 0, 0)" for n in range(3 * GROUP)),
+    )
+    queue = SimpleNamespace(table=table, query=lambda function: function(table))
+
+    def save(names, expected=None, tag="1"):
+        table.write([save_with_row(table, (x, 0), 5, Listed, expected, tag) for x in names])
+
+    def save_locked():
+        if db.kind != "sqlite":
+            holder = db.hold("UPDATE listing SET cents = 1 WHERE name = 'a'")
+            save("ab", "1", "2")
+            holder.execute("ROLLBACK")
+
+    def step(cursor):
+        refresh.Refresh(queue, RowNames("carts"), Listed, Listed.row).step(cursor)
+
+    return {
+        "one user row": lambda: save("a"),
+        "user rows": lambda: save("bc"),
+        "locked user row": save_locked,
+        "remove user row": lambda: task_rows.remove_row(
+            table, identity((Listed, ("c", 0))), Listed
+        ),
+        "refresh": lambda: step(None),
+        "first orphans": lambda: step(([], None)),
+        "further orphans": lambda: step(([], ("4", 0))),
+    }
+
+
 def unused_sql(kind, recorder):
     """Yield the calls in the source that have sent nothing, and the SQL that was never sent."""
     sent = "\n".join({text for text, _ in recorder.messages})
@@ -127,6 +166,8 @@ def unused_sql(kind, recorder):
     for path in Path(otpy.__file__).parent.rglob("*.py"):
         source = path.read_text(encoding="utf-8")
         if not re.search(r"\._request\(\) as|\bDialect\b|(FROM|UPDATE|INTO) otpy_keys", source):
+            continue
+        if path.name == "sqlite.py" and kind != "sqlite":
             continue
         lines = {line for file, line in recorder.lines if file == str(path)}
         for node in nodes_for(kind, ast.parse(source)):
@@ -156,6 +197,8 @@ def allowed_rows(kind, statement):
     """Return how many rows a statement may visit, given its limits and the ids that it lists."""
     limits = map(int, re.findall(r"LIMIT (\d+)", statement))
     asked = max([*limits, len(re.findall(r"'\w{72}'", statement))])
+    if "<= (:last0" in statement:  # the range of a page that is read again
+        asked = refresh.PAGE
     weight = 6 if kind == "sqlite" else 1  # SQLite needs more steps for a row that it returns
     return FEW_ROWS + weight * min(asked, MAX_ASKED)
 
@@ -192,7 +235,7 @@ def test_every_statement_is_served_by_an_index(db, monkeypatch):
         db.sql("ALTER TABLE otpy_keys SET (autovacuum_enabled = off)")
     with recorder.paused():
         fill(table, analyze)
-        calls = operations(table)
+        calls = operations(table) | row_operations(db, table)
     for name, call in calls.items():
         record(name, call)
 

@@ -61,17 +61,17 @@ class Refresh:
         page, cursor = self.query(
             lambda table: browsing.page(self.names, table, prefixes[0], after, True, self.cls)
         )
-        again = self._write(page)
+        again = self._write_rows(page)
         for pause in PAUSES:
             locked = [id_ for id_ in again if self.failed.pop(id_, None)]
             if locked:
                 process.sleep(pause)
             if again:
-                again = self._write(self.query(partial(browsing.rows_of_ids, ids=again)))
+                again = self._write_rows(self.query(partial(browsing.rows_of_ids, ids=again)))
         rest = (prefixes, (cursor[0], min(PAGE, cursor[1]))) if cursor else (prefixes[1:], None)
         return Step(len(page) - len(self.failed), [*self.failed.values()], [], rest)
 
-    def _write(self, rows: Rows) -> list[str]:
+    def _write_rows(self, rows: Rows) -> list[str]:
         """Write the rows of some keys; return the ids of those that are worth another attempt.
 
         A key that keeps changing does not count as failed, because its own saves write the row.
