@@ -5,6 +5,7 @@ import threading
 import pytest
 
 from otpy import CallExit, GenServer, MaybeHandled, Ok, StartError, StoreError, gen_server, horde
+from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
 from otpy.testing import eventually
 from tests.horde.key_tables import database_servers as database_servers
@@ -175,20 +176,20 @@ def test_with_an_interval_a_bad_value_costs_no_earlier_change(shop):
     assert shop.row("a") == ("paid", 1)
 
 
-def test_a_stop_writes_the_rows_of_unsaved_changes_in_one_batch(shop, monkeypatch, caplog):
+def test_a_stop_writes_the_rows_of_unsaved_changes_early(shop, monkeypatch, caplog):
     shop.start(save_interval=3600)
     for cents in range(-1, 9):
         update(str(cents), cents=cents, status="open")
-    write = Table.write
-    sizes = []
+    submit = TableQueue.submit
+    early = []
 
-    def counting(table, writes):
-        sizes.append(sum(one.user_row is not None for one in writes))
-        return write(table, writes)
+    def noting(queue, kind, jobs):
+        early.extend(jobs)
+        submit(queue, kind, jobs)
 
-    monkeypatch.setattr(Table, "write", counting)
+    monkeypatch.setattr(TableQueue, "submit", noting)
     shop.start()
-    assert max(sizes) == 10
+    assert sum(job.subject.user_row is not None for job in early) == 10
     assert sorted(states()) == [*"012345678"]
     shop.assert_in_step()
     assert "the table orders refuses the row" in caplog.text
