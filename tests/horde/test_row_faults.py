@@ -108,11 +108,13 @@ def test_the_errors_of_the_database_show_no_values(shop, db, caplog):
 @only("postgres")
 def test_row_level_security_refuses_single_rows(shop, db):
     update("hidden", status="secret")
+    update("frozen", status="closed")
     db.sql(
         f"CREATE ROLE {db.name} LOGIN; GRANT USAGE ON SCHEMA public TO {db.name}",
         f"GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_keys, orders TO {db.name}",
         "ALTER TABLE orders ENABLE ROW LEVEL SECURITY",
         "CREATE POLICY visible ON orders USING (status <> 'secret')",
+        "CREATE POLICY open ON orders AS RESTRICTIVE FOR UPDATE USING (status <> 'closed')",
     )
     table = db.table("shop", db.server.url(db.name))
     writes = [save_with_row(table, key, NEW | {"status": key}) for key in ("open", "secret")]
@@ -120,6 +122,7 @@ def test_row_level_security_refuses_single_rows(shop, db):
     shop.start(store=db.server.url(db.name))
     assert "row-level security" in refusal("open", status="secret")
     refusal("hidden", status="open")
+    refusal("frozen", status="open")
     shop.assert_in_step()
 
 

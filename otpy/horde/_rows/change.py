@@ -39,8 +39,13 @@ class RowChange(NamedTuple):
         texts = (one.encode() if type(one) is str else one for one in values)
         return sum(len(one) for one in texts if type(one) is bytes)
 
-    def statements(self, guard: str = "TRUE", may_be_new: bool = True) -> list[Statement]:
-        """Return the statements, which act only if the condition ``guard`` holds."""
+    def statements(
+        self, guard: str = "TRUE", lock: str = "", may_be_new: bool = True
+    ) -> list[Statement]:
+        """Return the statements, which act only if the condition ``guard`` holds.
+
+        ``lock`` ends the query that looks for an existing row before the insert.
+        """
         own, key = self.own
         if self.values is None:
             return [Statement(f"DELETE FROM {self.table} WHERE {own} AND {guard}", key)]
@@ -54,7 +59,7 @@ class RowChange(NamedTuple):
             insert = (
                 f"INSERT INTO {self.table} ({', '.join(new)}) "
                 f"SELECT {', '.join(map(_placeholder, new.values()))} "
-                f"WHERE {guard} AND NOT EXISTS (SELECT 1 FROM {self.table} WHERE {own})"
+                f"WHERE {guard} AND NOT EXISTS (SELECT 1 FROM {self.table} WHERE {own} {lock})"
             )
             given = (one for one in new.values() if type(one) is not Expression)
             statements.append(Statement(insert, (*given, *key)))

@@ -34,6 +34,7 @@ class Row:
       it leaves out keeps its last value. Give a foreign key as the id of its target.
     - ``key``: the unique field that takes the key, or several for keys that are tuples. The default
       is the primary key. A key must have the type of its field, since 7 and "7" are different keys.
+      If the field reads a str as a date or a UUID, always spell the key in its standard form.
 
     Other fields get the model's defaults when the row is inserted, and are yours from then on. A
     default that is a function also runs once in each process of a key whose row exists already.
@@ -48,7 +49,8 @@ class Row:
     A simulation and Django's ``TestCase`` keep keys in memory. There the function runs, but no row
     is written. ``TransactionTestCase`` does get rows.
 
-    Raises ``BadArgument``.
+    Raises ``BadArgument``, and so does a request if the horde has no ``store=``. On a node that
+    does not run the horde, that request raises ``StartError`` instead.
     """
 
     def __init__(

@@ -196,6 +196,9 @@ class Postgres(Dialect):
     COALESCE(string_agg(id, ' '), ''), TRUE), ' ')) FROM ({}) done"""
     NOTE_ID = "set_config('otpy_keys.saved', id, TRUE)"
     IS_NOTED = "strpos(current_setting('otpy_keys.saved', TRUE), '{}') > 0"
+    # Row-level security may skip an update in silence. A query with a lock does not find such a row
+    # either, so the insert is tried, and fails.
+    UPDATABLE = "FOR KEY SHARE"
     # This wait is far below ``deadlock_timeout``, so a deadlock ends otpy's transaction rather than
     # the user's. The user's triggers and times get the settings that they have in other sessions.
     FOR_ROWS = """SET LOCAL lock_timeout = '20ms'; SET LOCAL timezone TO DEFAULT;
@@ -261,7 +264,10 @@ class Postgres(Dialect):
 
     def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
         def statements(settings: str, changes: list[Change]) -> list[Statement]:
-            groups = (rows[one.id].statements(self.IS_NOTED.format(one.id)) for one in changes)
+            groups = (
+                rows[one.id].statements(self.IS_NOTED.format(one.id), self.UPDATABLE)
+                for one in changes
+            )
             return [Statement(settings, ()), *chain.from_iterable(groups)]
 
         first = changes[0]
