@@ -4,6 +4,7 @@ A *field* is what the user's function names, and a *column* is what the database
 has its own ways to store a time or an enum, so the model converts the values, and otpy never does.
 """
 
+import re
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import closing
@@ -12,6 +13,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from otpy.runtime.offload import blocking
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
 
@@ -79,6 +81,10 @@ class Model:
 
 
 class DjangoModel(Model):
+    # The placeholders that at most state the type of their value, which the column does as well.
+    PLAIN_PLACEHOLDER = re.compile(r"(_binary )?%s(::.+)?")
+    QUICK_MODULES = ("builtins", "uuid", "django.utils.timezone")  # their functions never block
+
     def __init__(self, model: Any, key: tuple[str, ...]) -> None:
         meta = model._meta
         if meta.abstract or meta.concrete_model._meta.parents:
@@ -93,13 +99,13 @@ class DjangoModel(Model):
         return [*self.fields]
 
     def column(self, field: str) -> str:
-        return self._among(self.names, field)
+        column = self._among(self.names, field)
+        if self.fields[column].generated:
+            raise BadArgument(f"the database generates {field}, so horde.Row cannot write it")
+        return column
 
     def key_type(self, column: str) -> type | None:
-        field = self.fields[column]
-        while field.is_relation:
-            field = field.target_field
-        kind = field.get_internal_type()
+        kind = self._target(column).get_internal_type()
         if kind.endswith(("IntegerField", "AutoField")):
             return int
         return {"CharField": str, "SlugField": str, "TextField": str, "UUIDField": UUID}.get(kind)
@@ -118,27 +124,74 @@ class DjangoModel(Model):
         return wrapper
 
     def defaults(self, given: Values, backend: Any) -> Values:
-        instance = self.model(**{self.fields[x].attname: value for x, value in given.items()})
         others = [x for x in self.fields.values() if not (x.column in given or x.generated)]
-        values = {field.column: field.pre_save(instance, True) for field in others}
-        # An expression stands for ``db_default``, which the database applies by itself.
-        return {
-            column: value
-            for column, value in values.items()
-            if value is not None and not hasattr(value, "resolve_expression")
-        }
+        functions = [x.default for x in others if x.has_default() and callable(x.default)]
+        if all(getattr(one, "__module__", None) in self.QUICK_MODULES for one in functions):
+            return self._defaults(given, others)
+        return blocking(self._defaults, given, others)  # a default of the user may run a query
+
+    def _defaults(self, given: Values, others: list[Any]) -> Values:
+        from django.db.models.expressions import DatabaseDefault
+
+        instance = self.model(**{self.fields[x].attname: value for x, value in given.items()})
+        automatic = self.model._meta.concrete_model._meta.auto_field
+        values = {x.column: x.pre_save(instance, True) for x in others if x is not automatic}
+        return {x: value for x, value in values.items() if not isinstance(value, DatabaseDefault)}
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
-        value = self.fields[column].get_db_prep_save(value, backend)
-        if isinstance(value, datetime) and value.tzinfo is None and backend.vendor == "postgresql":
-            # Without USE_TZ, Django relies on the time zone that it gives its own sessions.
-            zone = backend.timezone_name
-            return value.replace(tzinfo=ZoneInfo(zone)) if zone else value
-        return value
+        field = self.fields[column]
+        value = field.get_db_prep_save(value, backend)
+        if value is None:
+            return None
+        if hasattr(value, "resolve_expression"):
+            raise TypeError("it is an SQL expression; give a plain value, or use db_default")
+        self._check_placeholder(field, value, backend)
+        return _as_in_session(value, backend) if backend.vendor == "postgresql" else value
+
+    def _check_placeholder(self, field: Any, value: Any, backend: Any) -> None:
+        """Refuse a field that converts in SQL. One that encrypts there would store plain text."""
+        find = getattr(field, "get_placeholder_sql", None) or getattr(
+            field, "get_placeholder", None
+        )
+        if find is None:
+            return
+        from django.db.models.sql import InsertQuery
+
+        found = find(value, InsertQuery(self.model).get_compiler(connection=backend), backend)
+        if not self.PLAIN_PLACEHOLDER.fullmatch(found if isinstance(found, str) else found[0]):
+            raise TypeError(
+                f"{type_name(field)} converts its values in SQL; expected a field that converts "
+                "them in Python"
+            )
 
     def from_database(self, column: str, value: Any, backend: Any) -> Any:
-        convert = getattr(self.fields[column], "from_db_value", None)
+        convert = getattr(self._target(column), "from_db_value", None)
         return value if convert is None else convert(value, None, backend)
+
+    def _target(self, column: str) -> Any:
+        """Return the field of a column, or for a foreign key the field that it refers to."""
+        field = self.fields[column]
+        while field.is_relation:
+            field = field.target_field
+        return field
+
+
+def _as_in_session(value: Any, backend: Any) -> Any:
+    """Apply the time zone and the adapters that Django gives its own sessions in PostgreSQL."""
+    from psycopg.types.hstore import BaseHstoreDumper
+    from psycopg.types.range import Range
+
+    kind: type = type(value)
+    if issubclass(kind, datetime) and value.tzinfo is None and backend.timezone_name:
+        return value.replace(tzinfo=ZoneInfo(backend.timezone_name))
+    if kind is list:
+        return [_as_in_session(one, backend) for one in value]
+    if kind is dict:
+        return bytes(BaseHstoreDumper(dict).dump(value) or b"").decode()
+    if kind is Range and not value.isempty:
+        lower, upper = _as_in_session([value.lower, value.upper], backend)
+        return Range(lower, upper, value.bounds)
+    return value
 
 
 class AlchemyModel(Model):
