@@ -1,22 +1,32 @@
 """The table of a horde's keys in a database of ``DATABASES``."""
 
-from collections.abc import Generator
+import sqlite3
+import threading
+import time
+from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
 
-from django.db import DEFAULT_DB_ALIAS
+from django.db import DEFAULT_DB_ALIAS, OperationalError
+from django.db.backends.signals import connection_created
+from django.dispatch import receiver
 
+from otpy._stores.sqlite import LOCK_PAUSE
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
 from otpy.horde._rows.row import Row
 from otpy.horde._rows.user_table import UserTable
-from otpy.horde._storage.sql import Dialect, MySQL, Postgres
+from otpy.horde._storage.sql import TIMEOUT, Change, Dialect, MySQL, Postgres, UserRows
 from otpy.horde._storage.sqlite import Memory, Sqlite
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
-from otpy.terms.errors import StoreRefused
+from otpy.terms.errors import StoreError, StoreRefused
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -27,7 +37,7 @@ class DatabaseStore:
 
     def _otpy_table(self, horde: str) -> Table:
         if is_testing():
-            table = _TableOfTest(horde, self._of_test, 1)
+            table = _TableOfTest(horde, self._of_test, self.using)
             table.risks = None  # the database of a test need not survive a crash
             return table
         return Table(horde, lambda: _dialect(address_of(self.using)))
@@ -51,6 +61,11 @@ class _RolledBack(Memory):
 class _TableOfTest(Table):
     """A table that keeps no connection, because each test may replace or drop the database."""
 
+    def __init__(self, horde: str, new_dialect: Callable[[], Dialect], using: str) -> None:
+        super().__init__(horde, new_dialect, 1)
+        self._using = using
+        self._found: dict[tuple[Row, bool], UserTable] = {}  # apart for tests that are rolled back
+
     @contextmanager
     def _request(self) -> Generator[Dialect, None, None]:
         self._seen.clear()
@@ -58,8 +73,11 @@ class _TableOfTest(Table):
             yield dialect
 
     def user_table(self, row: Row) -> UserTable:
-        found = super().user_table(row)
-        self.user_tables.clear()
+        is_rolled_back = database_of_test(self._using, Table) is not None
+        if (found := self._found.get((row, is_rolled_back))) is None:
+            found = super().user_table(row)
+            self._found[row, found.vendor is None] = found
+            self.user_tables.clear()  # the next test may be of the other kind
         if found.vendor is None:
             warn_once(
                 current().node,
@@ -69,9 +87,43 @@ class _TableOfTest(Table):
         return found
 
 
+class _SharedMemory(Memory):
+    """Django's test database in memory, whose tables a test reads while keys write their rows."""
+
+    def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
+        return _when_unlocked(partial(super().write_with_rows, changes, rows))
+
+
+@receiver(connection_created)
+def _let_tests_wait(connection: Any, **_: object) -> None:
+    """Let the queries of a test wait for the saves of keys, as they would with a file."""
+    is_of_test = is_testing() and threading.current_thread() is threading.main_thread()
+    is_in_memory = connection.vendor == "sqlite" and connection.is_in_memory_db()
+    if is_of_test and is_in_memory and _waiting not in connection.execute_wrappers:
+        connection.execute_wrappers.insert(0, _waiting)  # Django pops the last one
+
+
+def _waiting(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
+    run = partial(execute, sql, params, many, context)
+    return run() if many else _when_unlocked(run)  # a part of many statements may have been done
+
+
+def _when_unlocked(attempt: Callable[[], T]) -> T:
+    """Wait for the lock of another connection, which SQLite itself does only for files."""
+    until = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            return attempt()
+        except (OperationalError, StoreError) as error:
+            code = getattr(error.__context__, "sqlite_errorcode", None)
+            if code != sqlite3.SQLITE_LOCKED_SHAREDCACHE or time.monotonic() > until:
+                raise
+        time.sleep(LOCK_PAUSE)
+
+
 def _dialect(address: Address) -> Dialect:
     if address.vendor != "sqlite":
         return (MySQL if address.vendor == "mysql" else Postgres)(address)
     if (name := str(address.name)) == ":memory:":
         raise StoreRefused(f"DATABASES[{address.alias!r}] is in memory; give it a file")
-    return Memory(name) if name.startswith("file:") else Sqlite(name)
+    return _SharedMemory(name) if name.startswith("file:") else Sqlite(name)
