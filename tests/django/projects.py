@@ -86,6 +86,13 @@ class Project:
         assert (done.returncode == 0) == check, done.stdout
         return done.stdout
 
+    def pytest(self, *words, **env):
+        """Run tests with pytest-django, which must pass; return the output."""
+        pytest.importorskip("pytest_django")
+        plugins = ["-potpy.testing.plugin", "-ppytest_django.plugin", "-pno:cacheprovider"]
+        options = ["-q", *plugins, "-c", "pytest.ini", "--noconftest", "--tb=short"]
+        return self.run("-m", "pytest", *options, *words, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", **env)
+
     def start(self, command, **env):
         """Start Python in a process group of its own."""
         with (self.home / "log").open("a") as log:

@@ -11,12 +11,8 @@ PROBE = Path(__file__).with_name("probe")
 
 
 def run_cases(project, kind, *words, **env):
-    pytest.importorskip("pytest_django")
-    path = f"{PROBE}{os.pathsep}{ROOT}"
-    billing = project(kind, PYTEST_DISABLE_PLUGIN_AUTOLOAD=1, PYTHONPATH=path, **env)
-    plugins = ["-p", "otpy.testing.plugin", "-p", "pytest_django.plugin", "-p", "no:cacheprovider"]
-    options = ["-c", "pytest.ini", "--ds", "probe_settings", "--noconftest", "--tb=short"]
-    return billing.run("-m", "pytest", "-q", *plugins, *options, *words, PROBE / "probe_cases.py")
+    billing = project(kind, PYTHONPATH=f"{PROBE}{os.pathsep}{ROOT}", **env)
+    return billing.pytest("--ds", "probe_settings", *words, PROBE / "probe_cases.py")
 
 
 @pytest.mark.parametrize(
