@@ -9,7 +9,7 @@ if ENGINE == "postgresql":
     CONTRIB.append("postgres")
     DATABASES["default"]["OPTIONS"] = {}  # a pool would keep its time zone when a test changes it
 if ENGINE == "mysql":
-    DATABASES["default"]["TEST"] = {"CHARSET": "utf8mb4"}
+    DATABASES["default"] |= {"OPTIONS": {"charset": "utf8mb4"}, "TEST": {"CHARSET": "utf8mb4"}}
 if ENGINE == "sqlite3" and "IN_MEMORY" not in os.environ:
     DATABASES["default"]["TEST"] = {"NAME": f"{os.environ['HOME']}/test.db"}
 
