@@ -29,7 +29,7 @@ def query(url, statement):
         options = {"user": parts.username, "database": parts.path[1:], "ssl_disabled": True}
         connection = pymysql.connect(host=parts.hostname, port=parts.port, **options)
     else:
-        connection = sqlite3.connect(parts.path[1:], PATIENT)
+        connection = sqlite3.connect(parts.path[1:], timeout=PATIENT)
     with closing(connection):
         cursor = connection.cursor()
         cursor.execute(statement)
