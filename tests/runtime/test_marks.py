@@ -512,6 +512,7 @@ POOL_WORK = {
     *("aio._run.offloaded.awaitable", "cluster._dynamic.start", "cluster._dynamic.stop"),
     *(f"global_._lease_server.LeaseServerState.{name}" for name in ("disk", "load")),
     *(
+        "horde._rows.models.DjangoModel.defaults",
         "horde._storage.callback_store.CallbackStore._call",
         "peer._program.Program.ask",
         "peer._server.seal",

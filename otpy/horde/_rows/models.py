@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 from otpy.runtime.offload import blocking
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
+from otpy.terms.values import type_of
 
 PLAIN = (type(None), bool, int, float, str, bytes)
 Values = Mapping[str, Any]  # by column
@@ -181,7 +182,7 @@ def _as_in_session(value: Any, backend: Any) -> Any:
     from psycopg.types.hstore import BaseHstoreDumper
     from psycopg.types.range import Range
 
-    kind: type = type(value)
+    kind = type_of(value)
     if issubclass(kind, datetime) and value.tzinfo is None and backend.timezone_name:
         return value.replace(tzinfo=ZoneInfo(backend.timezone_name))
     if kind is list:
