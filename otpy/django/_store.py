@@ -1,32 +1,23 @@
 """The table of a horde's keys in a database of ``DATABASES``."""
 
-import sqlite3
-import threading
-import time
 from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from functools import partial
-from typing import Any, TypeVar
 
-from django.db import DEFAULT_DB_ALIAS, OperationalError
-from django.db.backends.signals import connection_created
-from django.dispatch import receiver
+from django.db import DEFAULT_DB_ALIAS
 
-from otpy._stores.sqlite import LOCK_PAUSE
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
+from otpy.django._shared_memory import SharedMemory
 from otpy.horde._rows.row import Row
 from otpy.horde._rows.user_table import UserTable
-from otpy.horde._storage.sql import TIMEOUT, Change, Dialect, MySQL, Postgres, UserRows
+from otpy.horde._storage.sql import Dialect, MySQL, Postgres
 from otpy.horde._storage.sqlite import Memory, Sqlite
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
-from otpy.terms.errors import StoreError, StoreRefused
-
-T = TypeVar("T")
+from otpy.terms.errors import StoreRefused
 
 
 @dataclass(frozen=True)
@@ -87,43 +78,9 @@ class _TableOfTest(Table):
         return found
 
 
-class _SharedMemory(Memory):
-    """Django's test database in memory, whose tables a test reads while keys write their rows."""
-
-    def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
-        return _when_unlocked(partial(super().write_with_rows, changes, rows))
-
-
-@receiver(connection_created)
-def _let_tests_wait(connection: Any, **_: object) -> None:
-    """Let the queries of a test wait for the saves of keys, as they would with a file."""
-    is_of_test = is_testing() and threading.current_thread() is threading.main_thread()
-    is_in_memory = connection.vendor == "sqlite" and connection.is_in_memory_db()
-    if is_of_test and is_in_memory and _waiting not in connection.execute_wrappers:
-        connection.execute_wrappers.insert(0, _waiting)  # Django pops the last one
-
-
-def _waiting(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
-    run = partial(execute, sql, params, many, context)
-    return run() if many else _when_unlocked(run)  # a part of many statements may have been done
-
-
-def _when_unlocked(attempt: Callable[[], T]) -> T:
-    """Wait for the lock of another connection, which SQLite itself does only for files."""
-    until = time.monotonic() + TIMEOUT
-    while True:
-        try:
-            return attempt()
-        except (OperationalError, StoreError) as error:
-            code = getattr(error.__context__, "sqlite_errorcode", None)
-            if code != sqlite3.SQLITE_LOCKED_SHAREDCACHE or time.monotonic() > until:
-                raise
-        time.sleep(LOCK_PAUSE)
-
-
 def _dialect(address: Address) -> Dialect:
     if address.vendor != "sqlite":
         return (MySQL if address.vendor == "mysql" else Postgres)(address)
     if (name := str(address.name)) == ":memory:":
         raise StoreRefused(f"DATABASES[{address.alias!r}] is in memory; give it a file")
-    return _SharedMemory(name) if name.startswith("file:") else Sqlite(name)
+    return SharedMemory(name) if name.startswith("file:") else Sqlite(name)

@@ -39,6 +39,7 @@ class Row:
     Other fields get the model's defaults when the row is inserted, and are yours from then on. A
     default that is a function also runs once in each process of a key whose row exists already.
     ``save()``, its signals, validators, ``auto_now`` and ``onupdate`` play no part in an update.
+    A value that is an SQL expression is refused, and so is a field that converts its values in SQL.
 
     If the function raises or the database rejects the row, the change is not saved: its caller gets
     ``MaybeHandled``, the loss is logged, and the key goes on from its last saved state. With a

@@ -29,9 +29,16 @@ class KeyRow:
         self.values: Values | None = None  # what the function has returned for that state
         self.written: tuple[str | None, RowChange | None] = None, None  # a saved version's row
 
+    def use(self, table: UserTable) -> None:
+        """Note the table. Django's tests may replace it while the process runs."""
+        if table is not self.table:
+            self.table = table
+            self.latest = None, None
+
     def change(self, table: UserTable, data: bytes | None) -> RowChange | None:
         """Return the row of an encoded state, or for None its deletion. Raises ``Refused``."""
-        last_data, last = self.latest if table is self.table else (None, None)
+        self.use(table)
+        last_data, last = self.latest
         if data is not None and data == last_data:
             return last
         try:
@@ -42,7 +49,8 @@ class KeyRow:
             raise Refused(f"{self.row!r} cannot be written: {error}") from error.__cause__
         if not is_same and repr(change) == repr(last):  # ``==`` would take 1.0 for 1
             change = last
-        self.table, self.latest, self.values = table, (data, change), values
+        self.latest = data, change
+        self.values = values
         return change
 
     def unless_written(self, change: RowChange | None, version: str | None) -> RowChange | None:

@@ -67,7 +67,7 @@ class TableStore(Store):
 
     def load(self) -> Loaded | None:
         if self.user_row is not None:
-            self._user_table(self.user_row.row)
+            self.user_row.use(self._user_table(self.user_row.row))
         row = self._find()
         if row is None:
             return None
@@ -96,7 +96,7 @@ class TableStore(Store):
 
     def prepare(self, data: bytes | None) -> None:
         own = self.user_row
-        if own is not None and (table := self.queue.table.user_tables.get(own.row)):
+        if own is not None and (table := self.queue.table.user_tables.get(own.row, own.table)):
             own.change(table, data)
 
     def _row_change(self, data: bytes | None) -> RowChange | None:
