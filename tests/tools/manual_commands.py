@@ -9,3 +9,4 @@ COMMANDS = dict.fromkeys(
     re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(?:\$ )?(otpy .*)$", PAGE, re.MULTILINE)
 )
 TASKS = [line for line in COMMANDS if line.startswith("otpy tasks")]  # these need a store
+REFRESHES = [line for line in COMMANDS if "--refresh-rows" in line]  # and these a table

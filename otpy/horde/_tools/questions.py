@@ -18,7 +18,7 @@ from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._storage.browsing import FIRST_PAGE_ROWS, Columns, Cursor, TaskCursor
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.stored_key import body_in, class_in, key_in
-from otpy.horde._tools import views
+from otpy.horde._tools import refreshing, views
 from otpy.horde._tools.task_arguments import arguments_of
 from otpy.horde._tools.task_commands import TaskCommand
 from otpy.inspection._key_labels import key_from
@@ -41,6 +41,8 @@ def add_questions(node: Node) -> None:
         stored_key=_find,
         stored_page=_page,
         stored_delete=_delete,
+        stored_row_classes=refreshing.row_classes,
+        stored_refresh=refreshing.refresh_step,
         stored_tasks=_tasks,
         stored_task_command=_task_command,
         stored_task_batch=_task_batch,

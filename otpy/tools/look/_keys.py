@@ -1,16 +1,23 @@
 """``otpy keys``: list, export and delete the stored keys of hordes."""
 
 import argparse
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain, groupby, islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from otpy.tools.look._progress import Progress
+from otpy.tools.look._refresh_rows import refresh_rows
 from otpy.tools.look._stored import described_key, moment, title
-from otpy.tools.look._stores import ask_node, find_classes, pages
-from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer
-from otpy.tools.look.eval import _asker
+from otpy.tools.look._stores import (
+    ask_node,
+    class_options,
+    count_keys,
+    find_classes,
+    full_name,
+    pages,
+)
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError
 from otpy.tools.look.inspect import print_parts
 from otpy.tools.look.output import BOLD, RED, Output, complain
 from otpy.tools.look.text import clean, count, joined, plural, table
@@ -28,6 +35,7 @@ List, export or delete the stored keys of hordes. A node of the horde must be ru
   otpy keys carts Cart ann               one key with its state
   otpy keys carts Cart ann --delete      delete it, as horde.delete does
   otpy keys carts --export > carts.jsonl
+  otpy keys carts Cart --refresh-rows    write the horde.Row of each key into your table
 
 Write a key as the list shows it: 7 is a number, and "'7'" a string.
 
@@ -35,6 +43,10 @@ An export has one JSON object for each key. Data classes become objects, bytes b
 ISO 8601, and durations seconds. A dict whose keys do not become distinct strings is a list of
 pairs. A row that cannot be read has an "error" and no "state", and the exit code is then 1.
 An export is no backup: keys may change while it runs, and otpy cannot import it.
+
+--refresh-rows does what horde.refresh_rows does. It starts no key, and you can interrupt it and
+run it again. It lists the rows that have no stored key, but leaves them alone. The exit code is 1
+if a row cannot be written, or if a node of the horde still runs code without the Row.
 """
 
 
@@ -48,6 +60,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     action("--all", action="store_true", help="list all keys, also on a terminal")
     action("--export", action="store_true", help="print the keys and their states as JSON lines")
     action("--delete", action="store_true", help="delete KEY with its state, alarm and tasks")
+    action("--refresh-rows", action="store_true", help="write the horde.Row of all keys of CLASS")
     parser.add_argument(
         "--with-secrets", action="store_true", help="also export secrets and hidden states"
     )
@@ -61,6 +74,10 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
         raise CommandError("--export takes all keys of a class; leave out the key")
     if options.with_secrets and not options.export:
         raise CommandError("--with-secrets needs --export")
+    if options.refresh_rows:
+        if options.cls is None or options.key is not None:
+            raise CommandError("--refresh-rows needs a horde and a class, and takes no key")
+        return refresh_rows(cluster, options, output)
     keys = Keys(cluster, options, output)
     if options.export:
         return keys.export()
@@ -82,27 +99,19 @@ class Keys:
 
     def _ask(self, question: str, cls: Item, **options: Any) -> Item:
         """Ask the first node of a class. Raises ``NoAnswer``."""
-        return ask_node(self.cluster, cls["nodes"][0], question, **_choice(cls), **options)
-
-    def _count(self, cls: Item) -> int | None:
-        try:
-            return int(self._ask("stored_count", cls)["items"][0])
-        except NoAnswer:  # a table that is too large to count can still be read
-            return None
-
-    def _total(self, classes: Iterable[Item]) -> int | None:
-        counts = [self._count(cls) for cls in classes]
-        return None if None in counts else sum(filter(None, counts))
+        return ask_node(self.cluster, cls["nodes"][0], question, **class_options(cls), **options)
 
     def _pages(self) -> Iterator[list[Item]]:
         options = {"exports": self.options.export, "with_secrets": self.options.with_secrets}
         for cls in self.classes:
-            yield from pages(self.cluster, cls["nodes"], "stored_page", **_choice(cls), **options)
+            yield from pages(
+                self.cluster, cls["nodes"], "stored_page", **class_options(cls), **options
+            )
 
     def list_classes(self) -> int:
         """Print each class with the number of its keys."""
         items: list[Item] = [
-            {"horde": horde, "class": name, "keys": self._total(entries)}
+            {"horde": horde, "class": name, "keys": count_keys(self.cluster, entries)}
             for (horde, name), entries in groupby(self.classes, itemgetter("horde", "class"))
         ]
         if self.output.json:
@@ -135,7 +144,7 @@ class Keys:
 
     def export(self) -> int:
         """Print a line of JSON for each key, and then say what the lines lack."""
-        progress = Progress("key", self._total(self.classes))
+        progress = Progress("key", count_keys(self.cluster, self.classes))
         done = unreadable = hidden = 0
         try:
             progress.show(done)
@@ -184,19 +193,10 @@ class Keys:
         ]
 
 
-def _choice(cls: Item) -> Item:
-    """Return the options with which a question names a class."""
-    only = None if cls["has_all_rows"] else cls["class"]
-    return {"horde": cls["horde"], "prefix": cls["prefix"], "only": only, "asker": _asker()}
-
-
 def _called(text: str, classes: list[Item]) -> list[Item]:
     """Return the entries of the class that a text stands for. Raises ``CommandError``."""
     names = sorted({cls["class"] for cls in classes})
-    fitting = [text] if text in names else [name for name in names if name.endswith(f".{text}")]
-    if len(fitting) > 1:
-        raise CommandError(clean(f"{text} may be {' or '.join(fitting)}; give the complete name"))
-    if not fitting:
+    if (name := full_name(text, names)) is None:
         others = f", only of {joined(names)}" if names else ""
         raise CommandError(clean(f"the horde has no stored keys of {text}{others}"))
-    return [cls for cls in classes if cls["class"] == fitting[0]]
+    return [cls for cls in classes if cls["class"] == name]

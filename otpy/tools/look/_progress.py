@@ -13,7 +13,8 @@ WIDTH = 24  # columns of the bar itself
 class Progress:
     """The bar for about ``total`` things, or a counter if that is unknown."""
 
-    def __init__(self, thing: str, total: int | None) -> None:
+    def __init__(self, thing: str, total: int | None, label: str = "") -> None:
+        self.label = label
         self.thing = thing
         self.total = total
         self.began = time.monotonic()
@@ -28,7 +29,7 @@ class Progress:
             text = f"[{bar:-<{WIDTH}}] {done / total:4.0%}  {done:,} of {plural(total, self.thing)}"
             if 0 < done < total:
                 text += f", {period((time.monotonic() - self.began) * (total / done - 1))} left"
-        self._draw(cut(text, shutil.get_terminal_size().columns - 1))
+        self._draw(cut(self.label + text, shutil.get_terminal_size().columns - 1))
 
     def clear(self) -> None:
         """Remove the bar, so that other output can take its line."""

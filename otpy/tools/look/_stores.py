@@ -1,11 +1,12 @@
 """Find the nodes that can read the stores of hordes, for ``otpy keys`` and ``otpy tasks``."""
 
 import argparse
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from otpy.inspection._saved_tasks import WORK_TIME
 from otpy.tools.look.errors import CommandError, NoAnswer, unanswered
+from otpy.tools.look.eval import _asker
 from otpy.tools.look.text import clean, joined
 
 if TYPE_CHECKING:
@@ -21,6 +22,33 @@ def find_classes(cluster: "Cluster", options: argparse.Namespace) -> tuple[list[
     return answers, _classes_in(answers, options.horde)
 
 
+def full_name(text: str, names: Collection[str]) -> str | None:
+    """Return the name of the class that a text stands for, if any. Raises ``CommandError``."""
+    fitting = [text] if text in names else sorted(x for x in names if x.endswith(f".{text}"))
+    if len(fitting) > 1:
+        raise CommandError(clean(f"{text} may be {' or '.join(fitting)}; give the complete name"))
+    return fitting[0] if fitting else None
+
+
+def class_options(cls: Item) -> Item:
+    """Return the options with which a question names a class."""
+    only = None if cls["has_all_rows"] else cls["class"]
+    return {"horde": cls["horde"], "prefix": cls["prefix"], "only": only, "asker": _asker()}
+
+
+def count_keys(cluster: "Cluster", classes: Iterable[Item]) -> int | None:
+    """Return how many stored keys some classes have, or None if that is unknown."""
+    try:
+        return sum(
+            int(
+                ask_node(cluster, cls["nodes"][0], "stored_count", **class_options(cls))["items"][0]
+            )
+            for cls in classes
+        )
+    except NoAnswer:  # a table that is too large to count can still be read
+        return None
+
+
 def ask_node(cluster: "Cluster", node: str, question: str, **options: Any) -> Item:
     """Ask one node about a store. Raises ``NoAnswer``."""
     seconds = cluster.timeout
@@ -31,7 +59,7 @@ def ask_node(cluster: "Cluster", node: str, question: str, **options: Any) -> It
 
 
 def pages(
-    cluster: "Cluster", nodes: list[str], question: str, **options: Any
+    cluster: "Cluster", nodes: list[str], question: str, work: str = "output", **options: Any
 ) -> Iterator[list[Item]]:
     """Yield the items of each page. If a node fails, as in a deploy, the next one goes on."""
     cursor = None
@@ -42,7 +70,7 @@ def pages(
             del nodes[0]
             if nodes:
                 continue
-            raise NoAnswer(f"the output is incomplete: {error}") from None
+            raise NoAnswer(f"the {work} is incomplete: {error}") from None
         yield answer["items"]
         if (cursor := answer["cursor"]) is None:
             return

@@ -1,0 +1,119 @@
+"""``otpy keys --refresh-rows``: write the ``horde.Row`` of each stored key of a class."""
+
+import argparse
+from collections.abc import Iterable
+from itertools import chain
+from typing import TYPE_CHECKING, Any
+
+from otpy.tools.look._progress import Progress
+from otpy.tools.look._stores import count_keys, find_classes, full_name, pages
+from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, NoAnswer, unanswered
+from otpy.tools.look.eval import _asker
+from otpy.tools.look.output import RED, Output, complain
+from otpy.tools.look.text import clean, joined, plural
+
+if TYPE_CHECKING:
+    from otpy.inspection.cluster import Cluster
+
+Item = dict[str, Any]
+MAX_LISTED = 10  # failed keys, and rows without a key, unless the output is JSON
+
+
+def refresh_rows(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
+    """Refresh the rows of the chosen class, and print the result."""
+    horde = options.horde
+    answers, stored = find_classes(cluster, options)
+    members = {node for one in answers for node in one.get("hordes", {}).get(horde, ())}
+    hosts = cluster.ask("stored_row_classes", members)
+    name = _class_called(options.cls, stored, hosts)
+    nodes = [host["node"] for host in hosts if host.get("has_row", {}).get(name)]
+    if not nodes:
+        raise _why_not(name, hosts)
+
+    total = count_keys(cluster, [cls for cls in stored if cls["class"] == name])
+    steps = pages(
+        cluster, nodes, "stored_refresh", "refresh", horde=horde, name=name, asker=_asker()
+    )
+    result = {"horde": horde, "class": name, **_follow(chain.from_iterable(steps), total)}
+    outdated = [host["node"] for host in hosts if _is_outdated(host, name)]
+    if output.json:
+        output.document(answers, [{**result, "outdated_nodes": outdated}])
+    else:
+        _print(result, output)
+    if outdated:
+        text = f"the older code on {joined(outdated)} saves keys without writing their rows"
+        complain("keys", f"{clean(text)}; run this again when all nodes have the new code")
+    return PROBLEM if result["failed"] or outdated else SUCCESS
+
+
+def _class_called(text: str, stored: list[Item], hosts: list[Item]) -> str:
+    """Return the complete name of a class. One with stored keys is preferred."""
+    loaded = {name for host in hosts for name in host.get("has_row", ())}
+    if text in loaded:
+        return text
+    return full_name(text, {cls["class"] for cls in stored}) or full_name(text, loaded) or text
+
+
+def _is_outdated(host: Item, name: str) -> bool:
+    return host["error"] == "unknown_question" or host.get("has_row", {}).get(name) is False
+
+
+def _why_not(name: str, hosts: list[Item]) -> CommandError:
+    """Return the error for a class whose rows no node can write."""
+    for host in hosts:
+        if host["error"] not in (None, "unknown_question"):
+            return NoAnswer(f"{clean(host['node'])} {unanswered(host['error'])}")
+    if all(host["error"] for host in hosts):
+        text = f"--refresh-rows needs otpy 0.6, so upgrade {joined(x['node'] for x in hosts)}"
+    elif any(name in host.get("has_row", ()) for host in hosts):
+        text = f"{name} has no horde.Row; add one to the class, and deploy that code first"
+    else:
+        text = f"no node of the horde has loaded a class {name}; otpy keys lists the stored classes"
+    return CommandError(clean(text))
+
+
+def _follow(steps: Iterable[Item], total: int | None) -> Item:
+    """Show the progress of the steps, and return the sum of their results."""
+    result: Item = {"refreshed": 0, "failed": [], "orphans": []}
+    writing = Progress("key", total)
+    searching = Progress("page", None, "Searching the table for rows without a key: ")
+    searched = 0
+    try:
+        try:
+            writing.show(0)
+            for step in steps:
+                for field in result:
+                    result[field] += step[field]
+                if step["has_more_keys"]:
+                    writing.show(result["refreshed"] + len(result["failed"]))
+                else:
+                    writing.clear()
+                    searching.show(searched)
+                    searched += 1
+        finally:
+            writing.clear()
+            searching.clear()
+    except KeyboardInterrupt:
+        done = plural(result["refreshed"], "key")
+        complain("keys", f"interrupted after {done}; it is safe to run the command again")
+        raise
+    return result
+
+
+def _print(result: Item, output: Output) -> None:
+    keys = f"{plural(result['refreshed'], 'key')} of {clean(result['class'])}"
+    output.line(f"Refreshed the rows for {keys}.", whole=True)
+    if failed := result["failed"]:
+        output.line(f"Failed for {plural(len(failed), 'key')}:", RED)
+        _print_first([f"{key['key_label']}: {key['error']}" for key in failed], output)
+    if orphans := result["orphans"]:
+        rows = f"{plural(len(orphans), 'row')} without a stored key in {clean(result['horde'])}"
+        output.line(f"Found {rows}, which otpy leaves alone:", whole=True)
+        _print_first([row["key_label"] for row in orphans], output)
+
+
+def _print_first(lines: list[str], output: Output) -> None:
+    for line in lines[:MAX_LISTED]:
+        output.line(f"  {clean(line)}", whole=True)
+    if len(lines) > MAX_LISTED:
+        output.line(f"  and {len(lines) - MAX_LISTED:,} more; --json lists them all")
