@@ -4,8 +4,12 @@
     curl -X POST -H 'Idempotency-Key: a' 'localhost:8000/stock/tea?count=5'
     curl -X POST -H 'Idempotency-Key: b' 'localhost:8000/orders?item=tea&card=visa'
     curl localhost:8000/orders/b
+    curl 'localhost:8000/orders?status=paid'
     curl -X POST -H 'Idempotency-Key: c' localhost:8000/orders/b/refund
     curl localhost:8000/stock/tea
+
+``POST /orders`` answers with the outcome, such as "paid" or "sold out". If that takes more than ten
+seconds, it answers 202 instead. The order goes on, and the client can repeat its request.
 
 A real client makes a random key for each request. The card ``expired`` is declined. If a charge
 keeps failing for any other reason, the customer may have paid all the same. The order then gets the
@@ -15,18 +19,22 @@ The data is in the SQLite file ``checkout.db``, unless ``CHECKOUT_STORE`` has an
 To run it on several hosts, set ``OTPY_CLUSTER`` to that URL too.
 """
 
+from contextlib import suppress
 from typing import Annotated
 
-from fastapi import FastAPI, Header, HTTPException, Query, Request
+from fastapi import FastAPI, Header, HTTPException, Query, Request, Response
 from fastapi.responses import JSONResponse
 
 from examples.checkout.checkout import Order, Status, Stock, children
+from examples.checkout.tables import Migration, find_orders
 from otpy import aio, asgi
 from otpy.horde import RequestIdReused
 
 Key = Annotated[str, Header(alias="Idempotency-Key", pattern=r"^[\w-]{1,100}$")]
+Wait = Annotated[float, Query(ge=0, le=25, description="seconds to wait for the outcome")]
 
-app = FastAPI(lifespan=asgi.lifespan(children, strategy="one_for_one", node="checkout"))
+tree = [Migration, *children]  # the table must exist before the first order starts
+app = FastAPI(lifespan=asgi.lifespan(tree, strategy="one_for_one", node="checkout"))
 
 
 @app.exception_handler(RequestIdReused)
@@ -44,11 +52,23 @@ async def in_stock(item: str) -> int:
     return await aio.horde.call("shop", (Stock, item), Stock.add(0))
 
 
-@app.post("/orders", status_code=202)
-async def place(item: str, card: str, key: Key) -> str:
-    """Return the order's path. The key is also its name, so a repeat reaches the same order."""
+@app.post("/orders")
+async def place(item: str, card: str, key: Key, response: Response, wait: Wait = 10) -> Status:
+    """Return the order's outcome. The key is also its name, so a repeat reaches the same order."""
     await aio.horde.call("shop", (Order, key), Order.place(item, card), request_id=key)
-    return f"/orders/{key}"
+    response.headers["Location"] = f"/orders/{key}"
+    with suppress(TimeoutError):
+        async for status in aio.horde.watch("shop", (Order, key), Order.status(), timeout=wait):
+            if status != "placed":
+                return status
+    response.status_code = 202
+    return "placed"
+
+
+@app.get("/orders")
+def list_orders(status: Status) -> list[dict[str, str]]:
+    """Return the orders that have a status. This is a query in SQL, which starts none of them."""
+    return find_orders(status)
 
 
 @app.get("/orders/{order}")

@@ -4,17 +4,16 @@ Each method saves its next step together with its change, so no order stops half
 """
 
 import logging
-import os
 from dataclasses import dataclass
 from typing import Literal
 
 from tenacity import retry_if_not_exception_type
 
 from examples.checkout import payments
+from examples.checkout.tables import STORE, orders
 from otpy import GenServer, Ok, gen_server, horde
 
 LOG = logging.getLogger(__name__)
-STORE = os.environ.get("CHECKOUT_STORE", "sqlite:///checkout.db")
 children = [horde.child_spec(name="shop", store=STORE, idle_timeout=60)]
 Status = Literal[
     "unknown",  # nobody has placed this order
@@ -69,7 +68,14 @@ class Stock(GenServer[Shelf], green=True):
         return shelf.count
 
 
+def columns(order: Purchase) -> dict[str, str] | None:
+    """Return the order's row in the table. An order that nobody has placed gets none."""
+    return None if order.status == "unknown" else {"item": order.item, "status": order.status}
+
+
 class Order(GenServer[Purchase], green=True):
+    row = horde.Row(orders, columns)
+
     def init(self, order: str) -> Ok[Purchase]:
         return Ok(Purchase())
 
@@ -120,6 +126,6 @@ class Order(GenServer[Purchase], green=True):
         order.status = "refunded"
         horde.tell("shop", (Stock, order.item), Stock.add(1))
 
-    @gen_server.request
+    @gen_server.request(read_only=True)
     def status(self, order: Purchase) -> Status:
         return order.status

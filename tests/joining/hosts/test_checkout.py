@@ -21,7 +21,9 @@ from tests.joining.hosts.network import until
 pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
 
 STOCK = 1_000_000
-CUSTOMERS = 4
+# The seconds that each customer waits for the outcome. Most do not wait, because watching an order
+# would wake it if the nodes had forgotten it.
+WAITS = (0, 0, 0, 0, 10, 10)
 ORDER_INTERVAL = 0.4  # seconds between the orders of a customer, which limits the CPU time
 
 
@@ -32,12 +34,13 @@ class Customers:
         self.hosts = itertools.cycle(hosts)
         self.numbers = itertools.count()
         self.orders = []
+        self.outcomes = set()
         self.errors = []
         self.closing = threading.Event()
 
     def __enter__(self):
-        self.threads = ThreadPoolExecutor(CUSTOMERS)
-        self.running = [self.threads.submit(self._keep_ordering) for _ in range(CUSTOMERS)]
+        self.threads = ThreadPoolExecutor(len(WAITS))
+        self.running = [self.threads.submit(self._keep_ordering, wait) for wait in WAITS]
         return self
 
     def __exit__(self, *_):
@@ -46,10 +49,10 @@ class Customers:
         for customer in self.running:
             customer.result()
 
-    def _keep_ordering(self):
+    def _keep_ordering(self, wait):
         while not self.closing.wait(ORDER_INTERVAL):
             order = f"order-{next(self.numbers)}"
-            self.ask("POST", f"/orders?item=tea&card={order}", key=order)
+            self.outcomes.add(self.ask("POST", f"/orders?item=tea&card={order}&wait={wait}", order))
             self.orders.append(order)
 
     def ask(self, method, path, key=None):
@@ -124,6 +127,9 @@ def test_no_order_is_lost_or_doubled(network, database, orders_per_step):
         customers.await_payment(order)
     assert sorted(order for order, _ in charges()) == sorted(customers.orders)
     assert customers.ask("GET", "/stock/tea") == STOCK - len(customers.orders)
+    assert customers.outcomes == {"placed", "paid"}
+    listed = customers.ask("GET", "/orders?status=paid")
+    assert sorted(row["name"] for row in listed) == sorted(customers.orders)
 
     names = shown_by(network.host().otpy(url, *LS))
     assert sorted(address_in(name) for name in names) == [host.address for host in hosts]
