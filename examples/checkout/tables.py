@@ -3,6 +3,7 @@
 import os
 
 from sqlalchemy import Column, MetaData, String, Table, Text, create_engine, make_url, select
+from sqlalchemy.pool import NullPool
 from tenacity import retry, stop_after_attempt
 
 from otpy import IGNORE, GenServer, InitResult
@@ -18,7 +19,7 @@ url = make_url(STORE)
 if driver := DRIVERS.get(url.drivername):
     # The timeout lets the driver move on to the next host of the URL after a failover.
     url = url.set(drivername=driver, query={"connect_timeout": "3", **url.query})
-engine = create_engine(url, pool_pre_ping=True)
+engine = create_engine(url, poolclass=NullPool)  # a pooled connection could hang after a failover
 orders = Table(
     "checkout_orders",
     MetaData(),

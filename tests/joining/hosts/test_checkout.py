@@ -128,8 +128,9 @@ def test_no_order_is_lost_or_doubled(network, database, orders_per_step):
     assert sorted(order for order, _ in charges()) == sorted(customers.orders)
     assert customers.ask("GET", "/stock/tea") == STOCK - len(customers.orders)
     assert customers.outcomes == {"placed", "paid"}
-    listed = customers.ask("GET", "/orders?status=paid")
-    assert sorted(row["name"] for row in listed) == sorted(customers.orders)
+    status, listed = hosts[0].request("GET", "/orders?status=paid")  # it has seen the failover
+    assert status == 200
+    assert sorted(row["name"] for row in json.loads(listed)) == sorted(customers.orders)
 
     names = shown_by(network.host().otpy(url, *LS))
     assert sorted(address_in(name) for name in names) == [host.address for host in hosts]
