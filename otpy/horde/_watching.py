@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Generator
+from contextlib import suppress
 from math import inf
 from typing import Any, TypeVar
 
@@ -17,6 +18,7 @@ from otpy.horde._key_values import KeyedChild, described, identity, plain_child
 from otpy.horde._keys import Timeout, is_process_of, known_process
 from otpy.horde._routing.repeats import MAX_REPEATS, is_passing, word_of
 from otpy.horde._routing.request import ONCE, KeyRequest
+from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._routing.watch_calls import Seen, watch_call
 from otpy.horde._storage.turns import lending
 from otpy.runtime._current import current, current_for_blocking, current_or_none
@@ -30,6 +32,7 @@ from otpy.terms.errors import (
     CallTimeout,
     KeyDeleted,
     NotHandled,
+    StoreError,
     maybe_handled,
     with_request,
 )
@@ -42,7 +45,6 @@ from otpy.terms.texts import shown
 R = TypeVar("R")
 POLL_INTERVAL = 0.5  # seconds between two plain calls to a key that cannot keep watchers waiting
 RETRY_PAUSES = Backoff(0.02, 1.0)  # seconds between two attempts to reach a key
-ABSENCES = 3  # searches that must find no key; one also fails if a process ends as it starts
 
 
 def watch(
@@ -159,10 +161,13 @@ class Watcher:
             node, self.key, self.child, self.called, self.now(), self._left(), _call
         )
         search.attempts = attempts
-        for _ in range(ABSENCES):
-            if (pid := search.find("alarm" if self.seen.has_row else True)) is not None:
-                return pid
-        raise KeyDeleted(f"{described(self.key[0], self.child)} was deleted")
+        if (pid := search.find("alarm" if self.seen.has_row else True)) is not None:
+            return pid
+        # A search also finds nothing if the process has ended right after its start.
+        with suppress(StoreError):
+            if not ask_table(current(), self.key[0], self._left(), "rows_of_id", self.seen.row_id):
+                raise KeyDeleted(f"{described(self.key[0], self.child)} was deleted")
+        raise NotHandled(NOPROC)
 
     def _ask(self, pid: Pid) -> bytes:
         if not is_connected(current(), pid):

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from otpy import MaybeHandled, NotSendable, process
+from otpy import MaybeHandled, NotSendable, Ok, process
 from otpy.horde import KeyDeleted
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, B, C
@@ -389,6 +389,37 @@ def test_a_stale_process_that_cannot_check_its_row_shows_nothing(meters, batches
     shop.sim.let_pass(5)
     shop.change()
     assert seen == [1, 2, 3]
+
+
+class Dependent(Meter):
+    """Its start needs a service, which may be away."""
+
+    fails_in = None
+
+    def init(self, key):
+        self.connect("init")
+        return Ok(Reading(), continue_="handle_continue")
+
+    def handle_continue(self, step, reading):
+        self.connect(step)
+
+    def connect(self, step):
+        if step == self.fails_in:
+            raise OSError("the service is away")
+
+
+@pytest.mark.parametrize("step", ["handle_continue"])
+def test_a_watch_outlasts_failing_starts(meters, monkeypatch, step):
+    shop = meters(Dependent, recover_keys=False)
+    shop.change()
+    seen = shop.watch()
+    home = shop.places()[0]
+    monkeypatch.setattr(Dependent, "fails_in", step)
+    shop.replace_node(home)
+    shop.sim.let_pass(10)
+    Dependent.fails_in = None
+    shop.change(settle=5)
+    assert seen == [1, 2]
 
 
 LONG_SEEDS = [pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 100)]

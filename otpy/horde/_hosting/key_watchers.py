@@ -144,7 +144,8 @@ class KeyWatchers:
         loop = self.loop
         data = _encoded(result.reply) if issubclass(type_of(result), Reply) else None
         pid, has_row, state = self._version()
-        seen = Seen(pid, has_row, state, digest_of(data or state), loop.proc.node.clock.wall())
+        reply = digest_of(data or state)
+        seen = Seen(pid, has_row, state, reply, loop.store._row_id(), loop.proc.node.clock.wall())
         groups = self.waiting[request]
         behind = [from_ for x in [*groups] if x != _group(seen) for from_ in groups.pop(x)]
         limit = loop.proc.limit

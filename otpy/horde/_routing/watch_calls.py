@@ -21,6 +21,7 @@ class Seen(NamedTuple):
     has_row: bool = False
     state: bytes | None = None  # the digest of the state that was read
     reply: bytes | None = None  # the digest of the reply
+    row_id: str = ""
     at: float = 0.0  # in seconds since 1970
 
     @staticmethod
