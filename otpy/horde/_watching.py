@@ -30,13 +30,15 @@ from otpy.terms.errors import (
     BadArgument,
     CallExit,
     CallTimeout,
+    ChildError,
     KeyDeleted,
     NotHandled,
+    StartError,
     StoreError,
     maybe_handled,
     with_request,
 )
-from otpy.terms.handover import Failure
+from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOPROC, is_word
@@ -45,6 +47,9 @@ from otpy.terms.texts import shown
 R = TypeVar("R")
 POLL_INTERVAL = 0.5  # seconds between two plain calls to a key that cannot keep watchers waiting
 RETRY_PAUSES = Backoff(0.02, 1.0)  # seconds between two attempts to reach a key
+PATIENCE = (
+    300.0  # seconds for which a watch that has had a value outlasts refusals and failed starts
+)
 
 
 def watch(
@@ -71,7 +76,8 @@ def watch(
     ``timeout`` limits the whole loop, counted from this call. The loop raises ``TimeoutError`` when
     it has passed, and ``KeyDeleted`` when the key is deleted. As ``call`` does, it raises an
     exception that the method declares, ``MaybeHandled`` if the method crashes the key,
-    ``NotHandled`` if the key's node lacks the method, ``StartError`` and ``ChildError``. A reply
+    ``NotHandled`` if the key's node lacks the method, ``StartError`` and ``ChildError``. After
+    the first value, it raises the last three only when they have lasted for five minutes. A reply
     that cannot be sent to another node raises ``NotSendable``, even within one node.
 
     The call itself raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a
@@ -100,6 +106,7 @@ class Watcher:
         self.now = node.clock.now
         self.until = self.now() + (inf if self.timeout is None else self.timeout)
         self.pauses_until = 0.0
+        self.gives_up_at = inf
         self.seen = Seen()
         self.polled: Pid | None = None  # a process that has refused to keep this watcher waiting
         self.crashes = 0  # plain calls in a row during which the key has crashed
@@ -115,24 +122,27 @@ class Watcher:
         while True:
             pid = self.seen.pid
             with lending():
-                data = self._next_reply()
-            value = decode(data)
+                data, value = self._next_reply()
             if type(value) is Failure:
-                error = call_exit(value, None, None, None)
-                raise with_request(error, self.called) if isinstance(error, CallExit) else error
+                raise self._error(value)
             last, self.last = self.last, data
             if last is None or not _is_repeat(last, data, value, has_moved=pid != self.seen.pid):
                 return value
 
-    def _next_reply(self) -> bytes:
-        """Ask the key's process, or its successors, until one answers."""
+    def _error(self, failure: Failure) -> Exception:
+        error = call_exit(failure, None, None, None)
+        return with_request(error, self.called) if isinstance(error, CallExit) else error
+
+    def _next_reply(self) -> tuple[bytes, Any]:
+        """Ask the key's process, or its successors; return the reply, encoded and decoded."""
         me = current_for_blocking("horde.watch")
         pid = known_process(me, self.key[0], self.child)
         attempts = 0
+        refusal: Exception | None = None
         timed_out = TimeoutError(f"the watch has reached its timeout of {self.timeout} seconds")
         while self._wait_for_turn():
             try:
-                return self._ask(pid or self._find(attempts))
+                data = self._ask(pid or self._find(attempts))
             except CallTimeout as error:
                 for note in getattr(error, "__notes__", ()):  # why the key was not reached
                     timed_out.add_note(note)
@@ -140,10 +150,26 @@ class Watcher:
             except CallExit as error:
                 if self.crashes > MAX_REPEATS:
                     raise with_request(maybe_handled(error), self.called) from error.__cause__
+            except (StartError, ChildError) as error:
+                refusal = self._tolerated(error)
+            else:
+                value = decode(data)
+                if not (type(value) is Failure and type(value.error) is Unhandled):
+                    self.gives_up_at = inf
+                    return data, value
+                refusal = self._tolerated(self._error(value))
+                self.seen = self.seen._replace(state=None, reply=None)  # so that it is read again
             pid = None
             attempts += 1
             self.pauses_until = self.now() + RETRY_PAUSES.pause(attempts, me.node.entropy.random())
-        raise timed_out
+        raise timed_out from refusal
+
+    def _tolerated(self, error: Exception) -> Exception:
+        """Return an error that may pass with a deploy or an outage, or raise it if it has lasted."""
+        self.gives_up_at = min(self.gives_up_at, self.now() + PATIENCE)
+        if self.last is None or self.now() >= self.gives_up_at:
+            raise error
+        return error
 
     def _wait_for_turn(self) -> bool:
         """Wait until the pause is over; return whether any time is left."""

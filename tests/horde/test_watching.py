@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from otpy import MaybeHandled, NotSendable, Ok, process
+from otpy import MaybeHandled, NotHandled, NotSendable, Ok, process
 from otpy.horde import KeyDeleted
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, B, C
@@ -408,7 +408,7 @@ class Dependent(Meter):
             raise OSError("the service is away")
 
 
-@pytest.mark.parametrize("step", ["handle_continue"])
+@pytest.mark.parametrize("step", ["init", "handle_continue"])
 def test_a_watch_outlasts_failing_starts(meters, monkeypatch, step):
     shop = meters(Dependent, recover_keys=False)
     shop.change()
@@ -420,6 +420,20 @@ def test_a_watch_outlasts_failing_starts(meters, monkeypatch, step):
     Dependent.fails_in = None
     shop.change(settle=5)
     assert seen == [1, 2]
+
+
+@stored_and_polled
+@pytest.mark.parametrize(("seconds", "last"), [(10, 1), (310, NotHandled)])
+def test_a_watch_waits_a_while_for_code_that_has_its_method(meters, store, seconds, last):
+    shop = meters(store=store)
+    seen = shop.watch()
+    with pytest.MonkeyPatch.context() as older_code:
+        older_code.delitem(Meter._otpy_methods, "count")
+        shop.replace_node(shop.places()[0])
+        shop.sim.let_pass(seconds)
+    shop.replace_node(shop.places()[0])
+    shop.change(settle=3)
+    assert seen == [0, last]
 
 
 LONG_SEEDS = [pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 100)]
