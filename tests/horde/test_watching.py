@@ -436,6 +436,22 @@ def test_a_watch_waits_a_while_for_code_that_has_its_method(meters, store, secon
     assert seen == [0, last]
 
 
+@pytest.mark.parametrize("cls", [Meter, AsyncMeter])
+def test_a_stale_process_checks_its_row_for_a_watcher_even_without_check_rows(meters, cls):
+    shop = meters(cls, check_rows=False)
+    shop.change()
+    seen = shop.watch()
+    stale, other, _ = shop.places()
+    shop.sim.partition([stale], [other, C])
+    shop.sim.let_pass(30)
+    shop.change()
+    shop.sim.kill(other)
+    shop.sim.heal()
+    shop.sim.let_pass(30)
+    shop.change()
+    assert seen == [1, 2, 3]
+
+
 LONG_SEEDS = [pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 100)]
 
 

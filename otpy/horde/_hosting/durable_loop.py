@@ -17,7 +17,7 @@ from otpy.horde._hosting.saved_loop import SavedKeyLoop
 from otpy.horde._hosting.table_loop import ALARM_IS_NEAR, TableKeyLoop
 from otpy.horde._key_values import DELETED, Displaced
 from otpy.horde._routing.repeats import FAIL_TASK, ONCE_ONLY, OWNER, TASK_COMMAND, Once
-from otpy.horde._routing.watch_calls import WATCH
+from otpy.horde._routing.watch_calls import WATCH, Seen
 from otpy.horde._storage.store import Maybe
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks.ids import DerivedIds
@@ -92,11 +92,19 @@ class DurableLoop(TableKeyLoop):
 
     # Watchers.
 
-    def _add_watcher(self, call: Call) -> None:
+    def _handle_watch(self, call: Call) -> Any:
+        seen = Seen.received(call.request.arguments["seen"])
+        add = partial(SavedKeyLoop.handle, self, TaskStep(partial(self._add_watcher, call, seen)))
+        # Another process may have shown a later state, so an earlier check of the row does not count.
+        if seen.has_row and seen.pid != self.proc.pid and self.store.checks.validity:
+            return self._then(self._or_stop(self._check_row, (call,), True), add)
+        return add()
+
+    def _add_watcher(self, call: Call, seen: Seen) -> None:
         if self.watchers is None:
             self.watchers = KeyWatchers(self)
             self.horde.watched[self.proc.pid] = None
-        self.watchers.add(call)
+        self.watchers.add(call, seen)
 
     def drop_gone_watchers(self) -> None:
         """Forget the watchers that no longer wait; this is a step of the loop."""
@@ -149,7 +157,7 @@ class DurableLoop(TableKeyLoop):
         if request.name in (TASK_COMMAND, FAIL_TASK):
             return SavedKeyLoop.handle(self, TaskStep(partial(self._obey, call)))
         if request.name == WATCH:
-            return SavedKeyLoop.handle(self, TaskStep(partial(self._add_watcher, call)))
+            return self._handle_watch(call)
         if request.name != ONCE_ONLY or self.life.saves == "interval":
             return SavedKeyLoop.handle(self, call)  # which refuses it as unknown
         once = Once.received(request)

@@ -48,12 +48,11 @@ class KeyWatchers:
         groups = [group for one in self.waiting.copy().values() for group in one.copy().values()]
         return [from_ for group in groups for from_ in group]
 
-    def add(self, call: Call) -> None:
+    def add(self, call: Call, seen: Seen) -> None:
         """Take a call, for which the row has been checked."""
         loop = self.loop
         loop.is_reading = True
         request = call.request.arguments["request"]
-        seen = Seen.received(call.request.arguments["seen"])
         if seen.has_row and seen.pid != loop.proc.pid:
             if self._lacked_row_after(seen.at):
                 return answer_later(loop.proc, call.from_, True, self._deleted())
