@@ -247,6 +247,42 @@ def test_a_key_that_is_created_again_does_not_continue_the_watch(meters, how):
     assert shop.watch() == [0]
 
 
+def set_clock_ahead(shop, monkeypatch, name):
+    clock = shop.sim.nodes[name].clock
+    wall = type(clock).wall
+    monkeypatch.setattr(type(clock), "wall", lambda self: wall(self) + 100 * (self is clock))
+
+
+def test_a_wrong_clock_hides_no_deletion(meters, monkeypatch):
+    shop = meters()
+    set_clock_ahead(shop, monkeypatch, shop.places()[0])
+    shop.change()
+    seen = shop.watch(pause=8)
+    shop.stop_node(shop.places()[0])
+    shop.sim.let_pass(2)
+    shop.delete()
+    shop.change(Meter.name("second life"), settle=10)
+    assert seen == [1, KeyDeleted]
+
+
+@pytest.mark.parametrize("changes", [0, 1])
+def test_a_return_to_the_process_that_created_the_key_is_no_deletion(meters, monkeypatch, changes):
+    shop = meters()
+    creator, other, _ = shop.places()
+    set_clock_ahead(shop, monkeypatch, creator)
+    shop.change()
+    seen = shop.watch()
+    shop.sim.partition([creator], [other, C])
+    shop.sim.let_pass(30)
+    for _ in range(changes):
+        shop.change()
+    shop.sim.kill(other)
+    shop.sim.heal()
+    shop.sim.let_pass(30)
+    shop.change()
+    assert seen == [*range(1, 3 + changes)]
+
+
 def test_watching_saves_no_row_and_the_deletion_of_such_a_key_is_noticed(meters):
     shop = meters()
     seen = shop.watch()

@@ -53,22 +53,17 @@ class KeyWatchers:
         loop = self.loop
         loop.is_reading = True
         request = call.request.arguments["request"]
-        if seen.has_row and seen.pid != loop.proc.pid:
-            if self._lacked_row_after(seen.at):
-                return answer_later(loop.proc, call.from_, True, self._deleted())
-            # Without a check of the row, the other process may have shown a later state.
-            if loop.store.checks.failed_after == loop.store.queue.answers:
-                return decline(loop.proc, call.from_, "unchecked")
+        has_moved = seen.has_row and seen.pid != loop.proc.pid
+        # Without a check of the row, the other process may have shown a later state.
+        if has_moved and loop.store.checks.failed_after == loop.store.queue.answers:
+            return decline(loop.proc, call.from_, "unchecked")
         loop.proc.defer_call(call.from_)
+        # If only this process has ever written the row, any other tag was that of an earlier row.
+        if has_moved and loop.life.is_new and not _have_one_writer(seen.tag, loop.store.tag):
+            return loop.life.hold(HeldReply(call.from_, self._deleted(), is_copy=True))
         self.waiting.setdefault(request, Groups(list))[_group(seen)].append(call.from_)
         if (seen.pid, seen.has_row, seen.state) != self._version():
             self._queue(request)
-
-    def _lacked_row_after(self, at: float) -> bool:
-        """Return whether this process has created the key since then, to within a millisecond."""
-        loop = self.loop
-        started = loop.proc.node.clock.wall() - (loop.now() - loop.started_at)
-        return loop.life.is_new and round(started - at, 3) >= 0
 
     def note_change(self) -> None:
         """Have all requests read again if the state has changed."""
@@ -144,7 +139,7 @@ class KeyWatchers:
         data = _encoded(result.reply) if issubclass(type_of(result), Reply) else None
         pid, has_row, state = self._version()
         reply = digest_of(data or state)
-        seen = Seen(pid, has_row, state, reply, loop.store._row_id(), loop.proc.node.clock.wall())
+        seen = Seen(pid, has_row, state, reply, loop.store._row_id(), loop.store.known.version)
         groups = self.waiting[request]
         behind = [from_ for x in [*groups] if x != _group(seen) for from_ in groups.pop(x)]
         limit = loop.proc.limit
@@ -179,6 +174,11 @@ class KeyWatchers:
 
 def _group(seen: Seen) -> tuple[Any, ...]:
     return seen.pid, seen.has_row, seen.reply
+
+
+def _have_one_writer(tag: str | None, own_tag: str) -> bool:
+    """Compare the first digits of two tags. Each process counts up from a random number."""
+    return tag is not None and tag[:16] == own_tag[:16]
 
 
 def _encoded(reply: Any) -> bytes:

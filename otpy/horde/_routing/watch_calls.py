@@ -22,7 +22,7 @@ class Seen(NamedTuple):
     state: bytes | None = None  # the digest of the state that was read
     reply: bytes | None = None  # the digest of the reply
     row_id: str = ""
-    at: float = 0.0  # in seconds since 1970
+    tag: str | None = None  # the tag that the row had
 
     @staticmethod
     def received(fields: tuple[object, ...]) -> "Seen":

@@ -249,6 +249,7 @@ class SavedLife(Life):
 
     def reloaded(self, alarm: Alarm, books: Books, digest: bytes | None) -> None:
         """Go on with a row that another process has saved."""
+        self.is_new = False
         self.alarm = self.gate.saved_alarm = alarm
         self.attempt = None
         self.books = self.gate.saved_books = books
