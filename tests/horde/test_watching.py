@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from otpy import MaybeHandled, NotHandled, NotSendable, Ok, process
+from otpy import MaybeHandled, NotHandled, NotSendable, Ok, gen_server, horde, process
 from otpy.horde import KeyDeleted
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, B, C
@@ -290,6 +290,26 @@ def test_watching_saves_no_row_and_the_deletion_of_such_a_key_is_noticed(meters)
     shop.delete()
     shop.sim.let_pass(1)
     assert seen == [0, KeyDeleted]
+
+
+def watch_until_finished():
+    for count in horde.watch("carts", (Followed, "ann"), Meter.count()):
+        if count < 0:
+            return
+
+
+class Followed(Meter):
+    @gen_server.request
+    def follow(self, reading):
+        horde.start_task(watch_until_finished)
+
+
+def test_a_deletion_does_not_wait_for_ever_for_a_task_that_watches_the_key(meters, caplog):
+    shop = meters(Followed)
+    shop.change(Followed.follow())
+    seen = shop.watch()
+    shop.change(Meter.finish(), settle=3)
+    assert (seen, stored(shop), caplog.records) == ([0, KeyDeleted], {}, [])
 
 
 def test_a_deletion_that_fails_does_not_end_the_watch(meters, batches):

@@ -22,6 +22,7 @@ from otpy.horde._storage.store import Maybe
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks.ids import DerivedIds
 from otpy.runtime.process_state import Call, From
+from otpy.terms.pid import Pid
 from otpy.terms.values import type_of
 
 
@@ -102,7 +103,7 @@ class DurableLoop(TableKeyLoop):
 
     def _add_watcher(self, call: Call, seen: Seen) -> None:
         if self.watchers is None:
-            self.watchers = KeyWatchers(self)
+            self.watchers = KeyWatchers(self, self._is_own_task)
             self.horde.watched[self.proc.pid] = None
         self.watchers.add(call, seen)
 
@@ -196,8 +197,10 @@ class DurableLoop(TableKeyLoop):
 
     def _is_of_own_task(self, item: Any) -> bool:
         """Return whether this is a call of a saved task, for which a deletion would wait."""
-        is_call = issubclass(type_of(item), Call)
-        return is_call and self.tasks is not None and self.tasks.has_process(item.from_.pid)
+        return issubclass(type_of(item), Call) and self._is_own_task(item.from_.pid)
+
+    def _is_own_task(self, pid: Pid) -> bool:
+        return self.tasks is not None and self.tasks.has_process(pid)
 
     def _can_wait(self, request: Any) -> bool:
         is_awaited = not self.life.is_moving and self._is_of_own_task(request)

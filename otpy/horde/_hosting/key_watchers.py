@@ -5,6 +5,7 @@ who have seen another reply get the new one, which waits at the gate like the re
 """
 
 from collections import defaultdict
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -24,6 +25,7 @@ from otpy.runtime.process_state import Call, Cast, From
 from otpy.terms.awaitables import is_awaitable
 from otpy.terms.errors import BadArgument, KeyDeleted, MaybeHandled, NotSendable
 from otpy.terms.handover import Failure, Unhandled
+from otpy.terms.pid import Pid
 from otpy.terms.values import type_of
 
 REST_PER_ANSWER = 0.0005  # seconds without reads, so that a crowd of watchers cannot slow writers
@@ -35,8 +37,9 @@ Groups = defaultdict[tuple[Any, ...], list[From]]
 class KeyWatchers:
     """The watchers of one process, which calls the methods unless they say otherwise."""
 
-    def __init__(self, loop: TableKeyLoop) -> None:
+    def __init__(self, loop: TableKeyLoop, is_own_task: Callable[[Pid], bool]) -> None:
         self.loop = loop
+        self.is_own_task = is_own_task
         self.waiting: dict[bytes, Groups] = {}  # by the encoded request
         self.due: set[bytes] = set()  # the requests whose next read is on its way
         self.reading: bytes | None = None  # the request whose method is running
@@ -106,13 +109,22 @@ class KeyWatchers:
     def _read(self, request: bytes) -> Any:
         loop = self.loop
         self.due.discard(request)
-        if request not in self.waiting or loop.life.books.is_deleting:
+        if request not in self.waiting:
             return None
+        if loop.life.books.is_deleting:
+            return self._let_own_tasks_poll(request)
         try:
             call = decode(request)
         except DecodeError as error:
             return self._answer(request, Reply(Failure(Unhandled(("unreadable", str(error))))))
         return loop._run(partial(self._run_method, request), call, Cast(call))
+
+    def _let_own_tasks_poll(self, request: bytes) -> None:
+        """Have the key's own tasks send plain calls, because its deletion waits for them."""
+        for group in self.waiting[request].values():
+            for from_ in [one for one in group if self.is_own_task(one.pid)]:
+                group.remove(from_)
+                self.loop.life.hold(HeldReply(from_, ((), None), is_copy=True))
 
     def _run_method(self, request: bytes, call: MethodCall, state: Any) -> Any:
         loop = self.loop
