@@ -109,7 +109,7 @@ class Watcher:
         self.gives_up_at = inf
         self.seen = Seen()
         self.polled: Pid | None = None  # a process that has refused to keep this watcher waiting
-        self.crashes = 0  # plain calls in a row during which the key has crashed
+        self.crashes = 0  # calls in a row during which the key has crashed
         self.last: bytes | None = None  # the latest reply
 
     def values(self) -> Generator[Any, None, None]:
@@ -200,8 +200,10 @@ class Watcher:
             raise NotHandled(NOPROC)
         if pid == self.polled:
             return self._poll(pid)
+        if self.crashes:
+            self._read(pid)  # only a plain call tells whether this request is what crashes the key
         # It asks for no proof, because a process that stops would try to answer such a call first.
-        answer = _call(pid, watch_call(self.request, self.seen), self._left())
+        answer = self._counting_crashes(pid, watch_call(self.request, self.seen), 0)
         if type(answer) is Failure:
             self.polled = pid
             return self._poll(pid)
@@ -210,17 +212,24 @@ class Watcher:
         return data
 
     def _poll(self, pid: Pid) -> bytes:
+        reply = self._read(pid)
+        self.seen = self.seen._replace(pid=pid)
+        self.pauses_until = self.now() + POLL_INTERVAL
+        return encode(reply, "reply")
+
+    def _read(self, pid: Pid) -> Any:
+        reply = self._counting_crashes(pid, decode(self.request), ONCE)
+        self.crashes = 0
+        return reply
+
+    def _counting_crashes(self, pid: Pid, request: Any, proof: int) -> Any:
         try:
-            reply = _call(pid, decode(self.request), self._left(), ONCE)
+            return _call(pid, request, self._left(), proof)
         except CallExit as error:
             is_full = is_word(word_of(error.reason), MAILBOX_FULL)
             if not (is_full or isinstance(error, NotHandled) or is_passing(error.reason)):
                 self.crashes += 1
             raise
-        self.crashes = 0
-        self.seen = self.seen._replace(pid=pid)
-        self.pauses_until = self.now() + POLL_INTERVAL
-        return encode(reply, "reply")
 
 
 def _check_request(cls: Any, request: object) -> None:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from otpy import MaybeHandled, NotHandled, NotSendable, Ok, gen_server, horde, process
+from otpy import MaybeHandled, NotHandled, NotSendable, Ok, gen_server, horde, process, task
 from otpy.horde import KeyDeleted
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, B, C
@@ -164,6 +164,16 @@ def test_a_read_that_fails_ends_only_its_own_watch(meters, store, label, error):
     shop.change()
     has_lost_label = store is None and label == "crash"
     assert (seen, other) == ([1] if has_lost_label else [1, error], [0, 1])
+
+
+class Linked(Meter):
+    @gen_server.request(read_only=True)
+    def count(self, reading):
+        return task.await_(task.async_(int, "no number"))
+
+
+def test_a_read_does_not_kill_its_key_through_a_link_for_ever(meters):
+    assert meters(Linked).watch(settle=30) == [MaybeHandled]
 
 
 class Doomed(SelfSaved):
