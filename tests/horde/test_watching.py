@@ -381,6 +381,26 @@ def test_a_crowd_skips_values_rather_than_slow_a_writer(meters):
     assert all(seen[-1] == 30 and len(seen) < 15 for seen in crowd)
 
 
+class Threshold(Meter):
+    @gen_server.request(read_only=True)
+    def exceeds(self, reading, limit):
+        READS.append(limit)
+        return reading.count > limit
+
+
+def test_a_writer_does_not_wait_for_the_reads_of_many_different_requests(meters):
+    shop = meters(Threshold)
+    shop.change()
+    home = shop.places()[0]
+    crowd = [shop.watch(Threshold.exceeds(30 + n), node=home, settle=0.01) for n in range(50)]
+    READS.clear()
+    for _ in range(30):
+        shop.call(home, Meter.add())
+    shop.sim.let_pass(1)
+    assert crowd == [[False, True]] + [[False]] * 49
+    assert len(READS) < 500
+
+
 def test_a_crowd_does_not_overflow_a_small_mailbox(meters, caplog):
     shop = meters(Narrow)
     home = shop.places()[0]

@@ -28,7 +28,7 @@ from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.pid import Pid
 from otpy.terms.values import type_of
 
-REST_PER_ANSWER = 0.0005  # seconds without reads, so that a crowd of watchers cannot slow writers
+REST = 0.0005  # seconds without reads for each answer and further read, which writers can use
 MAILBOX_SHARE = 0.25  # the share of a ``max_queue`` that the next calls of watchers may fill
 # The calls that wait with one request, grouped so that an unchanged reply costs one comparison.
 Groups = defaultdict[tuple[Any, ...], list[From]]
@@ -105,6 +105,11 @@ class KeyWatchers:
             loop.arm(rest, step)
         else:
             loop.proc.put(Step(step))
+        if len(self.due) > 1:
+            self._rest()
+
+    def _rest(self) -> None:
+        self.rests_until = max(self.rests_until, self.loop.now()) + REST
 
     def _read(self, request: bytes) -> Any:
         loop = self.loop
@@ -158,7 +163,7 @@ class KeyWatchers:
         room = len(behind) if limit is None else max(1, int(limit.size * MAILBOX_SHARE))
         for from_ in behind[:room]:
             loop.life.hold(HeldReply(from_, (tuple(seen), data), is_copy=True))
-            self.rests_until = max(self.rests_until, loop.now()) + REST_PER_ANSWER
+            self._rest()
         if behind[room:]:
             groups[_group(Seen())] = behind[room:]
             self._queue(request)
