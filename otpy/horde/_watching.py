@@ -165,7 +165,7 @@ class Watcher:
         raise timed_out from refusal
 
     def _tolerated(self, error: Exception) -> Exception:
-        """Return an error that may pass with a deploy or an outage, or raise it if it has lasted."""
+        """Return an error that may pass with a deploy or an outage; raise it if it has lasted."""
         self.gives_up_at = min(self.gives_up_at, self.now() + PATIENCE)
         if self.last is None or self.now() >= self.gives_up_at:
             raise error

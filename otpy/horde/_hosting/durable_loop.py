@@ -96,7 +96,7 @@ class DurableLoop(TableKeyLoop):
     def _handle_watch(self, call: Call) -> Any:
         seen = Seen.received(call.request.arguments["seen"])
         add = partial(SavedKeyLoop.handle, self, TaskStep(partial(self._add_watcher, call, seen)))
-        # Another process may have shown a later state, so an earlier check of the row does not count.
+        # Another process may have shown a later state, so no earlier check of the row counts.
         if seen.has_row and seen.pid != self.proc.pid and self.store.checks.validity:
             return self._then(self._or_stop(self._check_row, (call,), True), add)
         return add()
