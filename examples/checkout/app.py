@@ -1,5 +1,6 @@
 """A checkout over HTTP. Repeat any request, or kill the program at any time and start it again::
 
+    pip install fastapi uvicorn sqlalchemy
     uvicorn examples.checkout.app:app
     curl -X POST -H 'Idempotency-Key: a' 'localhost:8000/stock/tea?count=5'
     curl -X POST -H 'Idempotency-Key: b' 'localhost:8000/orders?item=tea&card=visa'

@@ -47,9 +47,7 @@ from otpy.terms.texts import shown
 R = TypeVar("R")
 POLL_INTERVAL = 0.5  # seconds between two plain calls to a key that cannot keep watchers waiting
 RETRY_PAUSES = Backoff(0.02, 1.0)  # seconds between two attempts to reach a key
-PATIENCE = (
-    300.0  # seconds for which a watch that has had a value outlasts refusals and failed starts
-)
+PATIENCE = 300.0  # seconds for which a watch that has had a value outlasts refusals
 
 
 def watch(

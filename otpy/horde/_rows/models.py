@@ -179,10 +179,11 @@ class DjangoModel(Model):
 
 def _as_in_session(value: Any, backend: Any) -> Any:
     """Apply the time zone and the adapters that Django gives its own sessions in PostgreSQL."""
+    if (kind := type_of(value)) in PLAIN:
+        return value
     from psycopg.types.hstore import BaseHstoreDumper
     from psycopg.types.range import Range
 
-    kind = type_of(value)
     if issubclass(kind, datetime) and value.tzinfo is None and backend.timezone_name:
         return value.replace(tzinfo=ZoneInfo(backend.timezone_name))
     if kind is list:

@@ -47,7 +47,7 @@ class KeyRow:
             change = last if is_same else table.change(self.key, values, last)
         except (BadArgument, DecodeError) as error:
             raise Refused(f"{self.row!r} cannot be written: {error}") from error.__cause__
-        if not is_same and repr(change) == repr(last):  # ``==`` would take 1.0 for 1
+        if not is_same and change == last and repr(change) == repr(last):  # 1.0 equals 1
             change = last
         self.latest = data, change
         self.values = values

@@ -5,7 +5,6 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from itertools import chain
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -203,7 +202,8 @@ class Postgres(Dialect):
     # the user's. The user's triggers and times get the settings that they have in other sessions.
     FOR_ROWS = """SET LOCAL lock_timeout = '20ms'; SET LOCAL timezone TO DEFAULT;
     SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT"""
-    FOR_ONE_ROW = "SET LOCAL enable_seqscan TO DEFAULT"
+    # A single write has a short wait already, and saves a statement in this way.
+    FOR_ONE_ROW = f"{NOTE_ID}, set_config('enable_seqscan', NULL, TRUE)"
     # Planning that statement takes longer than the whole of a plain one. A plain one cannot skip a
     # locked row, so it soon gives up, and leaves the change to that statement.
     BEGIN_ONE = """SET LOCAL lock_timeout = '5ms';
@@ -263,22 +263,26 @@ class Postgres(Dialect):
         return self._write_all(self.WRITE, changes)
 
     def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
-        def statements(settings: str, changes: list[Change]) -> list[Statement]:
-            groups = (
-                rows[one.id].statements(self.IS_NOTED.format(one.id), self.UPDATABLE)
-                for one in changes
-            )
-            return [Statement(settings, ()), *chain.from_iterable(groups)]
-
-        first = changes[0]
-        start, done = (self.HELD, "TABLE held") if first.only_locks else (self.CHANGED, self.DONE)
-        sql = f"{start} {self.NOTE_IDS.format(done)}"
         with suppress(Contended):
-            if len(changes) == 1 and not first.only_locks:
-                return self._write_one(first, self.NOTE_ID, statements(self.FOR_ONE_ROW, changes))
-            return self._write_all(sql, changes, statements(self.FOR_ROWS, changes))
+            if len(changes) == 1 and not changes[0].only_locks:
+                return self._write_one(changes[0], self.FOR_ONE_ROW, self._guarded(changes, rows))
+            return self._write_all_with_rows(changes, rows)
         free = self._with_free_rows(changes, rows)
-        return self._write_all(sql, free, statements(self.FOR_ROWS, free)) if free else []
+        return self._write_all_with_rows(free, rows) if free else []
+
+    def _write_all_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
+        only_locks = changes[0].only_locks
+        start, done = (self.HELD, "TABLE held") if only_locks else (self.CHANGED, self.DONE)
+        sql = f"{start} {self.NOTE_IDS.format(done)}; {self.FOR_ROWS}"
+        return self._write_all(sql, changes, self._guarded(changes, rows))
+
+    def _guarded(self, changes: list[Change], rows: UserRows) -> list[Statement]:
+        """Return the statements for the user's table, each of which depends on its key's change."""
+        return [
+            statement
+            for one in changes
+            for statement in rows[one.id].statements(self.IS_NOTED.format(one.id), self.UPDATABLE)
+        ]
 
     def _with_free_rows(self, changes: list[Change], rows: UserRows) -> list[Change]:
         """Leave out the changes whose rows in the user's table are locked."""
@@ -295,7 +299,7 @@ class Postgres(Dialect):
     def _write_one(self, change: Change, result: str, more: Sequence[Statement] = ()) -> list[str]:
         if_new = self.IF_NEW if change.expected is None else ""
         sql = f"{self.BEGIN_ONE} {change.statement()} {if_new} RETURNING {result}"
-        return [id_ for (id_,) in self._write(sql, change._asdict(), more)[0]]
+        return [id_ for id_, *_ in self._write(sql, change._asdict(), more)[0]]
 
     def _write_all(
         self, sql: str, changes: list[Change], more: Sequence[Statement] = ()
