@@ -10,7 +10,7 @@ another connection to the server.
 import selectors
 import socket
 import time
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, LiteralString, TypeVar, cast
 
@@ -118,16 +118,22 @@ class Connection(psycopg.Connection[Row]):
             return result
 
     def ask(
-        self, statements: LiteralString, values: Mapping[str, Any], until: float
+        self, statements: LiteralString, values: Mapping[str, Any], until: float, *more: str
     ) -> list[list[Row]]:
         """Run statements as one transaction and one message; return the rows of each that has some.
 
-        The connection is closed if they are not over at ``until``.
+        ``more`` are further statements that contain their values. Keeping them apart lets psycopg
+        cache its parse of the first ones. The connection is closed if they are not over at
+        ``until``.
         """
         self.until = until
         try:
             with psycopg.ClientCursor(self) as cursor:
-                cursor.execute(statements, values)
+                if more:
+                    message: Any = ";".join([cursor.mogrify(statements, values), *more])
+                    cursor.execute(message)
+                else:
+                    cursor.execute(statements, values)
                 results: list[list[Row]] = []
                 while True:
                     if cursor.description is not None:
@@ -170,6 +176,7 @@ class Database(Dialer[Conninfo, Connection]):
         timeout: float,
         once: bool = False,
         is_write: bool = False,
+        more: Sequence[str] = (),
     ) -> list[list[Row]]:
         """Run statements on a server that takes writes, as ``Connection.ask`` does.
 
@@ -187,8 +194,8 @@ class Database(Dialer[Conninfo, Connection]):
             connection = self.connected(until)
             try:
                 if is_write:
-                    return connection.ask(f"{READ_COMMITTED}; {statements}", values, until)
-                return connection.ask(f"{BEGIN_ON_PRIMARY}; {statements}", values, until)[1:]
+                    return connection.ask(f"{READ_COMMITTED}; {statements}", values, until, *more)
+                return connection.ask(f"{BEGIN_ON_PRIMARY}; {statements}", values, until, *more)[1:]
             except TimeoutError as error:
                 raise StoreError(self.failed(error)) from None
             except psycopg.Error as error:

@@ -38,7 +38,9 @@ class Recorder:
         send = getattr(connection, method)
 
         def recording(self_, text, *rest):
-            self._note(text, next((one for one in rest if isinstance(one, (dict, tuple))), {}))
+            more = [one.replace("%", "%%") for one in rest if isinstance(one, str)]
+            values = next((one for one in rest if isinstance(one, (dict, tuple))), {})
+            self._note(";".join([text, *more]), values)
             return send(self_, text, *rest)
 
         monkeypatch.setattr(connection, method, recording)

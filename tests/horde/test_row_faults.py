@@ -126,6 +126,15 @@ def test_row_level_security_refuses_single_rows(shop, db):
     shop.assert_in_step()
 
 
+@only("postgres")
+def test_a_text_outside_the_client_encoding_spares_its_batch(shop, db):
+    table = db.table("shop", db.server.url(client_encoding="latin1"))
+    texts = {"fits": "100% café", "too wide": "支払"}
+    writes = [save_with_row(table, key, NEW | {"status": text}) for key, text in texts.items()]
+    assert settled(table, writes) == {"fits": True, "too wide": RowRefused}
+    shop.assert_in_step()
+
+
 # Locks.
 
 

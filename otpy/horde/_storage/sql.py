@@ -247,14 +247,18 @@ class Postgres(Dialect):
         return risks
 
     def ask(self, sql: str, **values: Any) -> Rows:
-        results = self._ask(_for_driver(self.BEGIN + sql), values)
+        results = self._ask(self.BEGIN + sql, values)
         return results[-1] if results else []
 
-    def _ask(self, sql: Any, values: dict[str, Any], is_write: bool = False) -> list[Rows]:
+    def _ask(
+        self, sql: str, values: dict[str, Any], is_write: bool = False, more: Sequence[str] = ()
+    ) -> list[Rows]:
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
             self.close()
         # A write that was repeated after its commit would seem to have lost against another one.
-        return self._database.ask(sql, values, TIMEOUT, once=True, is_write=is_write)
+        return self._database.ask(
+            _for_driver(sql), values, TIMEOUT, once=True, is_write=is_write, more=more
+        )
 
     def write(self, changes: list[Change]) -> list[str]:
         if len(changes) == 1:
@@ -308,9 +312,11 @@ class Postgres(Dialect):
         return [id_ for (id_,) in self._write(self.BEGIN + sql, values, more)[0]]
 
     def _write(self, sql: str, values: dict[str, Any], more: Sequence[Statement]) -> list[Rows]:
-        texts = [(one.sql % one.parameters).replace("%", "%%") for one in more]
+        texts = [one.sql % one.parameters for one in more]
         try:
-            return self._ask(";".join([_for_driver(sql), *texts]), values, is_write=True)
+            return self._ask(sql, values, is_write=True, more=texts)
+        except UnicodeEncodeError as error:  # the URL has set a client_encoding
+            raise RowRefused(f"it has a character that {error.encoding} lacks") from None
         except StoreError as error:
             cause: Any = error.__cause__
             if not (code := getattr(cause, "sqlstate", None)):
