@@ -125,7 +125,10 @@ class Saving:
         others_saved_at = storage.callback_saved_at
         began = storage.now()
         try:
-            self.store.save(snapshot, live)
+            if snapshot.digest == life.gate.saved_digest:
+                self.store.save_same_state(snapshot, live)
+            else:
+                self.store.save(snapshot, live)
         except Rejected as error:
             if self._gives_up(error, others_saved_at):
                 raise Refused(f"{error}, again and again") from error.__cause__

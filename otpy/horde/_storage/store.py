@@ -96,6 +96,10 @@ class Store(ABC):
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
         """Save a snapshot, whose state may be at hand. Raises ``Refused`` and ``Superseded``."""
 
+    def save_same_state(self, snapshot: Snapshot, live: Maybe) -> None:
+        """Do as ``save`` for a snapshot that changes only the alarm or the books."""
+        self.save(snapshot, live)
+
     def prepare(self, data: bytes | None) -> None:  # noqa: B027 - only the table needs it
         """Run the user's code that a later save of this ``data`` needs. Raises ``Refused``."""
 

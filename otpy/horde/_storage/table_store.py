@@ -29,6 +29,7 @@ from otpy.horde._storage.store import Known, Loaded, Maybe, Refused, Resumed, St
 from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write
 from otpy.horde._unsendable import cause_and_advice
 from otpy.terms.errors import NotSendable, StoreError
+from otpy.terms.plain import class_name
 
 # Seconds between the attempts before a locked row is reported. In a user's table, brief locks are
 # part of every day.
@@ -90,9 +91,31 @@ class TableStore(Store):
 
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
         if self._settle_early_write() is not snapshot:
-            data, alarm, is_troubled = self._columns(snapshot)
-            self._write(data, alarm, is_troubled, self._row_change(snapshot.data))
-            self.queue.has_saved_trouble |= is_troubled
+            self._save(snapshot, self._row_change(snapshot.data))
+
+    def save_same_state(self, snapshot: Snapshot, live: Maybe) -> None:
+        """Do as ``save``, but go on without a row that is refused, since no request has changed it.
+
+        A new key saves its first state before a request with an id, and that state may well lack
+        what the table requires.
+        """
+        is_row_known = not self.known.attempts  # or one of them may have written another state's
+        try:
+            self.save(snapshot, live)
+        except Refused as error:
+            if self.user_row is None or not is_row_known:
+                raise
+            self._save(snapshot, None)
+            self.names.warn(
+                f"unfit {class_name(self.child[0])}",
+                f"has saved an unchanged state of {class_name(self.child[0])} without its row: "
+                f"{error}. If that is the state from init, let the function return None for it",
+            )
+
+    def _save(self, snapshot: Snapshot, change: RowChange | None) -> None:
+        data, alarm, is_troubled = self._columns(snapshot)
+        self._write(data, alarm, is_troubled, change)
+        self.queue.has_saved_trouble |= is_troubled
 
     def prepare(self, data: bytes | None) -> None:
         own = self.user_row
