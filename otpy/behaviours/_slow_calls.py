@@ -29,6 +29,8 @@ def timeout_hint(me: Process, dest: Pid | At, tag: int) -> str:
     server = node.procs.get(dest) if isinstance(dest, Pid) else None
     if server is None or server.server is None:
         return f": the process has not replied. {ADVICE}"
+    if failure := getattr(server.server, "save_failure", None):  # a stored key of a horde
+        return f": the server waits for a save, which keeps failing: {failure}"
     waiting = queue_length(server)
     mailbox = f", and its mailbox has {waiting} message{'s' * (waiting > 1)}" if waiting else ""
     return f": the server {_activity(server, me.pid, tag)}{mailbox}. {ADVICE}"

@@ -22,12 +22,14 @@ class RefreshedRows:
     """The result of ``horde.refresh_rows``.
 
     - ``refreshed``: the number of stored keys whose rows are now up to date.
+    - ``without_row``: how many of these have no row now, because the function has returned None.
     - ``failed``: the keys whose rows could not be written, each with the cause.
     - ``orphans``: the keys of the table's rows that have no stored key. These rows are left alone,
       because otpy cannot tell whether older code has deleted the key, or the row is your own.
     """
 
     refreshed: int
+    without_row: int
     failed: dict[Any, str]
     orphans: list[Any]
 
@@ -55,13 +57,14 @@ def refresh_rows(
             f"horde.refresh_rows: {class_name(cls)} has no horde.Row; add one to the class, as in "
             "row = horde.Row(table, function)"
         )
-    refreshed = 0
+    refreshed = without_row = 0
     failed: dict[Any, str] = {}
     orphans: list[Any] = []
     cursor = None
     while True:
         step = Step(*ask_table(me, horde, timeout, REFRESH_ROWS, cls, cursor))
         refreshed += step.refreshed
+        without_row += step.without_row
         failed.update(step.failed)
         orphans += step.orphans
         if (cursor := step.cursor) is None:
@@ -70,4 +73,6 @@ def refresh_rows(
         key, cause = next(iter(failed.items()))
         text = "horde.refresh_rows has failed for %d of the keys of %s, such as %s: %s"
         LOG.warning(text, len(failed), class_name(cls), shown(key), cause)
-    return RefreshedRows(refreshed=refreshed, failed=failed, orphans=orphans)
+    return RefreshedRows(
+        refreshed=refreshed, without_row=without_row, failed=failed, orphans=orphans
+    )

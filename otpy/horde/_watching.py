@@ -232,10 +232,14 @@ class Watcher:
 
 def _check_request(cls: Any, request: object) -> None:
     owners = [base.__name__ for base in cls.__mro__]
+    if callable(request) and (name := getattr(request, "__name__", "")) in cls._otpy_methods:
+        raise BadArgument(
+            f"horde.watch: the parentheses are missing; write {cls.__name__}.{name}()"
+        )
     if not (type(request) is MethodCall and request.owner in owners):
         raise BadArgument(
             f"horde.watch: {shown(request):.80} is not a request of {cls.__name__}; expected the "
-            f"call of a method with @gen_server.request(read_only=True), as in {cls.__name__}.get()"
+            "call of one of its methods with @gen_server.request(read_only=True)"
         )
     method = cls._otpy_methods.get(request.name)
     if method is None or not method.is_read_only:

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 MODULES = sys.modules
 IS_ASYNC = CO_COROUTINE | CO_ASYNC_GENERATOR  # flags of a code object
+ITERATORS = ("horde.stored_states", "horde.watch")  # their twins in ``aio`` are not awaited
 IMPORT = "<frozen importlib._bootstrap>"  # its functions run the code of a module
 CELL = os.path.join("IPython", "core", "interactiveshell.py")  # its coroutine runs the cells
 
@@ -307,9 +308,10 @@ def check_may_wait(what: str, instead: str | None = None) -> None:
     if may_wait():
         return
     if running_loop() is not None:
+        form = "async for with" if what in ITERATORS else "await"
         raise WouldBlockLoop(
             f"{what} would block the event loop of this thread; "
-            f"use await {instead or f'aio.{what}'}(...)"
+            f"use {form} {instead or f'aio.{what}'}(...)"
             + (" later, because a module cannot await while it is imported" if _imports() else "")
         )
     if THREAD.sched is not None and THREAD.proc is None:

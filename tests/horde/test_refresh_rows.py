@@ -232,3 +232,11 @@ def test_it_needs_a_row_a_table_and_a_store(empty_shop):
     empty_shop.start(store=None)
     with pytest.raises(BadArgument, match="has no store="):
         refresh()
+
+
+@only("sqlite")
+def test_the_result_counts_the_keys_that_get_no_row(shop):
+    update("a", status="draft")
+    update("b", status="paid")
+    result = horde.refresh_rows("shop", Order, timeout=PATIENCE)
+    assert (result.refreshed, result.without_row) == (2, 1)

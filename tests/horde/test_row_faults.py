@@ -6,8 +6,11 @@ import pytest
 import sqlalchemy as sa
 
 from otpy import (
+    CallTimeout,
+    MaybeHandled,
     StartError,
     StoreRefused,
+    horde,
     task,
 )
 from otpy.horde._storage.sql import Locked, RowRefused
@@ -135,6 +138,22 @@ def test_a_text_outside_the_client_encoding_spares_its_batch(shop, db):
     shop.assert_in_step()
 
 
+@pytest.mark.parametrize("function", [dict, lambda thing: {"status": thing["status"]}])
+def test_a_first_state_that_the_table_refuses_fails_no_request_with_an_id(shop, caplog, function):
+    shop.keep_things_in(ORDERS, function)
+    assert call("a", Thing.get(), Thing, request_id="look") == {}
+    assert shop.row("a") is None
+    for key in "ab":
+        call(key, Thing.update({"status": "paying"}), Thing, request_id="place")
+        assert shop.row(key, "status") == ("paying",)
+    eventually(lambda: "let the function return None" in caplog.text)
+    assert caplog.text.count("let the function return None") == 1
+
+    with pytest.raises(MaybeHandled):  # a change is never saved without its row
+        call("c", Thing.update({"cents": 1}), Thing, request_id="place")
+    assert states(Thing)["c"] == {}
+
+
 # Locks.
 
 
@@ -169,6 +188,8 @@ def test_a_caller_that_has_locked_the_row_waits_for_its_own_commit(shop, node, c
         eventually(lambda: "commit it before the call" in caplog.text)
         eventually(lambda: "horde_store" in [one["kind"] for one in node.problems.current()])
         update("b", cents=1)
+        with pytest.raises(CallTimeout, match=r"waits for a save.*commit it before the call"):
+            horde.call("shop", (Order, "a"), Order.get(), 0.1)
         assert task.yield_(waiting, 0) is None
         assert states()["a"]["cents"] == 1
     task.await_(waiting, PATIENCE)

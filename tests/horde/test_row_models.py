@@ -272,6 +272,7 @@ def test_a_table_without_transactions_is_refused(empty_shop):
         (ORDERS.select(), dict, (), "is not a table"),
         (ORDERS, {"status": "new"}, (), "is not a plain function"),
         (ORDERS, asyncio.sleep, (), "is not a plain function"),
+        (ORDERS, lambda self, order: {}, (), "without self"),
         (ORDERS, dict, ["number"], "expected a str or a tuple"),
         (ORDERS, dict, "id", "has no field 'id'; expected one of number, status"),
     ],

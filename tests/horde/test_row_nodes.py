@@ -90,7 +90,7 @@ def test_a_simulation_runs_the_function_and_checks_its_names(shop, monkeypatch):
         s.call(B, Bare.update({"cents": 1}), key=7)
     assert stored(s) == {"ann": {"cents": -1}}
     result = s.sim.call(B, horde.refresh_rows, "carts", Thing)
-    assert result == horde.RefreshedRows(refreshed=1, failed={}, orphans=[])
+    assert result == horde.RefreshedRows(refreshed=1, without_row=0, failed={}, orphans=[])
     s.sim.call(B, horde.delete, "carts", (Thing, "ann"))
     assert stored(s) == {}
 

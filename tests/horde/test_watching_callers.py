@@ -10,7 +10,16 @@ from pathlib import Path
 
 import pytest
 
-from otpy import BadArgument, GenServer, GenStatem, NotRegistered, aio, gen_server, horde
+from otpy import (
+    BadArgument,
+    GenServer,
+    GenStatem,
+    NotRegistered,
+    WouldBlockLoop,
+    aio,
+    gen_server,
+    horde,
+)
 from otpy.inspection.details import details
 from otpy.testing import eventually
 from otpy.tools.look.finding import Short
@@ -53,7 +62,7 @@ def test_bad_input_raises_before_the_loop_begins(carts, watch):
         ((ANN, Meter.add()), r"Meter.add may change.*read_only=True"),
         ((ANN, Other.count()), "not a request of Meter"),
         ((ANN, ("count",)), "read_only=True"),
-        ((ANN, Meter.count), "the call of a method"),
+        ((ANN, Meter.count), r"write Meter.count\(\)"),
         (("ann", Meter.count()), "is not a key"),
         (((Machine, 1), Meter.count()), "plain GenServer"),
         ((ANN, Meter.count(), -1), "timeout"),
@@ -62,6 +71,16 @@ def test_bad_input_raises_before_the_loop_begins(carts, watch):
             watch("carts", *arguments)
     with pytest.raises(NotRegistered):
         watch("cards", ANN, Meter.count())
+
+
+def test_a_plain_loop_in_a_coroutine_is_told_to_use_async_for(carts):
+    async def handler():
+        with pytest.raises(WouldBlockLoop, match=r"use async for with aio\.horde\.watch"):
+            horde.watch("carts", ANN, Meter.count())
+        with pytest.raises(WouldBlockLoop, match=r"use async for with aio\.horde\.stored_states"):
+            horde.stored_states("carts", Meter)
+
+    asyncio.run(handler())
 
 
 def test_a_key_cannot_watch_itself(carts):

@@ -67,6 +67,7 @@ class SavedKeyLoop(KeyLoop):
         "is_reading",
         "loaded",
         "recorded_state",
+        "save_failure",
         "save_timer",
         "saving",
         "store",
@@ -85,6 +86,7 @@ class SavedKeyLoop(KeyLoop):
         self.store = saving.store
         self.loaded: Loaded | None = None  # during ``init``, if it begins with the row's state
         self.save_timer: Ref | None = None
+        self.save_failure: str | None = None  # the table's error, for the text of a timeout
         self.is_reading = False  # True if the only callback of this message is a read-only method
         self.first_read: FirstRead | None = None  # the check of that method, if it gets one
         self.recorded_state: Any = UNSET  # the state, while a snapshot or the row has all of it
@@ -366,8 +368,10 @@ class SavedKeyLoop(KeyLoop):
         except StoreError as error:
             if not self.store.has_given_up:
                 self._report(error)
+            self.save_failure = str(error) if self.has_table else None
             return error
         if had_failed:
+            self.save_failure = None
             self._problem().clear()
         return None
 

@@ -2,6 +2,7 @@
 
 from collections import ChainMap
 from collections.abc import Callable, Mapping
+from inspect import signature
 from typing import Any
 
 from otpy.horde._key_values import has_callbacks
@@ -47,6 +48,11 @@ class Row:
     else has locked the row, the key keeps trying and its replies wait. If the table or one of the
     model's columns is missing, the keys of the class fail to start, and the error has its name.
 
+    The state from ``init`` is saved too, if ``init`` sets an alarm or starts a task, and before a
+    request with an id or from ``tell``. Return None for it unless you want it in the table. Except
+    for the first two cases, a save that leaves the state as it is goes on without a rejected row,
+    and a warning is logged.
+
     A simulation and Django's ``TestCase`` keep keys in memory. There the function runs, but no row
     is written. ``TransactionTestCase`` does get rows.
 
@@ -61,10 +67,10 @@ class Row:
         *,
         key: str | tuple[str, ...] = (),
     ) -> None:
-        if not callable(function) or is_coroutine_function(function):
+        if not _takes_one_argument(function) or is_coroutine_function(function):
             raise BadArgument(
-                f"horde.Row: {shown(function):.80} is not a plain function; expected one that "
-                "takes the state and returns a dict"
+                f"horde.Row: {shown(function):.80} is not a plain function of the state; expected "
+                "one that takes only the state, without self, and returns a dict"
             )
         names = (key,) if isinstance(key, str) else key
         if not (is_tuple(names) and all(isinstance(name, str) for name in names)):
@@ -77,6 +83,16 @@ class Row:
 
     def __repr__(self) -> str:
         return f"horde.Row({self._model.title!r})"
+
+
+def _takes_one_argument(function: Any) -> bool:
+    try:
+        signature(function, follow_wrapped=False).bind(None)
+    except TypeError:
+        return False
+    except ValueError:  # some built-in functions, such as ``vars``, have no signature
+        return True
+    return True
 
 
 def rows_of(cls: type) -> list[Row]:

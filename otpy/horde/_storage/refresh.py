@@ -36,6 +36,7 @@ class Step(NamedTuple):
     """What a step has done. The last one has no ``cursor``."""
 
     refreshed: int
+    without_row: int  # those of them for which the function has returned None
     failed: list[tuple[Any, str]]  # keys, with the causes
     orphans: list[Any]
     cursor: Any
@@ -51,6 +52,7 @@ class Refresh:
         self.prefixes = browsing.prefixes(names, queue.table, cls)
         self.user_table: UserTable = queue.query(methodcaller("user_table", row))
         self.failed: dict[str, tuple[Any, str]] = {}  # by the id of the key's row
+        self.without_row: set[str] = set()
 
     def step(self, cursor: Any) -> Step:
         """Take the step at a cursor, or for None the first one."""
@@ -69,7 +71,8 @@ class Refresh:
             if again:
                 again = self._write_rows(self.query(partial(browsing.rows_of_ids, ids=again)))
         rest = (prefixes, (cursor[0], min(PAGE, cursor[1]))) if cursor else (prefixes[1:], None)
-        return Step(len(page) - len(self.failed), [*self.failed.values()], [], rest)
+        without_row = len(self.without_row - self.failed.keys())
+        return Step(len(page) - len(self.failed), without_row, [*self.failed.values()], [], rest)
 
     def _write_rows(self, rows: Rows) -> list[str]:
         """Write the rows of some keys; return the ids of those that are worth another attempt.
@@ -96,10 +99,13 @@ class Refresh:
         try:
             key = key_in(columns)
             state = stored_key(self.names, columns, self.cls).state
-            change = self.user_table.change(key, self.user_table.values(state))
+            values = self.user_table.values(state)
+            change = self.user_table.change(key, values)
         except (RowRefused, BadArgument) as error:
             self.failed[columns.id] = key, str(error)
             return None
+        if values is None:
+            self.without_row.add(columns.id)
         if change is None:
             return None
         same = StoredRow(b"", columns.tag, None, 0)
@@ -108,13 +114,13 @@ class Refresh:
     def _find_orphans(self, after: tuple[Any, ...] | None) -> Step:
         page = self.query(partial(self._user_keys, after, None))
         if not page:
-            return Step(0, [], [], None)
+            return Step(0, 0, [], [], None)
         if suspects := self._without_key(page):
             # A key that was deleted after the page was read has taken its row with it.
             still_there = self.query(partial(self._user_keys, after, page[-1]))
             suspects = self._without_key([row for row in still_there if row in suspects])
         orphans = [plain_child((self.cls, self.user_table.keys_of(x)[0]))[1] for x in suspects]
-        return Step(0, [], orphans, ([], page[-1]))
+        return Step(0, 0, [], orphans, ([], page[-1]))
 
     def _user_keys(
         self, after: tuple[Any, ...] | None, last: tuple[Any, ...] | None, table: Table

@@ -44,6 +44,7 @@ def refresh_step(
         return {"items": [], "failed": text_of(error)}
     item = {
         "refreshed": step.refreshed,
+        "without_row": step.without_row,
         "failed": [{"key_label": label_of(x), "error": sendable(why)} for x, why in step.failed],
         "orphans": [{"key_label": label_of(key)} for key in step.orphans],
         "has_more_keys": bool(step.cursor and step.cursor[0]),

@@ -74,7 +74,7 @@ def _why_not(name: str, hosts: list[Item]) -> CommandError:
 
 def _follow(steps: Iterable[Item], total: int | None) -> Item:
     """Show the progress of the steps, and return the sum of their results."""
-    result: Item = {"refreshed": 0, "failed": [], "orphans": []}
+    result: Item = {"refreshed": 0, "without_row": 0, "failed": [], "orphans": []}
     writing = Progress("key", total)
     searching = Progress("page", None, "Searching the table for rows without a key: ")
     searched = 0
@@ -103,6 +103,10 @@ def _follow(steps: Iterable[Item], total: int | None) -> Item:
 def _print(result: Item, output: Output) -> None:
     keys = f"{plural(result['refreshed'], 'key')} of {clean(result['class'])}"
     output.line(f"Refreshed the rows for {keys}.", whole=True)
+    if count := result["without_row"]:
+        output.line(
+            f"For {count:,} of them, the function returns None, which means no row.", whole=True
+        )
     if failed := result["failed"]:
         output.line(f"Failed for {plural(len(failed), 'key')}:", RED)
         _print_first([f"{key['key_label']}: {key['error']}" for key in failed], output)
