@@ -688,7 +688,8 @@ def test_in_a_coroutine_whatever_waits_names_its_own_function_of_aio(path):
             call_somehow(path)
         return str(refused.value)
 
-    assert asyncio.run(main()).endswith(f"; use await aio.{path_in_aio(path)}(...)")
+    form = "async for with" if path in ("horde.stored_states", "horde.watch") else "await"
+    assert asyncio.run(main()).endswith(f"; use {form} aio.{path_in_aio(path)}(...)")
 
 
 @pytest.mark.parametrize("path", [path for path in WAITING if path.islower()])

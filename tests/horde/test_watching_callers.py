@@ -15,7 +15,6 @@ from otpy import (
     GenServer,
     GenStatem,
     NotRegistered,
-    WouldBlockLoop,
     aio,
     gen_server,
     horde,
@@ -71,16 +70,6 @@ def test_bad_input_raises_before_the_loop_begins(carts, watch):
             watch("carts", *arguments)
     with pytest.raises(NotRegistered):
         watch("cards", ANN, Meter.count())
-
-
-def test_a_plain_loop_in_a_coroutine_is_told_to_use_async_for(carts):
-    async def handler():
-        with pytest.raises(WouldBlockLoop, match=r"use async for with aio\.horde\.watch"):
-            horde.watch("carts", ANN, Meter.count())
-        with pytest.raises(WouldBlockLoop, match=r"use async for with aio\.horde\.stored_states"):
-            horde.stored_states("carts", Meter)
-
-    asyncio.run(handler())
 
 
 def test_a_key_cannot_watch_itself(carts):
