@@ -48,10 +48,10 @@ class Row:
     else has locked the row, the key keeps trying and its replies wait. If the table or one of the
     model's columns is missing, the keys of the class fail to start, and the error has its name.
 
-    The state from ``init`` is saved too, if ``init`` sets an alarm or starts a task, and before a
-    request with an id or from ``tell``. Return None for it unless you want it in the table. Except
-    for the first two cases, a save that leaves the state as it is goes on without a rejected row,
-    and a warning is logged.
+    The function also gets the state from ``init`` if ``init`` sets an alarm or starts a task, and
+    before a new key handles a request with an id or from ``tell``. Return None for that state
+    unless you want it in the table. The save before such a request does not fail for a rejected
+    row, and neither does a later save that changes only an alarm or a task. A warning is logged.
 
     A simulation and Django's ``TestCase`` keep keys in memory. There the function runs, but no row
     is written. ``TransactionTestCase`` does get rows.
