@@ -84,6 +84,8 @@ class TaskReplies:
         """Send or drop the replies that still wait. The key's process calls this."""
         with self.lock:
             waiting, self.waiting = self.waiting, {}
+        if waiting:
+            self.unhandled.await_posted()
         for one in waiting:
             self._send_after_last_save(one)
 

@@ -4,11 +4,13 @@ A message does not name its sender, so the senders are recorded during a stop. A
 that counts as everybody's.
 """
 
+from functools import partial
 from typing import Any
 
 from otpy.behaviours._loop import OwnItem
 from otpy.runtime.limits import bypasses, limit_of
 from otpy.runtime.mailbox import queued
+from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Call, Process
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_tuple, type_of
@@ -41,9 +43,16 @@ class UnhandledMessages:
         """Note that the key has handled its last message. Its process calls this."""
         self.record_senders()
         count = len(self.arrivals)
+        self.await_posted()
         unhandled = {id(item) for item in queued(self.proc)}
         self.arrivals[:count] = [one for one in self.arrivals[:count] if id(one[0]) in unhandled]
         self._find_unrecorded()  # now, because ``terminate`` may receive them
+
+    def await_posted(self) -> None:
+        """Wait until a green key has what threads have sent to it. Its process calls this."""
+        sched = self.proc.sched
+        if sched is not None and sched.has_posts:
+            wait_until(self.proc, partial(sched.post, None))
 
     def _find_unrecorded(self) -> None:
         items = queued(self.proc)
