@@ -232,7 +232,7 @@ class Watcher:
 
 def _check_request(cls: Any, request: object) -> None:
     owners = [base.__name__ for base in cls.__mro__]
-    if callable(request) and (name := getattr(request, "__name__", "")) in cls._otpy_methods:
+    if (name := getattr(request, "__name__", "")) in cls._otpy_methods:
         raise BadArgument(
             f"horde.watch: the parentheses are missing; write {cls.__name__}.{name}()"
         )

@@ -1,7 +1,5 @@
 """A key in the horde of ``mixed_keys``, which has a row wherever otpy knows ``horde.Row``."""
 
-from dataclasses import astuple
-
 from mixed_keys import TIMEOUT
 
 from otpy import GenServer, Ok, StoreError, gen_server, horde, self_pid
@@ -32,6 +30,7 @@ def delete(key):
 def refresh(timeout=TIMEOUT):
     """Return the count, the failures and the orphans, or the error as text."""
     try:
-        return astuple(horde.refresh_rows("lists", Order, timeout=timeout))
+        result = horde.refresh_rows("lists", Order, timeout=timeout)
+        return result.refreshed, result.failed, result.orphans
     except StoreError as error:
         return str(error)

@@ -2,11 +2,11 @@
 
 from collections import ChainMap
 from collections.abc import Callable, Mapping
-from inspect import signature
 from typing import Any
 
 from otpy.horde._key_values import has_callbacks
 from otpy.horde._rows.models import model_of
+from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument
 from otpy.terms.plain import class_name
