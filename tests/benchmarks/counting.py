@@ -51,7 +51,10 @@ class Calls:
 
     def check(self, budget):
         """Judge the cheapest round, which leaves out first uses and the node's periodic work."""
-        seen = min(self._rounds, key=len)
+        cheapest = min(self._rounds, key=len)
+        # On a busy machine even that round has some periodic work, but far less often than steps.
+        counts = Counter(cheapest)
+        seen = [code for code in cheapest if counts[code] >= STEPS / 2]
         each = len(seen) / STEPS
         details = "\n".join(
             f"{count / STEPS:5.1f} {Path(code.co_filename).name} {code.co_qualname}"

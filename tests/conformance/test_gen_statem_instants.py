@@ -52,8 +52,9 @@ def test_statem_14_an_instant_that_is_over_is_due_behind_the_mailbox(run: Runner
         pid = begin(run)
         over = [SetTimeout(n, t, n, abs=True) for n, t in (("n", 0), ("m", -5.0), ("o", -1.0))]
         at_once(pid, keeps(*over, SetTimeout("z", 0, "z")), "mailbox", keeps(CancelTimeout("m")))
+        assert contents(2) == ["z", "mailbox"]  # so the time-outs have been set by now
         gen_statem.cast(pid, "later")
-        assert contents(5) == ["z", "mailbox", "o", "n", "later"]
+        assert contents(3) == ["o", "n", "later"]
         at_once(pid, keeps(SetStateTimeout(0, "lost", abs=True)), goes("b"), "x")
         assert contents(1) == ["x"]
         gen_statem.stop(pid)
