@@ -18,11 +18,10 @@ from otpy._joining.listing import TableListing
 from otpy._joining.table import TIMEOUT, MySQLTable, NodeTable, PostgresTable, patiently
 from otpy._stores import address, mysql, postgres
 from otpy._stores.owner import without_node
-from otpy._system.sockets import source_address
+from otpy._system.sockets import plain_host, source_address
 from otpy.cluster.options import NodeOptions
 from otpy.distribution._listing import NoDatabase, is_none
 from otpy.distribution._machines.dialing import bare
-from otpy.distribution.refusals import plain_host
 from otpy.distribution.start import MeshOptions, _is_all
 from otpy.distribution.strategies import Here, OpenDirectory
 from otpy.runtime.arguments import checked_path

@@ -4,12 +4,42 @@ import errno
 import socket
 import struct
 import sys
+from typing import NamedTuple
 
 # Seconds in which a connection to a port without a listener fails. After a later failure the host
 # was out of reach. Windows repeats a refused attempt for two seconds.
 REFUSAL_TIME = 2.9 if sys.platform == "win32" else 1.0
 LINGER = struct.Struct("HH" if sys.platform == "win32" else "ii")
 NO_SIGPIPE: int = getattr(socket, "MSG_NOSIGNAL", 0)  # a flag of ``send``
+
+
+class Ends(NamedTuple):
+    """The host and the port at each end of a TCP connection."""
+
+    local: tuple[str, int]
+    remote: tuple[str, int]
+
+
+def plain_host(address: str) -> str:
+    """The usual form of an address: IPv4 without the prefix of IPv4-mapped IPv6."""
+    return address.removeprefix("::ffff:")
+
+
+def ends_of(descriptor: int) -> Ends | None:
+    """Return the ends of a library's connection, or None if the descriptor is no longer one."""
+    try:
+        connection = socket.socket(fileno=descriptor)
+    except OSError:
+        return None
+    try:
+        if connection.family not in (socket.AF_INET, socket.AF_INET6):
+            return None
+        local, remote = connection.getsockname(), connection.getpeername()
+        return Ends((plain_host(local[0]), local[1]), (plain_host(remote[0]), remote[1]))
+    except OSError:
+        return None
+    finally:
+        connection.detach()  # the descriptor belongs to the library and must stay open
 
 
 def source_address(host: str) -> str:

@@ -270,6 +270,10 @@ class Connection:
         elif kind == b"B":
             self._forget_in()  # the other node closes that link, so it gets no answer
             self._on_goodbye(data[1:])
+        elif kind == b"U" and self.wire.readers is not None:
+            self.wire.readers.take_offer(rid, data[1:])
+        elif kind == b"X" and self.wire.readers is not None:
+            self.wire.readers.switch(rid)
         else:
             self.mesh.membership.on_frame(self, kind, data[1:])
 
@@ -435,6 +439,8 @@ class Connection:
         older = self.node.connections.older
         (older.discard if form is Form.MESSAGE else older.add)(self.name)
         mesh.routing.began(self.name, link, form, self._take_waiting())
+        if handshake.DIRECT in self.understood:
+            link.allow_direct()
         mesh.connected[self.name] = self
         self.node.connections.peer_up(creation, self.hidden, self.inspects)
         self._notify(True)
@@ -491,6 +497,8 @@ class Connection:
     def _forget_in(self) -> None:
         if self.in_id is not None:
             self.mesh.by_rid.pop(self.in_id, None)
+            if self.wire.readers is not None:
+                self.wire.readers.close(self.in_id)
         self.in_id = self.in_creation = None
 
     def _complain(self, why: str) -> None:

@@ -18,6 +18,8 @@
 | I     | identity       | name and base name, in place of an R if the H wants another node   |
 |       |                | and has a base name: ``_machines/base_names.py``                   |
 | B     | goodbye        | start and bits of a node that drains, else nothing                 |
+| U     | Unix socket    | its name and secret, the ends of the link: ``_direct.py``          |
+| X     | switch         | nothing; all later frames come through that socket                 |
 | T     | tick           | nothing                                                            |
 | D     | data           | signals                                                            |
 | F     | fragment       | a piece of a large message: ``fragments.py``                       |
@@ -32,6 +34,7 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
+from otpy._system.sockets import Ends
 from otpy.distribution._machines.base_names import Named
 from otpy.distribution._machines.session import PROTOCOL
 from otpy.runtime._ending.deadlocks import IDLE_CALLS
@@ -44,6 +47,7 @@ T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
 WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
 DIGESTS = "digests"  # it reads the frames N, S and L
+DIRECT = "direct"  # it reads the frames U and X
 BROWSES = "browses"  # its hordes answer the queries of ``horde/_storage/browsing.py``
 REFRESHES = "rows"  # its hordes take the steps of ``horde/_storage/refresh.py``
 SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_routing/_machines/directory.py``
@@ -60,6 +64,7 @@ UNDERSTOOD = (
     WHOLE_VALUES,
     IDLE_CALLS,
     REFRESHES,
+    DIRECT,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 Members = list[tuple[str, str]]
@@ -217,7 +222,20 @@ def answer(number: int, view: NodeView) -> bytes:
     return b"W" + msgspec.msgpack.encode(words)
 
 
-_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Known, Answer, Named, int)
+class Offer(msgspec.Struct, frozen=True, array_like=True):
+    """The content of a U frame. Behind a proxy, the receiver has no connection with these ends."""
+
+    name: str
+    secret: bytes
+    ends: Ends
+
+
+def offer(words: Offer) -> bytes:
+    """The U frame."""
+    return b"U" + msgspec.msgpack.encode(words)
+
+
+_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Known, Answer, Named, Offer, int)
 _DECODERS: dict[Any, Any] = {kind: msgspec.msgpack.Decoder(kind) for kind in _KINDS}
 
 

@@ -327,6 +327,9 @@ class MemoryLink:
         self.ready = True
         self.wanted()
 
+    def allow_direct(self) -> None:
+        """Do nothing, because a simulation has no sockets."""
+
     def wanted(self) -> None:
         """Schedule a job that sends the queued frames."""
         if not self.flushing:
@@ -368,6 +371,11 @@ class MemoryTransport:
         self.open = True
         self.paused = False
         self.incoming: dict[bytes, MemoryLink] = {}
+
+    @property
+    def readers(self) -> None:
+        """None, because a simulation has no sockets."""
+        return None
 
     def bind(self, host: str, port: int) -> int:
         """Listen and return the port; 0 takes a free one. Raises ``AddressInUse``."""

@@ -5,9 +5,9 @@ a node that has the cookie in another spelling is refused before it is accepted.
 refusals are only counted for ``LINE_INTERVAL`` seconds, and the next line reports them.
 """
 
-import socket
 from collections.abc import Callable
 
+from otpy._system.sockets import Ends, ends_of
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.mesh")
@@ -29,16 +29,16 @@ class Refusals:
         self._later = later
         self._pause = pause
         self._report = report
-        self._hosts: dict[int, str] = {}  # hosts of accepted connections, by descriptor
+        self.connections: dict[int, Ends] = {}  # the accepted ones, by descriptor
         self._why: str | None = None  # reason of the refusal whose connection is closed next
         self._waiting: dict[str, dict[str, int]] = {}  # refusals to log, by reason and host
         self._due = self._logged = False  # a flush is scheduled; the last flush logged something
 
     def accepted(self, descriptor: int, port: int) -> None:
-        """Store the host of a connection to the node's port. It may be closed already."""
-        host = _host(descriptor, port)
-        if host is not None:
-            self._hosts[descriptor] = host
+        """Store the ends of a connection to the node's port. It may be closed already."""
+        ends = ends_of(descriptor)
+        if ends is not None and ends.local[1] == port:
+            self.connections[descriptor] = ends
 
     def failed(self, why: str) -> None:
         """Store the reason of a failed handshake. The next ``closed`` is for its connection."""
@@ -46,9 +46,9 @@ class Refusals:
 
     def closed(self, descriptor: int) -> None:
         """Forget a closed connection, and count a refusal if its handshake failed."""
-        host = self._hosts.pop(descriptor, UNKNOWN)
+        ends = self.connections.pop(descriptor, None)
         if self._why is not None:
-            self.refused(host, self._why)
+            self.refused(UNKNOWN if ends is None else ends.remote[0], self._why)
             self._why = None
 
     def refused(self, host: str, why: str) -> None:
@@ -89,24 +89,3 @@ class Refusals:
             LOG.warning("%s refused %s from %s: %s", self.node, connections, named, why)
             self._report(named, count, why)
         return bool(refused)
-
-
-def plain_host(address: str) -> str:
-    """The usual form of an address: IPv4 without the prefix of IPv4-mapped IPv6."""
-    return address.removeprefix("::ffff:")
-
-
-def _host(descriptor: int, port: int) -> str | None:
-    """The remote host of a connection to ``port``; None if the descriptor is no longer that."""
-    try:
-        connection = socket.socket(fileno=descriptor)
-    except OSError:
-        return None
-    try:
-        if connection.getsockname()[1] != port:
-            return None
-        return plain_host(connection.getpeername()[0])
-    except (OSError, IndexError):
-        return None
-    finally:
-        connection.detach()  # the descriptor belongs to libzmq and must stay open

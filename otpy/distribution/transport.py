@@ -12,6 +12,7 @@ from otpy.distribution._machines.dialing import DIAL_AGAIN
 from otpy.terms.data_class import DataClass
 
 if TYPE_CHECKING:
+    from otpy.distribution._direct import Readers
     from otpy.distribution.outbox import Outbox
 
 
@@ -19,6 +20,7 @@ OutboxLock = AbstractContextManager[Any]
 
 BATCH_MESSAGES, BATCH_BYTES = 512, 64 * 1024  # messages and bytes that are sent as one frame
 MAX_FRAME = 256 * 1024  # bytes: a longer frame is refused, because no node sends one
+READ_TURN_TIME = 0.005  # seconds of reading frames before other sockets and jobs have their turn
 BUSY_LIMIT = 1 << 20  # bytes that may wait for one peer before processes that send must wait
 
 
@@ -61,6 +63,9 @@ class Link(Protocol):
     def release(self) -> None:
         """Allow the outbox to be sent, because the session is up."""
 
+    def allow_direct(self) -> None:
+        """Let the link move to a Unix socket when it is busy, because the peer can read one."""
+
     def close(self) -> None:
         """Close the connection without a goodbye."""
 
@@ -86,6 +91,11 @@ class Handler(Protocol):
 
 class Transport(Protocol):
     """The connections of one node."""
+
+    @property
+    def readers(self) -> "Readers | None":
+        """The Unix sockets of incoming connections; None in a simulation."""
+        ...
 
     def bind(self, host: str, port: int) -> int:
         """Listen and return the port; 0 takes a free one. Raises ``AddressInUse``."""

@@ -7,7 +7,7 @@ without a thread switch. The scheduler of green processes takes its place at tim
 A ROUTER socket accepts incoming connections. Each outgoing connection attempt uses a new DEALER
 socket with a fresh routing id. A DEALER never reconnects by itself, because a reconnecting one
 silently loses messages from the middle of a stream. Messages queued while the thread was busy are
-sent as one frame.
+sent as one frame. A busy link within one host moves to a Unix socket: see ``_direct.py``.
 
 A socket monitor that is not read stops every socket of its context once it is full. The monitor of
 the ROUTER reports refused handshakes. Its reader has no limit (``rcvhwm = 0``) and is connected
@@ -41,7 +41,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
-from math import ceil
+from math import ceil, inf
 from struct import Struct
 from threading import get_ident
 from typing import Any, Literal
@@ -52,15 +52,15 @@ import zmq.backend
 from zmq.utils import z85
 
 from otpy._system.polling import READABLE, Waker, new_poll
-from otpy._system.sockets import REFUSAL_TIME
-from otpy.distribution import libzmq
+from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
+from otpy.distribution import _direct, libzmq
 from otpy.distribution._listing import KEY_REFUSED, Listing
 from otpy.distribution._machines.dialing import MAX_PORT, tcp
 from otpy.distribution.fragments import PIECE_BYTES
 from otpy.distribution.outbox import Outbox
-from otpy.distribution.refusals import Refusals, plain_host
+from otpy.distribution.refusals import Refusals
 from otpy.distribution.serving import Serving
-from otpy.distribution.transport import MAX_FRAME, Handler, OutboxLock, Timings
+from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, OutboxLock, Timings
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock
@@ -78,7 +78,8 @@ PIPE_PIECES = 4  # how many of these may be pieces of large messages
 SOCKET_BUFFER = 256 * 1024  # bytes that the kernel buffers; nothing can overtake these either
 POLL_INTERVAL = 0.05  # seconds between polls for the answers on a link that is in use
 LAST_FRAMES_TIMEOUT = 0.1  # seconds to read a lost peer's, while others send without a pause
-READ_TURN_TIME = 0.005  # seconds of reading from the ROUTER before other sockets have their turn
+BUSY_FRAMES = 200  # frames of signals after which a link within one host offers a Unix socket
+OFFER_BACKOFF = 10  # an offer that fails is repeated after so many times as many frames
 MONITOR_EVENT = Struct("=Hi")  # the number of an event, and its value
 # pyzmq's own enums are slow to compute with.
 EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
@@ -124,6 +125,11 @@ def _is_name(address: str) -> bool:
     except ValueError:
         return True
     return False
+
+
+def _is_within_host(ends: Ends) -> bool:
+    host = ends.remote[0]
+    return host == ends.local[0] or ipaddress.ip_address(host).is_loopback
 
 
 def new_key_pair() -> tuple[bytes, str]:
@@ -180,6 +186,12 @@ class ZeroLink:
         self.open = True
         self.sending_loop: object = None  # the event loop that is about to send the queue
         self.lock: Any = threading.RLock()  # held while the socket is used
+        self.ends: Ends | None = None  # known once the other host has accepted the connection
+        self.frames = 0  # frames of signals that have been sent
+        self.offer_at = inf  # the number of frames after which a Unix socket is offered
+        self.listener: _direct.Listener | None = None  # the latest offer
+        self.writer: _direct.Writer | None = None  # the socket of an offer that was taken
+        self.is_direct = False  # true once the frames go through that socket
         self.way = wire.ways.setdefault(address, DialSettings())
         self.named = _is_name(address)
         self.found = False  # the host name has an address of the requested IP version
@@ -254,7 +266,8 @@ class ZeroLink:
             with self.lock:
                 while self.controls and self.open:
                     self.send(self.controls[0])
-                    self.controls.popleft()
+                    if self.controls.popleft() == _direct.SWITCH and self.writer is not None:
+                        self.send, self.is_direct = self.writer.send, True
                     self._check_input()
         except zmq.Again:
             if not self.controls_due:
@@ -271,6 +284,25 @@ class ZeroLink:
         self.ready = True
         self.wire.poll_less(self)
         self.wire.dirty[self] = None
+
+    def allow_direct(self) -> None:
+        """Let the link move to a Unix socket when it is busy, because the peer can read one."""
+        if _direct.ENABLED:
+            self.offer_at = BUSY_FRAMES
+
+    def offer(self) -> None:
+        """Offer a Unix socket to the peer, if that may be on this host."""
+        self.offer_at = self.frames * OFFER_BACKOFF
+        if self.listener is not None and self.listener.sockets:
+            return  # the last offer still stands
+        if self.open and self.ends is not None and _is_within_host(self.ends):
+            self.listener = _direct.Listener(self, self.ends)
+
+    def switch_to(self, socket: Any) -> None:
+        """Send through this Unix socket, as soon as ZeroMQ has taken the frame that says so."""
+        self.offer_at = inf
+        self.writer = _direct.Writer(self, socket, zmq.Again)
+        self.control(_direct.SWITCH)
 
     def push(self) -> None:
         """Send the queued frames on the calling thread."""
@@ -317,6 +349,7 @@ class ZeroLink:
                 return False
             self.send(b"D\x91" + data)  # a frame with an array of one signal
             self.outbox.traffic.sent += len(data) + 2
+            self.frames += 1
             self.lock.release()
             self.used = True
             if not self.wire.poll_planned:
@@ -362,7 +395,10 @@ class ZeroLink:
 
     def _slow(self) -> None:
         """Send again when there is room, or after a while, because the connection is full."""
-        self.wire.poll_more(self)
+        if self.is_direct and self.writer is not None:
+            self.writer.await_room()
+        else:
+            self.wire.poll_more(self)
         if not self.retrying:
             self.retrying = True
             self.wire.later(RETRY_INTERVAL, self._again)
@@ -383,7 +419,8 @@ class ZeroLink:
             except zmq.Again:
                 return "full"
             sent, self.stuck = self.stuck, None
-            if len(sent) > PIECE_BYTES:
+            self.frames += 1
+            if len(sent) > PIECE_BYTES and not self.is_direct:
                 self._pad()
         return "more"
 
@@ -415,6 +452,10 @@ class ZeroLink:
             was_open, self.open = self.open, False
             if was_open:
                 self.wire.drop(self)
+            if self.listener is not None:
+                self.listener.close()
+            if self.writer is not None:
+                self.writer.close()
             if self.way == DialSettings():
                 self.wire.ways.pop(self.address, None)  # it holds only the defaults
 
@@ -463,6 +504,7 @@ class Wire:
         self.dirty: dict[ZeroLink, None] = {}
         self.port = 0
         self.refusals = Refusals(self.later, timings.refusal_pause, handler.on_refusal)
+        self.readers = _direct.Readers(self)
         self._begun = self._over = False
         self._own: list[Any] = []
         self._receiver: libzmq.Receiver | None = None
@@ -682,6 +724,8 @@ class Wire:
                 link.used = False
                 link.send_for_loop()
                 self.read_link(link)
+                if link.frames >= link.offer_at:
+                    link.offer()
 
     def answer(self, rid: bytes, data: bytes) -> None:
         """Send a control frame back on an incoming connection."""
@@ -707,6 +751,8 @@ class Wire:
 
     def serve(self, events: list[tuple[int, int]]) -> None:
         """Read and send, on the thread whose turn it is."""
+        if self.readers.switched:
+            self._guarded(self.readers.read, events)
         if self.unread:
             unread, self.unread = self.unread, []
             for read in unread:
@@ -717,7 +763,7 @@ class Wire:
         if self.jobs or self.dirty or (self.alarms and self.alarms[0][0] <= self.clock.now()):
             self._guarded(self._work)
 
-    def _guarded(self, work: Callable[..., None], *args: Any) -> None:
+    def _guarded(self, work: Callable[..., object], *args: Any) -> None:
         try:
             work(*args)
         except BaseException as error:  # a job or frame that fails must not stop the mesh
@@ -767,6 +813,7 @@ class Wire:
             data = link.receive()
             if data is None:
                 break
+            self.readers.read_all()  # a goodbye must not overtake the frames before it
             self.handler.on_reply(link, data)
         if link.controls:
             link.send_controls()
@@ -778,10 +825,11 @@ class Wire:
     def _read_monitor(self, link: ZeroLink) -> None:
         monitor = link.monitor
         while link.open and link.monitor is monitor and _brings(monitor):
-            event, _ = _event(monitor)
+            event, descriptor = _event(monitor)
             if event & FOUND:
                 link.found = True
-                link.accepted |= event == zmq.EVENT_CONNECTED
+                if event == zmq.EVENT_CONNECTED:
+                    link.accepted, link.ends = True, ends_of(descriptor)
             else:
                 self._failed(link, event)
 
@@ -806,7 +854,11 @@ class Wire:
                 link.refused = self.clock.now() - link.since < REFUSAL_TIME
             else:
                 why = SHUT_OUT
-        self._lost(link, why, self.clock.now() + LAST_FRAMES_TIMEOUT)
+        self.lose(link, why)
+
+    def lose(self, link: ZeroLink, refused: str = "") -> None:
+        """Give up a link whose connection or Unix socket has failed."""
+        self._lost(link, refused, self.clock.now() + LAST_FRAMES_TIMEOUT)
 
     def _read_accept_events(self) -> None:
         """Record refused connections."""
@@ -829,7 +881,7 @@ class Wire:
         """
         if not link.open:
             return
-        whole = self.read_router() or self.clock.now() > until
+        whole = all((self.read_router(), self.readers.read_all())) or self.clock.now() > until
         if not link.open:
             return
         if whole:
@@ -874,6 +926,8 @@ class Wire:
             return
         for link in list(self.links):
             link.close()
+        for rid in list(self.readers.sockets):
+            self.readers.close(rid)
         self.refusals.end()
         for socket in reversed(self._own):
             # The ROUTER is closed before the sockets that check its keys and read its monitor.

@@ -1,0 +1,119 @@
+"""Unix sockets that carry whole packets between programs of one user. Only Linux has them.
+
+The kernel takes a packet entirely or not at all, so an interrupted sender never leaves half of one
+behind. The names are abstract, which means that there is no file to clean up, and that a program in
+another network namespace cannot reach them. No operation waits, and a forked child closes its
+copies of all sockets.
+"""
+
+import ctypes
+import os
+import socket
+import sys
+import threading
+from collections.abc import Callable
+from functools import cache
+from struct import Struct
+from typing import Any
+
+from otpy._system.forks import register_at_fork
+from otpy._system.sockets import NO_SIGPIPE
+
+ARE_SUPPORTED = sys.platform == "linux"
+CREDENTIALS = Struct("iII")  # the process, user and group at the other end
+PACKET_OVERHEAD = 32  # bytes of the send buffer that the kernel does not let a packet use
+
+_OPEN: set[socket.socket] = set()
+_CHANGING = threading.RLock()  # prevents a fork while an open socket is not in the set
+
+
+def _opened(
+    make: Callable[[], socket.socket], prepare: Callable[[socket.socket], None]
+) -> socket.socket:
+    with _CHANGING:
+        sock = make()
+        _OPEN.add(sock)
+    try:
+        sock.setblocking(False)
+        prepare(sock)
+    except OSError:
+        close(sock)
+        raise
+    return sock
+
+
+def _new() -> socket.socket:
+    return socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+
+
+def _check_user(sock: socket.socket) -> None:
+    found = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, CREDENTIALS.size)
+    if CREDENTIALS.unpack(found)[1] != os.geteuid():
+        raise PermissionError("the other end of the socket belongs to another user")
+
+
+def listen(name: str) -> socket.socket:
+    """Return a socket that listens under a name. Raises ``OSError``."""
+
+    def prepare(sock: socket.socket) -> None:
+        sock.bind(f"\0otpy-{name}")
+        sock.listen()
+
+    return _opened(_new, prepare)
+
+
+def connect(name: str, greeting: bytes) -> socket.socket:
+    """Connect to a listener of this user, and send a first packet. Raises ``OSError``."""
+
+    def prepare(sock: socket.socket) -> None:
+        sock.connect(f"\0otpy-{name}")
+        _check_user(sock)
+        sock.send(greeting, NO_SIGPIPE)
+
+    return _opened(_new, prepare)
+
+
+def accept(listener: socket.socket, max_packet: int) -> socket.socket:
+    """Accept a connection that can send packets of up to ``max_packet`` bytes.
+
+    Raises ``PermissionError`` if it comes from another user, and otherwise ``OSError``.
+    """
+
+    def prepare(sock: socket.socket) -> None:
+        _check_user(sock)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, max_packet)  # the kernel doubles it
+        if sock.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) < max_packet + PACKET_OVERHEAD:
+            raise OSError("the kernel's limit net.core.wmem_max is too low")
+
+    return _opened(lambda: listener.accept()[0], prepare)
+
+
+def close(sock: socket.socket) -> None:
+    """Close a socket that this module has opened."""
+    with _CHANGING:
+        _OPEN.discard(sock)
+        sock.close()
+
+
+@cache
+def libc() -> Any:
+    """Return the C library, whose ``send`` and ``recv`` keep the interpreter's lock.
+
+    The methods of a socket release it, which costs a switch interval beside a thread that computes.
+    """
+    found = ctypes.PyDLL(None, use_errno=True)
+    for function in (found.send, found.recv):
+        function.argtypes = (ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
+        function.restype = ctypes.c_ssize_t
+    return found
+
+
+def _forked() -> None:
+    while _OPEN:
+        _OPEN.pop().close()
+    _CHANGING.release()
+
+
+register_at_fork(
+    before=_CHANGING.acquire, after_in_parent=_CHANGING.release, after_in_child=_forked
+)
