@@ -61,7 +61,6 @@ UNKNOWN_TYPE_ADVICE = (
 )
 _SMALL = 2**63
 _LENGTHY = (str, bytes)
-_SHORT = (bool, float, type(None))
 _NATIVE = PLAIN | {list, dict}
 _MESSAGE, _STORED, _RELEASED = Form.MESSAGE, Form.STORED, Form.RELEASED
 _OF_03, _WITH_DEFAULTS = (Form.MESSAGE_03, Form.STORED_03), (Form.STORED, Form.STORED_03)
@@ -283,6 +282,9 @@ def _put_sequence(out: Packing, value: Sequence[Any], depth: int, tag: int = tag
 
 def _put_list(out: Packing, value: list[Any], depth: int) -> None:
     items = value[:]  # a copy, because another thread may change the list
+    if not items:
+        out.items.append(_OPENINGS[tags.LIST][0])
+        return
     if len(items) < MANY or not out.by_name or depth > MAX_SLICED_DEPTH:
         _put_sequence(out, items, depth, tags.LIST)
         return
@@ -412,7 +414,12 @@ def _put_dict(out: Packing, value: dict[Any, Any], depth: int) -> None:
                 at_key = True
                 out.put(key, depth)
                 at_key = False
-            if type(item) in _SHORT:
+            kind = type_of(item)
+            if kind in PLAIN and (
+                -_SMALL <= item < _SMALL
+                if kind is int
+                else kind not in _LENGTHY or len(item) < LONG_TEXT
+            ):
                 add(item)
             else:
                 out.put(item, depth)
