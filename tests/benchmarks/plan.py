@@ -9,6 +9,7 @@ class Plan:
     """The sizes of a run."""
 
     rounds: int = 5
+    many: int = 20  # rounds of what takes a fraction of a second
     few: int = 3  # rounds of what takes many seconds
     share: float = 1.0  # of the operations of one round
     crowd: int = 100_000  # children under one supervisor; half of it run beside start and stop
@@ -31,10 +32,20 @@ class Plan:
 
 FULL = Plan()
 QUICK = Plan(
-    rounds=3, few=1, share=0.1, crowd=10_000, idle=5_000, kills=5, heals=3, mesh=12, rest=3.0
+    rounds=3,
+    many=10,
+    few=1,
+    share=0.1,
+    crowd=10_000,
+    idle=5_000,
+    kills=5,
+    heals=3,
+    mesh=12,
+    rest=3.0,
 )
 TINY = Plan(
     rounds=1,
+    many=1,
     few=1,
     share=0.001,
     crowd=200,

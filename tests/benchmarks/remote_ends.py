@@ -222,46 +222,50 @@ class EchoServer:
 
 
 class EchoClient:
-    """Asks an ``EchoServer``."""
+    """Asks an ``EchoServer`` through one connection, which it keeps."""
 
     def __init__(self, port: int, certificate: str | None = None) -> None:
-        self.port = port
-        self.tls = ssl.create_default_context(cafile=certificate) if certificate else None
+        tls = ssl.create_default_context(cafile=certificate) if certificate else None
+        self.runner = asyncio.Runner()
+        self.reader, self.writer = self.runner.run(asyncio.open_connection(HOST, port, ssl=tls))
+        _no_delay(self.writer)
 
     def call(self, count: int) -> float:
-        return asyncio.run(self._measure(self._calls, count))
+        return self._seconds(self._calls(count, GET)) / count
+
+    call_from_coroutine = call
+
+    def call_with_megabyte(self, count: int) -> float:
+        return self._seconds(self._calls(count, bytes(10**6))) / count
 
     def cast(self, count: int) -> float:
-        return asyncio.run(self._measure(self._casts, count))
+        return self._seconds(self._casts(count)) / count
 
-    async def _measure(self, work: Any, count: int) -> float:
-        reader, writer = await asyncio.open_connection(HOST, self.port, ssl=self.tls)
-        _no_delay(writer)
+    def close(self) -> None:
+        self.writer.close()
+        self.runner.run(self.writer.wait_closed())
+        self.runner.close()
+
+    def _seconds(self, work: Any) -> float:
         start = time.perf_counter()
-        await work(reader, writer, count)
-        seconds = (time.perf_counter() - start) / count
-        writer.close()
-        await writer.wait_closed()
-        return seconds
+        self.runner.run(work)
+        return time.perf_counter() - start
 
-    async def _ask(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Any:
-        writer.write(_frame(("call", GET)))
-        await writer.drain()
-        return await _read(reader)
+    async def _ask(self, request: Any) -> Any:
+        self.writer.write(_frame(("call", request)))
+        await self.writer.drain()
+        return await _read(self.reader)
 
-    async def _calls(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, count: int
-    ) -> None:
+    async def _calls(self, count: int, request: Any) -> None:
         for _ in range(count):
-            await self._ask(reader, writer)
+            await self._ask(request)
 
-    async def _casts(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, count: int
-    ) -> None:
+    async def _casts(self, count: int) -> None:
+        base = await self._ask(GET)
         for _ in range(count):
-            writer.write(_frame(("cast", ADD)))
-            await writer.drain()
-        arrived = await self._ask(reader, writer)
+            self.writer.write(_frame(("cast", ADD)))
+            await self.writer.drain()
+        arrived = await self._ask(GET) - base
         assert arrived == count, f"{count} sent, {arrived} arrived"
 
 

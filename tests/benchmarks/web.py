@@ -7,21 +7,35 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from tests.benchmarks.key_costs import WAITING
 from tests.benchmarks.load import costs, post
 from tests.benchmarks.plan import Plan
-from tests.benchmarks.table import Figure, Reach, judge
+from tests.benchmarks.same_host import WARM_UP
+from tests.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.benchmarks.worker import worker
 
-KNOWN, NEW, REDIS = "otpy, known remote key", "otpy, new remote key", "Redis"
-HANDLERS = {  # of ``web_ends.Web``
+REDIS = "Redis"
+# For each candidate, the handler of ``web_ends.Web``.
+RUNNING = {
     "empty handler": "empty",
     REDIS: "redis",
+    "otpy, local thread key": "local-thread",
+    "otpy, local async key": "local-async",
+    "otpy, remote thread key": "remote-thread",
+    "otpy, remote async key": "remote-async",
+}
+SAVED_AND_NEW = {
+    REDIS: "redis",
     "Redis, read and write": "checked",
-    "otpy, local key": "local",
-    "otpy, saved local key": "saved",
-    KNOWN: "remote",
-    NEW: "remote",
+    "otpy, saved thread key": "saved",
+    "otpy, new thread key": "remote-thread",
+    "otpy, new green key": "remote-green",
+}
+TARGETS = {  # for a candidate and a number of clients, as multiples of Redis
+    ("otpy, remote thread key", 32): 1.0,
+    ("otpy, remote async key", 32): 1.0,
+    ("otpy, remote thread key", 1): 1.5,
+    ("otpy, remote async key", 1): 1.5,
+    ("otpy, new green key", 32): 2.2,
 }
 REDIS_MODULE = "tests.election.servers.redis"
 
@@ -36,29 +50,41 @@ def _redis():
         yield f"{folder}/nodes", server
 
 
-def _paths(candidate):
-    keys = itertools.count(100) if candidate == NEW else itertools.cycle(range(100))
-    return (f"/{HANDLERS[candidate]}/{key}" for key in keys)
+def _paths(candidate, handler):
+    keys = itertools.count(100) if "new" in candidate else itertools.cycle(range(50))
+    return (f"/{handler}/{key}" for key in keys)
+
+
+def _requests(row, handlers, plan, rounds) -> list[Figure]:
+    if missing := import_module(REDIS_MODULE).MISSING:
+        return [Figure(row, "otpy", "s", skipped=missing)]
+    made = []
+    paths = {name: _paths(name, handler) for name, handler in handlers.items()}
+    with _redis() as (folder, server), worker("web_ends:OtherWorker", folder) as far:
+        far.do("cpu")  # it answers when its horde runs
+        with worker("web_ends:Web", folder, server.url) as web:
+            port = web.do("port")
+            post(port, itertools.repeat("/remote-thread/0"), 1, plan.count(WARM_UP))
+            pids = [server.ask("INFO")["process_id"], far.child.pid, web.child.pid]
+            for callers, count in ((32, 640), (1, 150)):
+                ways = {name: (pids, partial(post, port, paths[name], callers)) for name in paths}
+                used, elapsed = costs(f"{row}, {callers}", ways, plan.count(count), rounds)
+                for name in handlers.keys() - {REDIS}:
+                    show_peer(used, name, REDIS)
+                    if limit := TARGETS.get((name, callers)):
+                        judge(used, name, Reach(f"<= {limit} x Redis", limit, REDIS))
+                made += used + elapsed
+    return made
 
 
 def request(plan: Plan) -> list[Figure]:
-    """A FastAPI handler counts in a key or in Redis; one request at a time, and 32."""
-    if missing := import_module(REDIS_MODULE).MISSING:
-        return [Figure("FastAPI", "otpy", "s", skipped=missing)]
-    made, paths = [], {name: _paths(name) for name in HANDLERS}
-    with _redis() as (folder, server), worker("key_costs_ends:Keys", folder, WAITING) as far:
-        far.do("meet", 1)
-        with worker("web_ends:Web", folder, server.url) as web:
-            port = web.do("port")
-            pids = [server.ask("INFO")["process_id"], far.child.pid, web.child.pid]
-            for callers, count in ((32, 2000), (1, 1000)):
-                ways = {name: (pids, partial(post, port, paths[name], callers)) for name in paths}
-                used, elapsed = costs(f"FastAPI, {callers}", ways, plan.count(count), plan.rounds)
-                if callers > 1:
-                    judge(used, KNOWN, Reach("<= 1.2 x Redis", 1.2, REDIS))
-                    judge(used, NEW, Reach("<= 2.2 x Redis", 2.2, REDIS))
-                made += used + elapsed
-    return made
+    """A FastAPI handler counts in a running key or in Redis; one request at a time, and 32."""
+    return _requests("FastAPI", RUNNING, plan, plan.many)
+
+
+def saved_and_new(plan: Plan) -> list[Figure]:
+    """The same with saved and with new keys. Rounds are few, because each key keeps a thread."""
+    return _requests("FastAPI, other keys", SAVED_AND_NEW, plan, plan.rounds)
 
 
 def broadcast(plan: Plan) -> list[Figure]:

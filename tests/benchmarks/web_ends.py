@@ -11,10 +11,12 @@ import redis
 import uvicorn
 from fastapi import FastAPI
 from redis.asyncio import Redis
+from redis.commands.core import Script
 
 from otpy import PubSub, ReceiveTimeout, aio, asgi, horde, process, pubsub
 from otpy.testing import eventually
-from tests.benchmarks.key_costs_ends import PATIENT, Count, Member, join
+from tests.benchmarks.counters import Async, Green, Thread
+from tests.benchmarks.key_costs_ends import PATIENT, Member, join
 
 NEWS = {"user": "ann", "text": "hello", "at": 1.5}
 SAVE = """
@@ -25,17 +27,25 @@ return 1
 """
 
 
-class Saved(Count):
+class Saved(Thread):
     """A key that is saved in Redis before each reply."""
 
     client: redis.Redis
+    script: Script
 
     def load_state(self, key):
         state, version = self.client.hmget(f"saved {key}", "state", "version")
-        return state and (int(state), int(version))
+        return state and ([int(state)], int(version))
 
     def save_state(self, key, state, version):
-        return self.client.eval(SAVE, 1, f"saved {key}", state, version) == 1
+        return self.script([f"saved {key}"], [state[0], version]) == 1
+
+
+class OtherWorker(Member):
+    """The only member of the horde "keys"."""
+
+    def __init__(self, folder):
+        super().__init__(folder, horde.child_spec(name="keys"))
 
 
 class Web:
@@ -45,24 +55,29 @@ class Web:
         children = [horde.child_spec(name="near")]
         app = FastAPI(lifespan=asgi.lifespan(children, node=partial(join, folder)))
         store, Saved.client = Redis.from_url(url), redis.Redis.from_url(url)
+        save = store.register_script(SAVE)
+        Saved.script = Saved.client.register_script(SAVE)
 
         async def empty(key):
             return 0
 
         async def checked(key):
             found = await store.hmget(f"plain {key}", "state", "version")
-            return await store.eval(SAVE, 1, f"plain {key}", *(int(one or 0) + 1 for one in found))
+            return await save([f"plain {key}"], [int(one or 0) + 1 for one in found])
 
         async def call(name, cls, key):
-            return (await aio.horde.call(name, (cls, key), 1))[0]
+            return await aio.horde.call(name, (cls, key), cls.add(1))
 
         handlers = {
             "empty": empty,
             "redis": store.incr,
             "checked": checked,
-            "local": partial(call, "near", Count),
+            "local-thread": partial(call, "near", Thread),
+            "local-async": partial(call, "near", Async),
             "saved": partial(call, "near", Saved),
-            "remote": partial(call, "keys", Count),
+            "remote-thread": partial(call, "keys", Thread),
+            "remote-async": partial(call, "keys", Async),
+            "remote-green": partial(call, "keys", Green),
         }
 
         @app.post("/{handler}/{key}")
