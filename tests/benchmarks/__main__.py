@@ -22,6 +22,7 @@ from tests.benchmarks import (
     computing,
     cron,
     cron_workers,
+    defaults,
     durable,
     elections,
     groups,
@@ -65,6 +66,8 @@ from tests.benchmarks.plan import FULL, QUICK, Plan
 from tests.benchmarks.table import Figure, document, head, line
 
 ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
+    "default_process": defaults.default_process,
+    "beside_threads": defaults.beside_threads,
     "call": local.call,
     "call_method": methods.call,
     "cast": local.cast,
