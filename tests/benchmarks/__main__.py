@@ -12,12 +12,14 @@ import time
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
+from importlib.util import find_spec
 from pathlib import Path
 
 from tests.benchmarks import (
     backlog,
     beam,
     border,
+    checked_requests,
     cluster,
     computing,
     cron,
@@ -38,6 +40,7 @@ from tests.benchmarks import (
     looks,
     methods,
     names,
+    page,
     pools,
     pubsub,
     raft,
@@ -62,7 +65,7 @@ from tests.benchmarks import (
     web,
     workers,
 )
-from tests.benchmarks.plan import FULL, QUICK, Plan
+from tests.benchmarks.plan import FOR_PAGE, FULL, QUICK, Plan
 from tests.benchmarks.table import Figure, document, head, line
 
 ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
@@ -142,10 +145,13 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "horde_stop": horde.stop,
     "keys_new": key_costs.new,
     "keys_stop": key_costs.stop,
+    "thread_keys_new": key_costs.new_threads,
+    "thread_keys_stop": key_costs.stop_threads,
     "keys_web": web.request,
     "keys_web_saved_and_new": web.saved_and_new,
     "horde_slow_saves": saved_keys.slow_saves,
     "horde_store": saved_keys.store,
+    "checked_requests": checked_requests.requests,
     "horde_durable": durable.requests,
     "horde_user_rows": user_rows.saves,
     "horde_row_checks": saved_keys.row_checks,
@@ -205,7 +211,9 @@ def run(rows: list[str], plan: Plan, file: Path | None = None, measure=_measure)
 def main() -> int:
     """Print the table; the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="small counts, fewer rounds")
+    size = parser.add_mutually_exclusive_group()
+    size.add_argument("--quick", action="store_true", help="small counts, fewer rounds")
+    size.add_argument("--page", action="store_true", help="only what docs/speed.md needs")
     parser.add_argument(
         "--only", nargs="+", choices=sorted(ROWS), metavar="ROW", help="some of: %(choices)s"
     )
@@ -217,7 +225,12 @@ def main() -> int:
     if options.switch_interval:
         sys.setswitchinterval(options.switch_interval)
     plan = QUICK if options.quick else FULL
-    failed = run(options.only or list(ROWS), plan, options.json)
+    rows = list(ROWS)
+    if options.page:
+        if missing := [name for name in page.PACKAGES if not find_spec(name)]:
+            parser.error(f"--page needs more packages: pip install {' '.join(missing)}")
+        plan, rows = FOR_PAGE, page.ROWS
+    failed = run(options.only or rows, plan, options.json)
     if failed:
         print(f"These rows failed: {', '.join(failed)}", file=sys.stderr)
     return 1 if failed else 0

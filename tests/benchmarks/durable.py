@@ -11,8 +11,10 @@ from tests.benchmarks.table import Figure, Reach, judge
 from tests.benchmarks.worker import worker
 
 SQL = "plain SQL"
+FAST_SQL = "plain SQL, msgspec"
+GREEN = "otpy green, unchecked"
 SIZES = ("100 B", "10 kB", "1 MB")
-LIMITS = {  # multiples of plain SQL, without the check of the row
+LIMITS = {  # multiples of plain SQL, for a green key without the check of the row
     ("read", "10 kB"): 0.5,
     ("read", "1 MB"): 0.05,
     ("write", "100 B"): 1.9,
@@ -31,9 +33,12 @@ def requests(plan: Plan) -> list[Figure]:
         closing(postgres.Server(settings=postgres.SETTINGS | {"autovacuum": "off"})) as server,
         worker("durable_ends:Key", server.url(), "checked", True) as checked,
         worker("durable_ends:Key", server.url(), "unchecked", False) as unchecked,
+        worker("durable_ends:Key", server.url(), "green", False, True) as green,
         worker("durable_ends:Row", server.url()) as peer,
+        worker("durable_ends:FastRow", server.url()) as fast,
     ):
-        ends = {CHECKED: checked, UNCHECKED: unchecked, SQL: peer}
+        peer.do("create_table", server.url())
+        ends = {CHECKED: checked, UNCHECKED: unchecked, GREEN: green, SQL: peer, FAST_SQL: fast}
         for end in ends.values():
             for size in SIZES:
                 end.do("repeat", "write", size, 2)
@@ -46,10 +51,10 @@ def requests(plan: Plan) -> list[Figure]:
         for request in ("read", "write"):
             for size in SIZES:
                 ways = {name: way(end, request, size) for name, end in ends.items()}
-                count = plan.count(20 if size == "1 MB" else 500)
+                count = plan.count(10 if size == "1 MB" else 200)
                 used, elapsed = costs(f"durable {request}, {size}", ways, count, plan.rounds)
                 if limit := LIMITS.get((request, size)):
-                    judge(used, UNCHECKED, Reach(f"<= {limit} x SQL", limit, SQL))
+                    judge(used, GREEN, Reach(f"<= {limit} x SQL", limit, SQL))
                 made += used + elapsed
         ways = {f"otpy, {size}": way(checked, "read", size) for size in SIZES}
         used, _ = costs("checked read", ways, plan.count(500), plan.rounds)

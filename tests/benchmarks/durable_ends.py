@@ -5,6 +5,7 @@ import json
 import logging
 from functools import partial
 
+import msgspec
 import psycopg
 
 from otpy import GenServer, Ok, aio, gen_server, horde, supervisor
@@ -20,7 +21,7 @@ def document(size):
     return {"count": 0, "lines": lines}
 
 
-class Document(GenServer[dict], green=True):
+class Document(GenServer[dict]):
     def init(self, size):
         return Ok(document(size))
 
@@ -34,6 +35,10 @@ class Document(GenServer[dict], green=True):
         return state["count"]
 
 
+class GreenDocument(Document, green=True):
+    pass
+
+
 class Caller:
     """An event loop on the main thread, which awaits ``read`` or ``write`` of a subclass."""
 
@@ -45,32 +50,40 @@ class Caller:
 
 
 class Key(Caller):
-    def __init__(self, url, name, check_rows):
+    def __init__(self, url, name, check_rows, green=False):
         super().__init__()
         logging.disable(logging.WARNING)  # of ``fsync``, and of the time to encode 1 MB
         self.name = name
+        self.cls = GreenDocument if green else Document
         supervisor.start_link([horde.child_spec(name=name, store=url, check_rows=check_rows)])
 
     async def read(self, size):
-        return await aio.horde.call(self.name, (Document, size), Document.read(), 60)
+        return await aio.horde.call(self.name, (self.cls, size), Document.read(), 60)
 
     async def write(self, size):
-        return await aio.horde.call(self.name, (Document, size), Document.write(), 60)
+        return await aio.horde.call(self.name, (self.cls, size), Document.write(), 60)
 
 
 class Row(Caller):
+    """It keeps its connection, and psycopg prepares the statements that it repeats."""
+
+    decode = staticmethod(json.loads)
+    encode = staticmethod(json.dumps)
+
     def __init__(self, url):
         super().__init__()
+        self.connection = self.runner.run(psycopg.AsyncConnection.connect(url, autocommit=True))
+
+    def create_table(self, url):
         with psycopg.connect(url) as setup:
             setup.execute("CREATE TABLE documents (size text PRIMARY KEY, state text)")
             for size in LINES:
                 row = size, json.dumps(document(size))
                 setup.execute("INSERT INTO documents VALUES (%s, %s)", row)
-        self.connection = self.runner.run(psycopg.AsyncConnection.connect(url, autocommit=True))
 
     async def _state(self, query, size):
         cursor = await self.connection.execute(query, [size])
-        return json.loads((await cursor.fetchone())[0])
+        return self.decode((await cursor.fetchone())[0])
 
     async def read(self, size):
         return (await self._state(SELECT, size))["count"]
@@ -79,5 +92,14 @@ class Row(Caller):
         async with self.connection.transaction():
             state = await self._state(f"{SELECT} FOR UPDATE", size)
             state["count"] += 1
-            await self.connection.execute(UPDATE, [json.dumps(state), size])
+            await self.connection.execute(UPDATE, [self.encode(state), size])
         return state["count"]
+
+
+class FastRow(Row):
+    """The same with the library that otpy itself uses to encode a state."""
+
+    decode = staticmethod(msgspec.json.decode)
+
+    def encode(self, state):
+        return msgspec.json.encode(state).decode()

@@ -1,4 +1,4 @@
-"""Rows of isolated servers, beside ``ProcessPoolExecutor`` with "spawn"."""
+"""Rows of isolated servers, beside ``ProcessPoolExecutor`` with "spawn" and with "forkserver"."""
 
 import json
 import subprocess

@@ -13,11 +13,13 @@ from tests.benchmarks import isolated_ends as ends
 class Executor:
     """One ``ProcessPoolExecutor``, which is replaced by hand when it breaks."""
 
+    start_method = "spawn"
+
     def __init__(self, size=1):
         import multiprocessing
         from concurrent.futures import ProcessPoolExecutor
 
-        self.pool = ProcessPoolExecutor(size, multiprocessing.get_context("spawn"))
+        self.pool = ProcessPoolExecutor(size, multiprocessing.get_context(self.start_method))
 
     def ask(self, name, value):
         return self.pool.submit(getattr(ends, name), value).result()
@@ -36,6 +38,10 @@ class Executor:
 
     def close(self):
         self.pool.shutdown()
+
+
+class ForkServerExecutor(Executor):
+    start_method = "forkserver"
 
 
 class Isolated:
@@ -136,9 +142,10 @@ def main(measure, rounds, count):
 
     logging.disable()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    taken = {"otpy isolated": [], "ProcessPoolExecutor": []}
+    taken = {"otpy isolated": [], "ProcessPoolExecutor": [], "executor, forkserver": []}
+    kinds = Isolated, Executor, ForkServerExecutor
     for number in range(int(rounds) + 1):
-        for kind, figures in zip((Isolated, Executor), taken.values(), strict=True):
+        for kind, figures in zip(kinds, taken.values(), strict=True):
             made, seconds = globals()[measure](kind, int(count))
             made.close()
             if number:  # the first round starts the fork server and the resource tracker

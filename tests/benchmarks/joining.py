@@ -82,7 +82,7 @@ def call(plan: Plan, server) -> list[Figure]:
         for name, cluster in ((LISTED, server.url()), (COOKIE, None)):
             nodes = stack.enter_context(Cluster(2, cluster=cluster, modules=[__name__]))
             nodes.start("b", [Echo])
-            candidates[name] = partial(nodes.call, "a", _calls, plan.count(3000), timeout=60)
+            candidates[name] = partial(nodes.call, "a", _calls, plan.count(500), timeout=60)
         made = figures("joining_call", "op", alternate(candidates, 5 * plan.rounds))
     judge(made, LISTED, Reach("<= 1.05 x a cookie", 1.05, COOKIE))
     return made

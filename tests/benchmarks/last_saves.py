@@ -38,7 +38,9 @@ def beside_release(plan: Plan) -> list[Figure]:
         candidates = {"otpy": partial(measure, None)}
         skipped = []
         try:
-            candidates[RELEASED] = partial(measure, unpack(Path(folder), "otpy", commit=FIFTH))
+            if plan.extras:
+                release = unpack(Path(folder), "otpy", commit=FIFTH)
+                candidates[RELEASED] = partial(measure, release)
         except (NoHistory, FileNotFoundError) as error:
             skipped = [Figure(ROW, RELEASED, "s", skipped=str(error))]
         made = figures(ROW, "s", alternate(candidates, plan.few)) + skipped

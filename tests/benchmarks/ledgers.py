@@ -40,6 +40,8 @@ def ledgers(plan: Plan) -> list[Figure]:
             for step, rounds in (("add", 1), ("run", plan.rounds), ("first_request", 1)):
                 taken = alternate({"otpy": partial(node.do, step)}, rounds)
                 made += figures(f"ledger {name}, {step.replace('_', ' ')}", "s", taken)
+            if not plan.extras:
+                continue
             turns = {one: partial(node.do, "turn", one) for one in ("otpy", "with one entry")}
             turn = figures(f"ledger {name}, turn", "s", alternate(turns, plan.few))
         judge(turn, "otpy", Reach("<= 1.5 x with one entry", 1.5, "with one entry"))

@@ -24,6 +24,7 @@ class Plan:
     log: int = 1_000_000  # entries in the log of a Raft member that restarts
     hogs: tuple[int, ...] = (1, 4)
     beam: bool = True
+    extras: bool = True  # whether to measure slow figures that docs/speed.md does not show
 
     def count(self, full: int) -> int:
         """So many operations in one round."""
@@ -31,6 +32,7 @@ class Plan:
 
 
 FULL = Plan()
+FOR_PAGE = Plan(extras=False)
 QUICK = Plan(
     rounds=3,
     many=10,

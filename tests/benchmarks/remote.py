@@ -1,4 +1,4 @@
-"""Rows between two OS processes on the loopback interface."""
+"""Rows between two OS processes on the loopback interface, connected as two hosts would be."""
 
 import shutil
 import tempfile
@@ -32,7 +32,7 @@ def _plain(stack: ExitStack) -> dict[str, Worker]:
 
 
 def remote_call(plan: Plan) -> list[Figure]:
-    made = pairs.measured("remote_call", plan, 5_000, ENDS, others=_plain, coroutine=True)
+    made = pairs.measured("remote_call", plan, 2_000, ENDS, others=_plain, coroutine=True)
     for candidate in ("otpy green", "otpy thread", "otpy async"):
         show_floor(made, candidate, BARE)
         show_peer(made, candidate, TLS)
@@ -41,7 +41,7 @@ def remote_call(plan: Plan) -> list[Figure]:
 
 def remote_cast(plan: Plan) -> list[Figure]:
     reach = Reach("<= a stream with TLS", 1.0, TLS)
-    return pairs.measured("remote_cast", plan, 100_000, ENDS, reach, others=_plain, coroutine=True)
+    return pairs.measured("remote_cast", plan, 50_000, ENDS, reach, others=_plain, coroutine=True)
 
 
 def remote_beside(plan: Plan) -> list[Figure]:

@@ -27,6 +27,7 @@ from otpy import (
     process,
     self_pid,
 )
+from otpy.distribution import _direct
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
 
@@ -50,9 +51,10 @@ class Counter(GenServer[int], green=True):
 
 
 class OtpyEnd:
-    """A node with its mesh."""
+    """A node whose links stay on ZeroMQ, as they do between hosts."""
 
     def __init__(self, name: str, folder: str) -> None:
+        _direct.ENABLED = False
         self.stack = ExitStack()
         self.node = self.stack.enter_context(Node(name))
         self.mesh: Mesh = start_mesh(self.node, cookie=COOKIE, directory=folder)

@@ -48,7 +48,7 @@ def calls(plan: Plan) -> list[Figure]:
     """A thread calls a thread server, and a coroutine an async one, beside asyncio's streams."""
     made = []
     with ExitStack() as stack:
-        pairs = {OURS: _nodes(stack, "Host")}
+        pairs = {OURS: _nodes(stack, "Host"), "otpy, as between hosts": _nodes(stack, "OtherHost")}
         try:
             release = unpack(Path(_folder(stack)), "otpy", commit=FIFTH)
         except (NoHistory, FileNotFoundError) as error:

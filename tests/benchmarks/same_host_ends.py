@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import ExitStack
+from importlib import import_module
 
 import otpy
 from otpy import At, aio, gen_server, start_node
@@ -45,3 +46,11 @@ class Host:
 
     def close(self):
         self.stack.close()
+
+
+class OtherHost(Host):
+    """A node whose links stay on ZeroMQ, as they do between hosts."""
+
+    def __init__(self, folder, name):
+        import_module("otpy.distribution._direct").ENABLED = False  # 0.5 lacks this module
+        super().__init__(folder, name)

@@ -20,7 +20,7 @@ KINDS = ("green", "async", "thread")  # of the keys and of their callers
 
 def _seconds(plan: Plan) -> float:
     """Return the length of a round."""
-    return min(4.0, 10 * plan.share)
+    return min(1.0, 10 * plan.share)
 
 
 def slow_saves(plan: Plan) -> list[Figure]:
@@ -50,13 +50,20 @@ def store(plan: Plan) -> list[Figure]:
     with (
         closing(postgres.Server(settings=postgres.DEFAULTS)) as server,
         worker("saved_keys_ends:Keys", server.url()) as node,
-        worker("saved_keys_ends:Rows", server.url()) as peer,
+        worker("saved_keys_ends:Rows", server.url(), 4) as small_pool,
+        worker("saved_keys_ends:Rows", server.url(), 16) as large_pool,
     ):
         many = min(1000, plan.crowd)
-        for row, keys, factor in (("store, one key", 1, 3), (f"store, {many:,} keys", many, 1)):
+        for row, keys, factor, peer in (
+            ("store, one key", 1, 3, small_pool),  # more connections would only compete for the row
+            (f"store, {many:,} keys", many, 1, large_pool),
+        ):
             load = keys, _seconds(plan), 64
             ours = {f"otpy {kind}": partial(node.do, "count", kind, *load) for kind in KINDS}
-            candidates = ours | {LOCKING: partial(peer.do, "count", *load)}
+            candidates = ours | {
+                LOCKING: partial(peer.do, "count", True, *load),
+                "one UPDATE": partial(peer.do, "count", False, *load),
+            }
             found = figures(row, "op", alternate(candidates, plan.rounds))
             for name in ours:
                 judge(found, name, Reach(f">= {factor} x the rate of SQL", 1 / factor, LOCKING))

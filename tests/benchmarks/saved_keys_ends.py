@@ -8,8 +8,9 @@ from functools import partial
 from random import randrange
 
 import psycopg
+from psycopg_pool import ConnectionPool
 
-from otpy import GenServer, Ok, Reply, aio, horde, supervisor, task
+from otpy import GenServer, Ok, Reply, aio, gen_server, horde, supervisor, task
 from tests.benchmarks.worker import at_once
 
 TABLE = "CREATE TABLE IF NOT EXISTS counters (id int PRIMARY KEY, value int, version int)"
@@ -28,7 +29,8 @@ class Counter(GenServer[int]):
     def init(self, key):
         return Ok(0)
 
-    def handle_call(self, amount, from_, value):
+    @gen_server.request
+    def add(self, value, amount):
         return Reply(value + amount, value + amount)
 
 
@@ -37,7 +39,8 @@ class Green(Counter, green=True):
 
 
 class Async(Counter):
-    async def handle_call(self, amount, from_, value):
+    @gen_server.request
+    async def add(self, value, amount):
         return Reply(value + amount, value + amount)
 
 
@@ -58,7 +61,7 @@ CLASSES = {"green": Green, "async": Async, "thread": Counter, "callbacks": WithC
 def _calling(cls, keys, until):
     done = 0
     while not done or time.perf_counter() < until:
-        horde.call("counters", (cls, randrange(keys)), 1)
+        horde.call("counters", (cls, randrange(keys)), cls.add(1))
         done += 1
     return done
 
@@ -66,18 +69,28 @@ def _calling(cls, keys, until):
 async def _awaiting(cls, keys, until):
     done = 0
     while not done or time.perf_counter() < until:
-        await aio.horde.call("counters", (cls, randrange(keys)), 1)
+        await aio.horde.call("counters", (cls, randrange(keys)), cls.add(1))
         done += 1
     return done
 
 
-def _locking(connection, keys, until):
-    done = 0
-    while not done or time.perf_counter() < until:
-        key, query = randrange(keys), "SELECT value FROM counters WHERE id = %s FOR UPDATE"
+def _lock_and_update(connection, key):
+    with connection.transaction():
+        query = "SELECT value FROM counters WHERE id = %s FOR UPDATE"
         (value,) = connection.execute(query, [key]).fetchone()
         connection.execute("UPDATE counters SET value = %s WHERE id = %s", [value + 1, key])
-        connection.commit()
+
+
+def _update(connection, key):
+    query = "UPDATE counters SET value = value + 1 WHERE id = %s RETURNING value"
+    connection.execute(query, [key]).fetchone()
+
+
+def _querying(pool, add, keys, until):
+    done = 0
+    while not done or time.perf_counter() < until:
+        with pool.connection() as connection:
+            add(connection, randrange(keys))
         done += 1
     return done
 
@@ -95,7 +108,7 @@ class Keys:
         self.connection.execute(f"{TABLE}; {SLOW_DOWN}")
 
     def total(self, cls, keys):
-        return sum(horde.call("counters", (cls, key), 0) for key in range(keys))
+        return sum(horde.call("counters", (cls, key), cls.add(0)) for key in range(keys))
 
     def count(self, kind, keys, seconds, callers):
         cls, caller = CLASSES[kind], _awaiting if kind == "async" else _calling
@@ -120,10 +133,10 @@ class OwnKeys:
     def cpu_time(self, callers, amount, count):
         def calling(key):
             for _ in range(count):
-                horde.call(self.name, (Green, key), amount)
+                horde.call(self.name, (Green, key), Green.add(amount))
 
         for key in range(callers):
-            horde.call(self.name, (Green, key), 1)
+            horde.call(self.name, (Green, key), Green.add(1))
         began = time.process_time()
         at_once(partial(calling, key) for key in range(callers))
         return (time.process_time() - began) / (callers * count)
@@ -133,20 +146,23 @@ class OwnKeys:
 
 
 class Rows:
-    """A program in which each caller has a thread and a connection, which it keeps."""
+    """A program whose threads share a pool. psycopg prepares the statements that they repeat."""
 
-    def __init__(self, url):
-        self.url, self.connections = url, []
+    def __init__(self, url, size):
+        self.pool = ConnectionPool(url, min_size=size, kwargs={"autocommit": True}, open=True)
+        self.pool.wait()
         self.execute = psycopg.connect(url, autocommit=True).execute
-        self.execute(TABLE)
 
-    def count(self, keys, seconds, callers):
-        while len(self.connections) < callers:
-            self.connections.append(psycopg.connect(self.url))
+    def close(self):
+        self.pool.close()
+
+    def count(self, locks, keys, seconds, callers):
+        add = _lock_and_update if locks else _update
+        self.execute(TABLE)
         self.execute("TRUNCATE counters")
         self.execute("INSERT INTO counters SELECT generate_series(0, %s::int), 0", [keys - 1])
         began = time.perf_counter()
-        work = [partial(_locking, one, keys, began + seconds) for one in self.connections]
+        work = [partial(_querying, self.pool, add, keys, began + seconds)] * callers
         done, ended = sum(at_once(work)), time.perf_counter()
         assert self.execute("SELECT sum(value) FROM counters").fetchone() == (done,)
         return (ended - began) / done

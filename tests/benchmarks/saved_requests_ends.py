@@ -9,7 +9,7 @@ from otpy import GenServer, Ok, gen_server, horde, supervisor
 from tests.benchmarks.worker import at_once
 
 
-class Account(GenServer, green=True):
+class Account(GenServer):
     def init(self, key):
         return Ok([0])
 

@@ -44,6 +44,8 @@ def _with_shops(row):
         server = postgres.Server(settings=postgres.DEFAULTS)
         with closing(server), tempfile.TemporaryDirectory() as folder:
             shops = {OURS: partial(_shop, server, None)}
+            if not plan.extras:
+                return row(plan, shops)
             skipped = []
             try:
                 shops[RELEASED] = partial(_shop, server, unpack(Path(folder), "otpy", commit=FIFTH))
@@ -162,10 +164,11 @@ def costs(plan: Plan, shops) -> list[Figure]:
             candidates = {name: partial(fresh, node, work) for name, node in nodes.items()}
             alternate(candidates, 1)  # this starts the keys
             taken[row] = alternate(candidates, plan.rounds)
-    for row, load in {
+    overdue_loads = {
         "overdue task": ("overdue payment", "store_payments"),
         "overdue alarm": ("alarm", "store_alarms", -60),
-    }.items():
+    }
+    for row, load in overdue_loads.items() if plan.extras else ():
         # A round is too long to repeat, so both run at once and meet the same disturbances.
         times = at_once(partial(overdue, shop, *load) for shop in shops.values())
         taken[row] = {name: [one] for name, one in zip(shops, times, strict=True)}

@@ -73,16 +73,30 @@ def test_a_run_goes_on_after_a_row_that_fails_and_saves_after_each(tmp_path, cap
 def test_a_run_fills_every_cell_of_the_speed_page():
     text, measured = page.PAGE.read_text("utf-8"), page.Run([])
     measured.values = defaultdict(lambda: 1.0)
-    marked = re.sub(r"(?<= \| )[\d.,]+", "STALE", text)
+    marked = re.sub(r"(?<= \| )[\d.,?]+", "STALE", text)
     filled = page.fill(marked, measured)
     assert "STALE" in marked
     assert "STALE" not in filled
     assert filled.count("|") == text.count("|")
 
 
-def test_the_speed_page_is_not_filled_from_a_run_that_lacks_a_figure():
-    with pytest.raises(KeyError, match="FastAPI"):
-        page.fill(page.PAGE.read_text("utf-8"), page.Run([]))
+def test_a_figure_that_a_run_lacks_is_reported_and_leaves_no_older_one_on_the_page():
+    complete, empty = page.Run([]), page.Run([])
+    complete.values = defaultdict(lambda: 1.0)
+    filled = page.fill(page.fill(page.PAGE.read_text("utf-8"), complete), empty)
+    assert not re.search(r" \| (\d|nan)", filled)
+    assert ("FastAPI, 32, CPU", "Redis") in empty.missing
+    assert not complete.missing
+
+
+def test_the_chart_shows_the_first_table_of_the_speed_page():
+    drawn = page.draw(page.PAGE.read_text("utf-8"))
+    assert drawn == page.CHART.read_text("utf-8")
+    assert all(request in drawn for request in page.OVERVIEW)
+
+
+def test_the_rows_of_the_speed_page_exist():
+    assert set(page.ROWS) <= ROWS.keys()
 
 
 def test_the_table_tells_ratios_and_what_was_reached() -> None:

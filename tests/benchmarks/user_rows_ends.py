@@ -18,7 +18,7 @@ class Purchase:
     views: int = 0
 
 
-class Order(GenServer[Purchase], green=True):
+class Order(GenServer[Purchase]):
     def init(self, number):
         return Ok(Purchase())
 
