@@ -183,3 +183,11 @@ def test_the_players_of_a_room_see_each_others_moves(tmp_path, own_cluster):
         finally:
             server.terminate()
     assert "Traceback" not in log.read_text()
+
+
+def test_the_async_server_of_the_guide_runs_on_the_loop_of_its_caller(tmp_path, own_cluster):
+    program = block("from-asyncio.md", "run")
+    show_loop = "print(id(asyncio.get_running_loop()))"
+    program = re.sub(r"(?m)^( *)async def .*$", rf"\g<0>\n\1    {show_loop}", program)
+    caller, server = output_of(program, tmp_path, own_cluster).split()
+    assert caller == server
