@@ -3,8 +3,8 @@
 import math
 from html import escape
 
-WIDTH = 780
-LEFT, RIGHT = 440, 735  # the ends of the scale
+WIDTH = 820
+LEFT, RIGHT = 440, 780  # the ends of the scale
 TOP = 62  # where the first line begins
 LINE = 24  # the height of each
 INK, GREY, GRID = "#1f2328", "#59636e", "#d1d9e0"
@@ -42,7 +42,8 @@ def draw(bars: list[tuple[str, str, str]]) -> str:
     ]
     for power in range(least, most + 1):
         parts.append(_box(place(power) - 0.5, TOP, 1, bottom - TOP, GRID if power else INK))
-        parts.append(_text(place(power), bottom + 16, f"{2**power:g}", "middle", GREY))
+        label = f"1/{2**-power}" if power < 0 else str(2**power)
+        parts.append(_text(place(power), bottom + 16, label, "middle", GREY))
     for number, (request, alternative, ratio) in enumerate(bars):
         y = TOP + LINE * number
         power = powers.get(ratio, 0)

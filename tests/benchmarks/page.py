@@ -87,6 +87,7 @@ OVERVIEW = {
     "the same with a single client": ("FastAPI, 1", REMOTE_KEY, "Redis"),
     "read of a small saved key": ("PostgreSQL read", "otpy", "plain SQL"),
     "write to a small saved key": ("PostgreSQL write", "otpy", "plain SQL"),
+    "read from a saved key of 1 MB": ("durable read, 1 MB", "otpy", "plain SQL, msgspec"),
     "small job for a pool": ("pool, thread x a tuple", "otpy pool", EXECUTOR),
     "job of 1 MB for a pool": ("pool, 4 x 1 MB", "otpy pool", EXECUTOR),
     "broadcast to 1,000 tasks": ("broadcast, 1,000", "otpy", "Redis"),

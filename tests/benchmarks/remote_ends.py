@@ -27,9 +27,9 @@ from otpy import (
     process,
     self_pid,
 )
-from otpy.distribution import _direct
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.start import start_mesh
+from tests.benchmarks.between_hosts import stay_on_zeromq
 
 HOST = "127.0.0.1"
 COOKIE = "the cookie of the benchmarks"  # with a cookie every frame goes through CURVE
@@ -54,7 +54,7 @@ class OtpyEnd:
     """A node whose links stay on ZeroMQ, as they do between hosts."""
 
     def __init__(self, name: str, folder: str) -> None:
-        _direct.ENABLED = False
+        stay_on_zeromq()
         self.stack = ExitStack()
         self.node = self.stack.enter_context(Node(name))
         self.mesh: Mesh = start_mesh(self.node, cookie=COOKIE, directory=folder)

@@ -2,10 +2,10 @@
 
 import asyncio
 from contextlib import ExitStack
-from importlib import import_module
 
 import otpy
 from otpy import At, aio, gen_server, start_node
+from tests.benchmarks.between_hosts import stay_on_zeromq
 from tests.benchmarks.counters import Async, Thread
 from tests.benchmarks.load import repeat
 
@@ -52,5 +52,5 @@ class OtherHost(Host):
     """A node whose links stay on ZeroMQ, as they do between hosts."""
 
     def __init__(self, folder, name):
-        import_module("otpy.distribution._direct").ENABLED = False  # 0.5 lacks this module
+        stay_on_zeromq()
         super().__init__(folder, name)
