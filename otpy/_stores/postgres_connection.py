@@ -12,11 +12,13 @@ import socket
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import cached_property
 from typing import Any, LiteralString, TypeVar, cast
 
 import psycopg
-from psycopg import pq
+from psycopg import abc, pq
 from psycopg.abc import PQGen
+from psycopg.adapt import Transformer
 from psycopg.rows import tuple_row
 
 from otpy._stores import libpq
@@ -25,15 +27,18 @@ from otpy._stores.conninfo import Conninfo, Params, conninfo_of
 from otpy._stores.dialer import Dialer, wait
 from otpy._stores.owner import own_socket
 from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, READ_COMMITTED, READ_ONLY
+from otpy._stores.postgres_query import Query
+from otpy._stores.postgres_query import Row as Row
 from otpy._stores.route import is_socket_path
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
 from otpy.terms.values import INFINITE
 
 T = TypeVar("T")
-Row = tuple[Any, ...]
 
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
+IDLE = pq.TransactionStatus.IDLE
+TIMED_OUT = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
 READ_ONLY_FLAGS = (b"default_transaction_read_only", b"in_hot_standby")  # since PostgreSQL 14
 
 
@@ -75,6 +80,10 @@ class Connection(psycopg.Connection[Row]):
         connection.prepare_threshold = None
         connection.cursor_factory = _Cursor
         return connection
+
+    @cached_property
+    def _transformer(self) -> abc.Transformer:
+        return Transformer(self)
 
     def check_primary(self, until: float) -> None:
         """Close a new connection and raise psycopg's error if the server takes no writes.
@@ -128,27 +137,29 @@ class Connection(psycopg.Connection[Row]):
         """
         self.until = until
         try:
-            with psycopg.ClientCursor(self) as cursor:
-                if more:
-                    message: Any = ";".join([cursor.mogrify(statements, values), *more])
-                    cursor.execute(message)
-                else:
-                    cursor.execute(statements, values)
-                results: list[list[Row]] = []
-                while True:
-                    if cursor.description is not None:
-                        results.append(cursor.fetchall())
-                    if not cursor.nextset():
-                        return results
+            message = ";".join([psycopg.ClientCursor(self).mogrify(statements, values), *more])
+            transformer = Transformer(self)
+            with self.lock:
+                query = Query(self.pgconn, message.encode(transformer.encoding), transformer)
+                results = query.results(until)
+            if results is None:
+                raise query.error or TimeoutError("no answer in time")
+            return results
         finally:
-            if self.pgconn.transaction_status != pq.TransactionStatus.IDLE:
+            if self.pgconn.transaction_status != IDLE:
                 self.close()
+
+    def send(self, statements: str) -> Query:
+        """Send statements in ASCII that select a few short rows, without waiting for them."""
+        return Query(self.pgconn, statements.encode(), self._transformer)
 
     def notices(self, until: float) -> list[str]:
         """Wait for notices; return their payloads, or an empty list at ``until``."""
         self.until = INFINITE  # the calls of psycopg here do not wait
         while True:
             payloads = [notice.payload for notice in self.notifies(timeout=0)]
+            while (notice := self.pgconn.notifies()) is not None:  # it has come during ``ask``
+                payloads.append(notice.extra.decode(self.info.encoding))
             left = until - time.monotonic()
             if payloads or left <= 0:
                 return payloads
@@ -206,6 +217,22 @@ class Database(Dialer[Conninfo, Connection]):
                 why = self.failed(NO_PRIMARY if is_read_only else error)
                 if once or connection is not kept:
                     raise StoreError(why) from error
+
+    def finish(self, query: Query, until: float) -> list[Row] | None:
+        """Return the rows of a query that was sent, or None if ``ask`` should repeat it.
+
+        That method reconnects, or explains the error. Only a query that has run out of time is not
+        worth repeating, so it raises ``StoreError``.
+        """
+        if (results := query.results(until)) is not None:
+            return results[0]
+        if query.error is None:
+            raise StoreError(self.failed(TimeoutError("no answer in time")))
+        if isinstance(query.error, TIMED_OUT):
+            raise StoreError(str(query.error)) from query.error
+        if self.connection and self.connection.pgconn.transaction_status != IDLE:
+            self.close()
+        return None
 
     def _log_in(self, address: str, until: float) -> Connection:
         params = self.url.params[self.index]

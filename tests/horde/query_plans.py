@@ -35,6 +35,11 @@ class Recorder:
             driver = "postgres" if kind == "postgres" else "mysql"
             connection = import_module(f"otpy._stores.{driver}_connection").Connection
             method = "ask"
+        self._record(connection, method, monkeypatch)
+        if kind == "postgres":
+            self._record(connection, "send", monkeypatch)
+
+    def _record(self, connection, method, monkeypatch):
         send = getattr(connection, method)
 
         def recording(self_, text, *rest):

@@ -233,6 +233,9 @@ def test_every_statement_is_served_by_an_index(db, monkeypatch):
         table.close()
     elif db.kind == "postgres":
         db.sql("ALTER TABLE otpy_keys SET (autovacuum_enabled = off)")
+        table._compared_at = float("inf")  # or the comparison might be the one that reconnects
+        table._dialect.close()
+        record("check after a lost connection", lambda: table.tags([["0"]]))
     with recorder.paused():
         fill(table, analyze)
         calls = operations(table) | row_operations(db, table)

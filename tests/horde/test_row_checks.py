@@ -237,4 +237,5 @@ def test_a_caller_learns_that_its_key_has_died_during_the_check(
         return table.tags(groups)
 
     monkeypatch.setattr(Table, "tags", kill)
+    monkeypatch.setattr(Table, "try_tags", lambda table, ids: None)  # as if the answer were slow
     assert horde.call("counters", (cls, 1), "add", 60, request_id="repeated") == 1

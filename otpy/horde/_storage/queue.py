@@ -5,19 +5,23 @@ as one batch. During an outage one batch tries the database, and the other jobs 
 so that their keys can go on.
 
 While all workers are busy, a load or a save is queued without the lock. That avoids a lock convoy
-when thousands of keys with threads save at once.
+when thousands of keys with threads save at once. While all are idle, a key with a thread borrows a
+connection for the check of its row (``loan.py``). A save always goes to a worker, which finishes it
+even if the key has been killed or has given up.
 """
 
 import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable
-from contextlib import closing
+from functools import partial
 from typing import Any, Literal, TypeVar
 
 from otpy import process
 from otpy.horde._storage import archive
 from otpy.horde._storage.job import Job
+from otpy.horde._storage.loan import Loan
 from otpy.horde._storage.table import MAX_STATE, Table
+from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import RECORDING
 from otpy.runtime.process_state import Process
 from otpy.runtime.threads import ThreadProcess
@@ -40,6 +44,7 @@ BATCHES: dict[Kind, int] = {
 }
 CLOSE_TIME = 2.0  # seconds for the workers to end; one that waits for SQLite's lock takes longer
 FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
+WORKER_ENDED = StoreError("its worker has ended")  # each job raises a copy
 
 
 class TableQueue:
@@ -54,6 +59,7 @@ class TableQueue:
         self.arrivals: deque[tuple[Kind, Job]] = deque()  # jobs that are not yet in ``waiting``
         self.waiting: dict[Kind, OrderedDict[Job, None]] = {kind: OrderedDict() for kind in BATCHES}
         self.workers: dict[Pid, bool] = {}  # True for an idle one
+        self.loans: dict[Pid, Loan] = {}  # by worker
         self.outages: dict[Kind, tuple[StoreError, float]] = {}  # until when new jobs get the error
         self.answers = 0  # grows whenever the database has answered
         self.has_saved_trouble = False  # True until the waker has looked for troubled tasks
@@ -82,6 +88,53 @@ class TableQueue:
                 self.waiting[kind].pop(job, None)
             raise
 
+    def check(self, ids: list[str], wait: Callable[[Job, Callable[[Job], Any]], Any]) -> Any:
+        """Return the tags of some rows, which the caller reads by itself if the store is idle.
+
+        If it needs a worker, return ``wait(job, ask)``, which must call ``ask(job)``.
+        """
+        if (borrowed := self._borrow()) is None:
+            return wait(Job(ids), partial(self.ask, "tags"))
+        worker, loan = borrowed
+        try:
+            tags = loan.table.try_tags(ids)
+        except BaseException:  # nobody knows how much of the answer has been read
+            loan.table.close()
+            loan.lock.release()
+            raise
+        if tags is None:
+            return wait(Job(ids), partial(self._hand_over, worker, loan))
+        self.answers += 1
+        loan.lock.release()
+        return tags
+
+    def _borrow(self) -> tuple[Pid, Loan] | None:
+        """Return the first worker and its locked loan, if the store is idle and in order."""
+        if not isinstance(current(), ThreadProcess):  # it would block a scheduler or an event loop
+            return None
+        with self.lock:
+            if not self.workers or not all(self.workers.values()) or "tags" in self.outages:
+                return None
+            worker = next(iter(self.workers))
+            loan = self.loans.get(worker)
+            if loan is not None and loan.table.can_lend() and loan.lock.acquire(blocking=False):
+                return worker, loan
+        return None
+
+    def _hand_over(self, worker: Pid, loan: Loan, job: Job) -> Any:
+        """Give a connection back with the check that has begun on it, and wait for that."""
+
+        def begin() -> None:
+            with self.lock:
+                loan.unfinished = job
+                loan.lock.release()
+                if self.workers.get(worker):
+                    self._wake(worker)
+                elif self.arrivals or any(self.waiting.values()):  # they would wait for this check
+                    self._employ()
+
+        return job.wait(begin)
+
     def submit(self, kind: Kind, jobs: list[Job]) -> None:
         """Queue jobs together, without waiting for them."""
         with self.lock:
@@ -92,12 +145,20 @@ class TableQueue:
         """End the workers, and wait until they have closed their connections."""
         node = self.node
         workers = [proc for pid in list(self.workers) if (proc := node.procs.get(pid)) is not None]
-        for worker in workers:
-            process.exit(worker.pid, KILL)
         until = min(node.clock.now() + CLOSE_TIME, node.deadline.end_of(RECORDING, self.server))
+        for worker in workers:
+            self._end_loans(worker.pid, max(0.0, until - node.clock.now()))
+            process.exit(worker.pid, KILL)
         for worker in workers:
             if isinstance(worker, ThreadProcess):  # it is none in a simulation
                 worker.join_body(max(0.0, until - node.clock.now()))
+
+    def _end_loans(self, worker: Pid, seconds: float) -> None:
+        """Wait for a borrowed connection, whose socket the worker's death would shut down."""
+        with self.lock:
+            loan = self.loans.pop(worker, None)
+        if loan is not None and loan.lock.acquire(timeout=seconds):
+            loan.lock.release()
 
     def _add(self, kind: Kind, job: Job) -> bool:
         """Queue a job; return whether to look for a worker for it."""
@@ -123,37 +184,48 @@ class TableQueue:
         with self.lock:
             pid = next((pid for pid, is_idle in self.workers.items() if is_idle), None)
             if pid is not None:
-                self.workers[pid] = False
-                self.node.delivery.put_message(pid, "work")
+                self._wake(pid)
             elif self._may_add_worker():
                 worker = self.node.make("thread", self._work, (self.table.again(),))
                 worker.start()
                 self.workers[worker.pid] = False
 
+    def _wake(self, worker: Pid) -> None:
+        self.workers[worker] = False
+        self.node.delivery.put_message(worker, "work")
+
     def _work(self, table: Table) -> None:
         """Run batches. If the horde's server is killed, its keys still get their last saves."""
         me = process.self_pid()
         process.monitor(self.server)
+        loan = self.loans[me] = Loan(table)
         try:
-            with closing(table):
-                while True:
-                    for kind in BATCHES:
-                        if (self.arrivals or self.waiting[kind]) and (jobs := self._take(kind)):
-                            self._run(table, kind, jobs)
-                    with self.lock:
-                        # The worker marks itself idle before it checks for jobs. So either it sees
-                        # a new job, or ``_add`` sees an idle worker.
-                        self.workers[me] = True
-                        if self.arrivals or any(self.waiting.values()):
-                            self.workers[me] = False
-                            continue
-                        if self.server not in self.node.procs:
-                            del self.workers[me]
-                            return
-                    process.receive()
+            while True:
+                if (check := loan.reclaim()) is not None:
+                    self._run(table, "tags", [check])
+                for kind in BATCHES:
+                    if (self.arrivals or self.waiting[kind]) and (jobs := self._take(kind)):
+                        self._run(table, kind, jobs)
+                with self.lock:
+                    # The worker marks itself idle before it checks for jobs. So either it sees
+                    # a new job, or ``_add`` sees an idle worker.
+                    self.workers[me] = True
+                    if self.arrivals or any(self.waiting.values()):
+                        self.workers[me] = False
+                        continue
+                    if self.server not in self.node.procs:
+                        del self.workers[me]
+                        return
+                process.receive()
+                with self.lock:  # the message may be the server's ``Down``
+                    self.workers[me] = False
         finally:
             with self.lock:
                 self.workers.pop(me, None)
+                self.loans.pop(me, None)
+            if (check := loan.reclaim()) is not None:
+                check.finish(WORKER_ENDED)
+            table.close()
 
     def _take(self, kind: Kind) -> list[Job]:
         waiting = self.waiting[kind]
@@ -173,7 +245,7 @@ class TableQueue:
 
     def _run(self, table: Table, kind: Kind, jobs: list[Job]) -> None:
         subjects = [job.subject for job in jobs]
-        failure = StoreError("its worker has ended")
+        failure = WORKER_ENDED
         results: list[Any] | None = None
         if (outage := self.outages.get(kind)) is not None:
             self.outages[kind] = outage[0], float("inf")

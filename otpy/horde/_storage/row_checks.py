@@ -4,7 +4,7 @@ A key must answer reads while the database is away. So when a check fails, or th
 answered nothing for a second, the keys go unchecked until it has answered any request again.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from math import inf
 
 from otpy.horde._storage.job import Job
@@ -59,14 +59,20 @@ class RowChecks:
         queue = self.queue
         if self.failed_after == queue.answers:
             raise StoreError("the database is away")
-        job = Job(ids)
+        tags: list[str | None] = queue.check(ids, self._wait)
+        self.unchecked.clear()
+        return tags
+
+    def _wait(self, job: Job, ask: Callable[[Job], object]) -> object:
+        """Wait for a worker's answer, unless the database stays silent."""
+        queue = self.queue
         with queue.lock:
             self.pending[job] = None
             was_watching, self.is_watching = self.is_watching, True
         if not was_watching:
             self._watch(queue.answers, 0)
         try:
-            tags: list[str | None] = queue.ask("tags", job)
+            return ask(job)
         except StoreError as error:
             self.failed_after = queue.answers
             self.unchecked.report(
@@ -77,8 +83,6 @@ class RowChecks:
         finally:
             with queue.lock:
                 del self.pending[job]
-        self.unchecked.clear()
-        return tags
 
     def _watch(self, answers: int, silent_steps: int) -> None:
         """Fail the pending checks if the database stays silent."""

@@ -5,6 +5,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -19,9 +20,11 @@ from otpy.terms.errors import StoreError, StoreRefused
 
 if TYPE_CHECKING:
     from otpy._stores.mysql_connection import Connection, Result
+    from otpy._stores.postgres_query import Query
 
 FORMAT = 1  # the format of each row; the default of that column is the format of the table
 TIMEOUT = 5.0  # seconds for a request; a server gives up a second earlier
+LOAN_TIME = 0.02  # seconds for which a key waits for its own query, before a worker takes over
 CREATED = "created by otpy at"  # the table's comment, before the time in nanoseconds
 TABLE = """CREATE TABLE otpy_keys (
     horde TEXT NOT NULL, class_name TEXT NOT NULL, key_text TEXT NOT NULL,
@@ -93,11 +96,23 @@ class Dialect(ABC):
     zone = ""  # the suffix of a time in UTC
     path = ""  # the path of SQLite's file
     has_unicode = True
+    can_lend = False  # True if ``try_look_up`` can succeed
     vendor: Vendor | None  # None if this stands in for the database that has the user's tables
 
     @abstractmethod
     def ask(self, sql: str, **values: Any) -> Rows:
         """Run statements, and return the rows of the last one."""
+
+    @abstractmethod
+    def look_up(self, query: str) -> Rows:
+        """Do as ``ask``, for one query that selects columns of text by the ids of their rows."""
+
+    def try_look_up(self, query: str) -> Rows | None:
+        """Begin ``look_up``, but do not connect, raise, or wait for more than ``LOAN_TIME``.
+
+        If this returns None, ``look_up`` must follow with the same query.
+        """
+        return None
 
     @abstractmethod
     def write(self, changes: list[Change]) -> list[str]:
@@ -153,6 +168,7 @@ def listed(ids: Iterable[str]) -> str:
     return "id IN ('" + "', '".join(ids) + "')"
 
 
+@lru_cache(maxsize=16)  # the statements of writes recur
 def _for_driver(sql: str) -> Any:
     return re.sub(r":([a-z_]\w*)", r"%(\1)s", sql)
 
@@ -169,10 +185,15 @@ class Postgres(Dialect):
     saved_at = "to_json(saved_at) #>> '{}'"
     zone = "+00"
     vendor = PostgresVendor()
+    can_lend = True
     # With outdated statistics, the planner would read the whole table for each batch, or collect
     # and sort all due alarms for each page of them.
     BEGIN = """SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = '4s';
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;"""
+    # The last statement fails on a standby. Here it can follow the query itself, which saves the
+    # empty one of ``BEGIN_ON_PRIMARY``, because ``ask`` repeats a look-up that has failed.
+    LOOK_UP = f"""{postgres.READ_COMMITTED}; SET LOCAL statement_timeout = '4s';
+    SET LOCAL enable_seqscan = off; %s; SET TRANSACTION READ WRITE"""
     # The short timeout begins after the wait for the table, so it concerns only single rows.
     HELD = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
     WITH given ({", ".join(Change._fields)}) AS (
@@ -220,6 +241,7 @@ class Postgres(Dialect):
 
     def __init__(self, url: object) -> None:
         self._database = postgres.database_of(url)
+        self._sent: Query | None = None  # a look-up whose answer has not been taken
 
     def commented(self, comment: str) -> str:
         create = f"{self.schema}; COMMENT ON TABLE otpy_keys IS '{comment}'"
@@ -250,9 +272,32 @@ class Postgres(Dialect):
         results = self._ask(self.BEGIN + sql, values)
         return results[-1] if results else []
 
+    def look_up(self, query: str) -> Rows:
+        if self._sent is None:
+            self._send(query)
+        rows = self._finish()
+        return self.ask(query) if rows is None else rows
+
+    def try_look_up(self, query: str) -> Rows | None:
+        self._send(query)
+        results = None if self._sent is None else self._sent.results(time.monotonic() + LOAN_TIME)
+        if results is None:
+            return None
+        self._sent = None
+        return results[0]
+
+    def _send(self, query: str) -> None:
+        if (kept := self._database.connection) is not None:
+            self._sent = kept.send(self.LOOK_UP % query)
+
+    def _finish(self) -> Rows | None:
+        sent, self._sent = self._sent, None
+        return None if sent is None else self._database.finish(sent, time.monotonic() + TIMEOUT)
+
     def _ask(
         self, sql: str, values: dict[str, Any], is_write: bool = False, more: Sequence[str] = ()
     ) -> list[Rows]:
+        self._finish()  # the periodic comparison of the table may come before ``look_up``
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
             self.close()
         # A write that was repeated after its commit would seem to have lost against another one.
@@ -418,6 +463,9 @@ class MySQL(Dialect):
     def ask(self, sql: str, **values: Any) -> Rows:
         until = time.monotonic() + TIMEOUT
         return self._primary.ask(_for_driver(self.BEGIN + sql), values, until)[-1].rows
+
+    def look_up(self, query: str) -> Rows:
+        return self.ask(query)
 
     def write(self, changes: list[Change]) -> list[str]:
         until = time.monotonic() + TIMEOUT

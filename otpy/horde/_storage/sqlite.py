@@ -34,9 +34,19 @@ class Sqlite(SqliteFile, Dialect):
     columns = "SELECT name, dflt_value FROM pragma_table_info('otpy_keys')"
     comment = "SELECT sql FROM sqlite_master WHERE name = 'otpy_keys'"
     request_timeout = TIMEOUT
+    can_lend = True
     vendor: Vendor | None = SqliteVendor()
     # In a row the tag stands behind the state, so SQLite would read all pages of that to reach it.
     TAG_INDEX = "otpy_keys_tag"
+
+    def __init__(self, path: str) -> None:
+        super().__init__(path)
+        self._busy_timeout: tuple[sqlite3.Connection, float] | None = None  # as it was set last
+
+    def _wait_for_locks(self, connection: sqlite3.Connection, seconds: float) -> None:
+        if self._busy_timeout != (connection, seconds):
+            super()._wait_for_locks(connection, seconds)
+            self._busy_timeout = connection, seconds
 
     def check(self, may_create: bool) -> None:
         super().check(may_create)
@@ -81,6 +91,20 @@ class Sqlite(SqliteFile, Dialect):
             # A backup without the index has been restored. The next connection creates it.
             return connection.execute(sql.replace(self.by_tag, ""), values).fetchall()
 
+    def look_up(self, query: str) -> Rows:
+        rows = self.try_look_up(query) if self.can_lend else None
+        return self.ask(query) if rows is None else rows
+
+    def try_look_up(self, query: str) -> Rows | None:
+        connection = self._connection
+        if connection is None or self._identity() != self._file:
+            return None
+        try:
+            self._wait_for_locks(connection, 0.0)
+            return connection.execute(query).fetchall()
+        except sqlite3.Error:  # ``ask`` waits for a lock, and explains any other error
+            return None
+
     def write(self, changes: list[Change]) -> list[str]:
         with self._transaction(False) as connection:
             return [one.id for one in changes if _make(connection, one)]
@@ -116,6 +140,8 @@ def _write_row(connection: sqlite3.Connection, statement: Statement) -> None:
 
 class Memory(SqliteMemory, Sqlite):
     """A database in memory that somebody else keeps open, as Django does in tests."""
+
+    can_lend = False  # even a read must wait for its turn here
 
     def risks(self) -> list[str]:
         is_in_memory = "mode=memory" in self.path or self.path.startswith("file::memory:")

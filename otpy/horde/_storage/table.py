@@ -159,10 +159,22 @@ class Table:
         """Return the tags of the rows with these ids, or None for a missing row."""
         ids = [one for group in groups for one in group]
         with self._request() as sql:
-            found: dict[str, str] = dict(
-                sql.ask(f"SELECT id, tag FROM otpy_keys {sql.by_tag} WHERE {listed(ids)}")
-            )
+            found: dict[str, str] = dict(sql.look_up(_tags_query(sql, ids)))
         return [[*map(found.get, group)] for group in groups]
+
+    def can_lend(self) -> bool:
+        """Return whether ``try_tags`` may be called: the table is open, and nothing else is due."""
+        is_compared = time.monotonic() - self._compared_at < COMPARE_INTERVAL
+        return is_compared and self._dialect is not None and self._dialect.can_lend
+
+    def try_tags(self, ids: Sequence[str]) -> list[str | None] | None:
+        """Begin ``tags`` for one group. If this returns None, that call must be the next one."""
+        sql = self._dialect
+        rows = None if sql is None else sql.try_look_up(_tags_query(sql, ids))
+        if rows is None:
+            return None
+        found: dict[str, str] = dict(rows)
+        return [*map(found.get, ids)]
 
     def write(self, writes: Sequence[Write]) -> list[bool | StoreError]:
         """Change the rows that have the expected tags; return for each whether it was changed."""
@@ -273,6 +285,10 @@ class Table:
         if damaged := [id_ for identity, id_ in rows if not _intact(identity, id_)]:
             raise RowRefused(f"the table otpy_keys has a damaged identity where {listed(damaged)}")
         return [identity for identity, _ in rows]
+
+
+def _tags_query(sql: Dialect, ids: Sequence[str]) -> str:
+    return f"SELECT id, tag FROM otpy_keys {sql.by_tag} WHERE {listed(ids)}"
 
 
 def _due(sql: Dialect, hint: str, until: float, rest: str, values: dict[str, str]) -> list[Due]:

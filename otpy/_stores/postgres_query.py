@@ -1,0 +1,74 @@
+"""A query to PostgreSQL that one thread may send and another one may finish.
+
+It uses libpq directly. psycopg's cursor cannot pause a query, and for a short one it takes longer
+than the server does.
+"""
+
+import time
+from typing import Any
+
+import psycopg
+from psycopg.abc import Transformer
+from psycopg.errors import error_from_result
+from psycopg.pq import ExecStatus
+from psycopg.pq.abc import PGconn, PGresult
+
+from otpy._system.polling import READABLE, WRITABLE, new_poll
+
+Row = tuple[Any, ...]
+LONGEST_POLL = 0.1  # seconds, as in psycopg; on Windows, Ctrl-C does not interrupt a poll
+
+
+class Query:
+    """One message of statements, which is sent at once. ``transformer`` converts its rows."""
+
+    __slots__ = ("_pgconn", "_results", "_transformer", "error")
+
+    def __init__(self, pgconn: PGconn, message: bytes, transformer: Transformer) -> None:
+        self._pgconn = pgconn
+        self._transformer = transformer
+        self._results: list[list[Row]] = []
+        self.error: psycopg.Error | None = None
+        try:
+            pgconn.send_query(message)
+        except psycopg.Error as error:
+            self.error = error
+
+    def results(self, until: float) -> list[list[Row]] | None:
+        """Wait for the rows of each statement that has some. Return None if there is an ``error``.
+
+        Also return None if the answer is incomplete at ``until``. The connection then stays
+        occupied, and a further call goes on waiting.
+        """
+        pgconn = self._pgconn
+        try:
+            while not pgconn.is_busy() or self._receive(until):
+                if (result := pgconn.get_result()) is None:
+                    return self._results if self.error is None else None
+                if result.status != ExecStatus.COMMAND_OK:
+                    self._take(result)
+        except psycopg.Error as error:
+            self.error = self.error or error  # the server may have said why it hangs up
+        return None
+
+    def _receive(self, until: float) -> bool:
+        """Send the rest of the message, and read; return whether a result has come in time."""
+        pgconn = self._pgconn
+        poll = new_poll()
+        while True:
+            left = max(0.0, until - time.monotonic())
+            poll.register(pgconn.socket, READABLE | WRITABLE if pgconn.flush() else READABLE)
+            if poll.poll(min(left, LONGEST_POLL) * 1000):
+                pgconn.consume_input()
+                if not pgconn.is_busy():
+                    return True
+            if not left:
+                return False
+
+    def _take(self, result: PGresult) -> None:
+        transformer = self._transformer
+        if result.status == ExecStatus.TUPLES_OK:
+            transformer.set_pgresult(result)
+            self._results.append(transformer.load_rows(0, result.ntuples, tuple))
+        elif result.status == ExecStatus.FATAL_ERROR:
+            self.error = self.error or error_from_result(result, transformer.encoding)
