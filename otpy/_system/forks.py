@@ -1,9 +1,12 @@
-"""Whether the system can fork. Windows cannot."""
+"""Whether the system can fork, which Windows cannot, and a cheap way to notice a fork."""
 
+import mmap
 import os
+import sys
 from collections.abc import Callable
 
 CAN_FORK = hasattr(os, "fork")
+MADV_WIPEONFORK = 18  # Python has no name for it
 
 
 def require_fork(feature: str, error: Callable[[str], BaseException]) -> None:
@@ -16,3 +19,30 @@ def register_at_fork(**hooks: Callable[[], object]) -> None:
     """Call ``os.register_at_fork``, if there is one."""
     if CAN_FORK:
         os.register_at_fork(**hooks)
+
+
+def _pid_reader() -> Callable[[], int]:
+    """Return a function like ``os.getpid`` that avoids the system call, where that is possible.
+
+    The call can take a fifth of the time of a cast. An ordinary variable cannot replace it, because
+    servers such as uWSGI fork without running Python's hooks. So the pid is kept in a page that
+    Linux fills with zeros in every child.
+    """
+    if sys.platform != "linux":
+        return os.getpid
+    try:
+        page = mmap.mmap(-1, mmap.PAGESIZE, mmap.MAP_PRIVATE)
+        page.madvise(MADV_WIPEONFORK)
+    except OSError:
+        return os.getpid
+    known = memoryview(page).cast("i")
+
+    def ask_system() -> int:
+        known[0] = os.getpid()
+        return known[0]
+
+    register_at_fork(after_in_child=ask_system)  # an emulator may accept the advice and ignore it
+    return lambda: known[0] or ask_system()
+
+
+own_pid = _pid_reader()

@@ -31,6 +31,7 @@ S = TypeVar("S")
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 LOG = logger("otpy.gen_server")
+NOBODY = object()  # the caller of a method that a cast runs
 Expected = type[Exception] | tuple[type[Exception], ...]
 
 
@@ -264,8 +265,11 @@ def refusal(why: str) -> Reply[Any]:
 # loop, or a child's ``Callbacks``.
 
 
-def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> Any:
-    """Run the method of a request, and return what ``handle_call`` would."""
+def call_method(host: Any, request: MethodCall, from_: Any, state: Any, /) -> Any:
+    """Run the method of a request, and return what ``handle_call`` would.
+
+    If ``from_`` is ``NOBODY``, the result may be None in place of a reply that would be discarded.
+    """
     server, arguments = host.module, request.arguments
     method = server._otpy_methods.get(request.name)
     if method is None:
@@ -292,6 +296,8 @@ def call_method(host: Any, request: MethodCall, _from: Any, state: Any, /) -> An
     if kind is Ok or kind is GeneratorType or kind is AsyncGeneratorType:
         _warn_of_reply(host, method, result)
     if kind not in server._otpy_results:
+        if from_ is NOBODY and kind is not Failure and check is None:
+            return None
         result = Reply(result)
     return result if check is None else check.passed(result)
 
@@ -327,7 +333,9 @@ def _warn_of_reply(host: Any, method: RequestMethod[Any, ..., Any], reply: objec
 
 def cast_method(host: Any, request: MethodCall, state: Any, /) -> Any:
     """Run the method of a request, and return what ``handle_cast`` would."""
-    result = call_method(host, request, None, state)
+    result = call_method(host, request, NOBODY, state)
+    if result is None:
+        return None
     if type(result) is CoroutineType:
         return _awaited_without_reply(request, result)
     return _without_reply(request, result)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
-from otpy._system.forks import register_at_fork
+from otpy._system.forks import own_pid, register_at_fork
 from otpy.terms._advice import NO_THREADS
 from otpy.terms.awaitables import CO_ASYNC_GENERATOR, CO_COROUTINE
 from otpy.terms.errors import Interruption, NodeForked, NodeStopped, ProcessExit, WouldBlockLoop
@@ -88,6 +88,7 @@ def why_no_threads() -> str | None:
 
 class ThreadState(threading.local):
     proc: "Process | None" = None
+    implicit: "Process | None" = None  # the process of a plain thread: see ``_default.py``
     sched: "Scheduler | None" = None
     pending_signals: "deque[Any] | None" = None
     node: "Node | None" = None  # the node whose event loop runs on this thread
@@ -241,6 +242,10 @@ def current() -> "Process":
     ``NodeStopped`` in a destructor that runs while the interpreter shuts down.
     """
     me = THREAD.proc
+    if me is None and (implicit := THREAD.implicit) is not None:
+        node = implicit.node
+        if node.state == "running" and node._pid_of_os == own_pid():  # ``Node.check``, inlined
+            me = implicit
     if me is not None and me.alive:  # the usual cases, in less time
         if me.sched is not None:
             return me
@@ -271,7 +276,8 @@ def current_for_blocking(what: str) -> "Process":
     """
     me = THREAD.proc
     if me is None or me.sched is None:
-        check_may_wait(what)
+        if running_loop() is not None or TASK_PROCESS.get() is not None or THREAD.sched is not None:
+            check_may_wait(what)  # any other code may always wait
         return current()
     if not me.alive:
         me.raise_dead()

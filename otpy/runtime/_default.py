@@ -42,6 +42,7 @@ _kept = _ThreadGuard()
 def keep(guard: _Guard | None) -> _Guard | None:
     """Replace this thread's implicit process, or remove it; return the previous one."""
     before, _kept.guard = _kept.guard, guard
+    THREAD.implicit = None if guard is None else guard.proc
     return before
 
 
@@ -150,11 +151,11 @@ def implicit_process() -> "Process":
         if proc.alive:
             proc.node.check()
             return proc
-        _kept.guard = None
+        keep(None)
         if proc.node.state == "running":
             proc.raise_dead()
     node = THREAD.node or default_node()
     node.check()
     proc = node.implicit()
-    _kept.guard = _Guard(proc)
+    keep(_Guard(proc))
     return proc

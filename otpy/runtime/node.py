@@ -1,7 +1,6 @@
 """A node: the object that owns processes, names, timers, connections, executors and clock."""
 
 import itertools
-import os
 import threading
 import weakref
 from collections.abc import Callable, Generator, Iterable
@@ -9,6 +8,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from otpy._system.clocks import LONGEST_WAIT
+from otpy._system.forks import own_pid
 from otpy.runtime._current import THREAD, forked_from, running_loop, why_no_threads
 from otpy.runtime._ending.deadline import Deadline
 from otpy.runtime._ending.deadlocks import Deadlocks
@@ -183,7 +183,7 @@ class Node:
         self.stopping = Stopping(self)
         self.deadline = Deadline(self)
         self.deadlocks = Deadlocks(self)
-        self._pid_of_os = os.getpid()
+        self._pid_of_os = own_pid()
         self.state = "new"
 
     def _new_watchdog(self, green_limit: float) -> Watchdog | None:
@@ -364,7 +364,7 @@ class Node:
     @property
     def is_forked_child(self) -> bool:
         """True in a forked child process, because the node belongs to the parent."""
-        return os.getpid() != self._pid_of_os
+        return own_pid() != self._pid_of_os
 
     @property
     def loop(self) -> "asyncio.AbstractEventLoop":

@@ -177,7 +177,9 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
         with target.lock:
             alive = target.alive
             if alive:
-                target.append(item)
+                target.mailbox.append(item)  # ``append``, inlined
+                if target.waiting >= ANY:
+                    target.wake()
     return alive
 
 
@@ -246,7 +248,7 @@ class Parking(LockedProcess):
         with self.lock:
             # A signal handler may wait while another wait of this thread is interrupted. The outer
             # wait is woken afterwards, because a wakeup for it may have been consumed here.
-            nested = self.waiting != RUNNING or self._wakeup_lock.acquire(blocking=False)
+            nested = self.waiting != RUNNING or self._wakeup_lock.acquire(False)
             self.waiting = mode  # set before the check, so that an item added after it wakes it
             leaves = self.ending.reason is not None and self.may_leave_in(mode)
             ready = leaves or not self.alive or self.reply is not None
@@ -269,7 +271,7 @@ class Parking(LockedProcess):
             self._wakeup_lock.acquire()
             return
         left = 0.0 if deadline == PASSED else deadline - self.node.clock.now()
-        if left > 0 and self._wakeup_lock.acquire(timeout=min(left, threading.TIMEOUT_MAX)):
+        if left > 0 and self._wakeup_lock.acquire(True, min(left, threading.TIMEOUT_MAX)):
             return
         with self.lock:
             if self.waiting:
