@@ -627,7 +627,7 @@ class BehaviourLoop:
     ) -> NoReturn:
         """Report the end if it is not graceful, call ``then``, and end with ``reason``."""
         # A stopping node kills all processes, and one may notice the end of its parent first.
-        stopped = is_word(reason, KILLED) and self.proc.node.state == "stopping"
+        stopped = self.proc.node.state == "stopping" and is_word(reason, KILLED)
         if not (is_shutdown(reason) or is_demotion(reason) or stopped):
             report_termination(self, reason, error, item)
             if error is not None:

@@ -142,6 +142,17 @@ def _stop_holding_exit(me: Process, pid: Pid) -> ExitSignal | None:
         return me.start_exits.pop(pid, None)
 
 
+def _check_new_name(name: Any) -> None:
+    if isinstance(name, At) or not isinstance(name, (str, type, Global, Via)):
+        raise NotAName(
+            f"name={shown(name)}; expected None, a str, a class, Global(...) or Via(...)"
+        )
+    if isinstance(name, Via):
+        check_via(name)
+        if not getattr(name.module, "waits", True):
+            name.module.whereis_name(name.key)  # raises here, as in OTP, if the name is invalid
+
+
 def begin_start(
     me: Process,
     how: str,
@@ -158,14 +169,8 @@ def begin_start(
     ``timeout`` is the time for which ``me`` will wait.
     """
     name = None if name is UNSET else name_of(module, arg, name)
-    if isinstance(name, At) or not (name is None or isinstance(name, (str, type, Global, Via))):
-        raise NotAName(
-            f"name={shown(name)}; expected None, a str, a class, Global(...) or Via(...)"
-        )
-    if isinstance(name, Via):
-        check_via(name)
-        if not getattr(name.module, "waits", True):
-            name.module.whereis_name(name.key)  # raises here, as in OTP, if the name is invalid
+    if name is not None:
+        _check_new_name(name)
     if me.node.state != "running":
         me.node.check()
     tag = next(me.node.numbers)

@@ -559,18 +559,25 @@ class Process:
         tag = self.call_tag = self.tag_for(dest, proof) if proof else next(self.node.numbers)
         self.reply = NO_REPLY
         self.call_to = (tag, dest)
-        if kind != "call" and self.sched is not None:  # as the signal would, in less time
-            target = self.node.procs.get(dest)  # type: ignore[arg-type]  # an At is not found
-            if target is not None and target.sched is self.sched and target.alive:
-                target.append(System(From(self.pid, tag, target.pid), kind, request))
-                return tag
-        signal = CallSignal(self.pid, dest, self.pid.request(tag), kind, request, trace)
         try:
+            target = self.node.procs.get(dest) if kind != "call" and type(dest) is Pid else None
+            if target is not None and target.sched is self.sched:
+                item = System(From(self.pid, tag, target.pid), kind, request)
+                if self.put_directly(target, item):
+                    return tag
+            signal = CallSignal(self.pid, dest, self.pid.request(tag), kind, request, trace)
             self.node.delivery.send_signal(self, signal, deadline)
         except BaseException:
             self.call_tag = 0  # no answer will come, because the request was not sent
             raise
         return tag
+
+    def put_directly(self, target: Any, item: System) -> bool:
+        """Give a request to a process with the same ``sched``, or return False to use a signal."""
+        if not target.alive:
+            return False
+        target.append(item)
+        return True
 
     def expect_reply(self, dest: Pid | At) -> int:
         """Begin a call to another node whose request a third process sends; return its tag.

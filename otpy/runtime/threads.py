@@ -88,7 +88,7 @@ class LockedProcess(Process):
             died = was_alive and not self.alive
         if died:
             self.node.delivery.emit_after_sends(self, effects)
-        else:
+        elif effects:
             self.node.delivery.emit(effects)
 
     def submit_reply(self, tag: int, ok: bool, value: Any) -> None:
@@ -119,6 +119,9 @@ class LockedProcess(Process):
         THREAD.at = self
         with self.lock:
             self.extend(items)
+
+    def put_directly(self, target: "LockedProcess", item: System) -> bool:
+        return target.os_process is None and put_from(self, target, item)
 
     def next_item(self) -> Any:
         """Remove and return the oldest item of the mailbox; ``NOTHING`` if it is empty.
