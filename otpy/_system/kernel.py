@@ -59,8 +59,16 @@ def lock_holders(path: str) -> set[int]:
 
 def prctl(option: int, first: int, second: int = 0) -> bool:
     """Change a setting of this OS process; return whether the system has accepted that."""
-    if sys.platform != "linux":
-        return False
-    import ctypes
+    return prctl_result(option, first, second) == 0
 
-    return not ctypes.CDLL(None).prctl(option, first, second, 0, 0)
+
+def prctl_result(option: int, first: int, second: int = 0) -> int:
+    """Return the result of ``prctl``; -1 if it has failed, or cannot be called here."""
+    if sys.platform != "linux":
+        return -1
+    try:
+        import ctypes
+
+        return int(ctypes.CDLL(None).prctl(option, first, second, 0, 0))
+    except (ImportError, OSError):  # this Python has no ctypes, or is linked statically
+        return -1

@@ -18,6 +18,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy._system import processes
+from otpy._system.futexes import grow_futex_table
 from otpy.peer import (
     _callbacks,
     _context,
@@ -138,6 +139,7 @@ class Child(Side):
                 print(f"a process cannot run in OS process {os.getpid()}: {error}", file=sys.stderr)
             else:
                 threading.Thread(target=self.serve, args=(sock,), daemon=True).start()
+                grow_futex_table()
 
     def _stack(self) -> list[str]:
         """Return the places of the owner's callback."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+from otpy._system.futexes import grow_futex_table
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_function
 from otpy.runtime.framework import closing
@@ -59,6 +60,7 @@ class Pool:
             self._jobs.put(job)
         else:
             threading.Thread(target=self._main, args=(job,), name=self.name, daemon=True).start()
+            grow_futex_table()
 
     def _main(self, first: Callable[[], None]) -> None:
         first()

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import pykka
 
 from otpy._system.clocks import own_cpu_clock
+from otpy._system.futexes import grow_futex_table
 from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
 from otpy.runtime._ending.phases import LingeringWork
 from otpy.runtime._watch.thread_states import own_thread_state
@@ -366,6 +367,7 @@ class ThreadProcess(Parking):
     def start(self) -> None:
         self.actor = ThreadActor(self)
         self.actor.begin()
+        grow_futex_table()
 
     @begins_process
     def run(self) -> None:

@@ -23,6 +23,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.futexes import grow_futex_table
 from otpy.runtime._watch.debugger import is_prompt_open
 from otpy.runtime._watch.interrupt import (
     INTERRUPT_INTERVAL,
@@ -139,6 +140,7 @@ class Watchdog:
             if not woken:
                 now = time.monotonic()
                 lateness.add(now, now - due)
+                grow_futex_table()
             pause = CHECK_INTERVAL if woken else self.check()
         for watch in self._watches:
             watch.ended_by.cancel()

@@ -22,9 +22,6 @@ REPORTED = (*STOPS, *existing("SIGQUIT", "SIGUSR1"))  # signals that the program
 # that, even while the interpreter is locked. macOS has no real-time signals.
 STACKS = existing("SIGRTMAX", "SIGXCPU", "SIGABRT")[0]
 PR_SET_PDEATHSIG = 1
-# Recent Linux kernels keep the waiting threads of a process in a hash table with as few as 16
-# slots, which makes every lock slow beside thousands of threads. Older ones refuse the request.
-PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS = 78, 1, 4096
 # Seconds between checks for the guardian, where the kernel does not report its end.
 POLL_INTERVAL = 1.0
 ORPHANED_EXIT_TIME = 3.0  # seconds for the exit functions of a program that has an orphan
@@ -63,7 +60,6 @@ class Pipe:
         self._channel = channel
         if CAN_FORK:
             _fork_with_usual_handlers()
-            prctl(PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS)
 
     def begin(self, guardian: int, stacks: int, handlers: Mapping[int, Any]) -> None:
         """Prepare a new process: report its signals, and end it when the guardian has ended.
