@@ -99,6 +99,8 @@ def check_seconds(what: str, value: object) -> float:
 
 def check_timeout(timeout: object) -> float | None:
     """Return what ``check_seconds`` does, or None for a wait without an end."""
+    if (type(timeout) is float or type(timeout) is int) and 0 <= timeout <= LARGEST_FLOAT:
+        return timeout  # the usual case, without a further call
     return None if timeout is None else check_seconds("timeout", timeout)
 
 

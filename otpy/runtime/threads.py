@@ -4,7 +4,6 @@ import contextvars
 import threading
 from _thread import RLock  # ``threading.RLock`` is a function that calls this
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol
 
 import pykka
@@ -56,7 +55,7 @@ NO_THREAD_RETRY = 0.05  # seconds until the next attempt if the system gave no t
 class LockedProcess(Process):
     """A process whose state any thread may touch while it holds the lock."""
 
-    __slots__ = ("body_over", "lock", "send_lock")
+    __slots__ = ("body_over", "lock", "owned", "send_lock", "sending")
     direct = True  # True if an answer may bypass ``submit``
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
@@ -64,18 +63,8 @@ class LockedProcess(Process):
         self.lock: Any = RLock()  # a signal handler may run while it is held
         self.body_over = False  # pyright: ignore[reportIncompatibleVariableOverride]
         self.send_lock: Any = RLock()
-
-    @property  # a fixed field elsewhere
-    def owned(self) -> AbstractContextManager[Any]:  # type: ignore[override]
-        """The lock to hold while touching the record."""
-        lock: AbstractContextManager[Any] = self.lock
-        return lock
-
-    @property  # a fixed field elsewhere
-    def sending(self) -> AbstractContextManager[Any]:  # type: ignore[override]
-        """The lock that the process holds while it sends."""
-        lock: AbstractContextManager[Any] = self.send_lock
-        return lock
+        # The names of the locks in code that handles every kind of process.
+        self.owned, self.sending = self.lock, self.send_lock
 
     def abandon(self) -> None:
         if self.waiting:
@@ -397,16 +386,14 @@ class ThreadProcess(Parking):
         if JOINED.framework is not None:
             server = on_thread(JOINED.framework, server)
         while self.alive:
-            if (
-                self.ending.reason is not None
-            ):  # ``leave`` checks it, too; this saves a call per item
+            if self.ending.reason is not None:  # as in ``leave``, to save a call for each item
                 self.leave()
-            item = self.next_item()
-            if item is not NOTHING:
+            if self.mailbox and (item := self.next_item()) is not NOTHING:
                 self.handled += 1
                 self.timing = None
                 server.handle(item)
             else:
+                item = None  # the last message can be freed while the thread waits
                 self.wait_idle(server)
 
     def wait_idle(self, server: BehaviourLoop) -> None:
