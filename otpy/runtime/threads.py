@@ -170,9 +170,7 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
         with target.lock:
             alive = target.alive
             if alive:
-                target.mailbox.append(item)  # ``append``, inlined
-                if target.waiting >= ANY:
-                    target.wake()
+                target.append(item)
     return alive
 
 
