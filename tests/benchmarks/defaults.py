@@ -11,9 +11,10 @@ from tests.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.benchmarks.worker import Worker, worker
 
 CALLBACKS, METHODS, PYKKA = "otpy, callbacks", "otpy, request methods", "Pykka"
+PROXY = "Pykka, proxy"
 ONE_LOOP, TWO_LOOPS, TASK = "otpy, one loop", "otpy, asyncio.run", "asyncio task"
 FEW, MANY = "otpy, 100 threads", "otpy, 10,000 threads"
-ON_THREADS = {CALLBACKS: "Callbacks", METHODS: "Methods", PYKKA: "Pykka"}
+ON_THREADS = {CALLBACKS: "Callbacks", METHODS: "Methods", PYKKA: "Pykka", PROXY: "PykkaProxy"}
 ON_LOOPS = {ONE_LOOP: "OneLoop", TWO_LOOPS: "TwoLoops", TASK: "BareTask"}
 COUNTS = {"call": 1_000, "cast": 10_000, "start and stop": 100}  # operations in one round
 TIMES_PYKKA = {"call": 1.0, "cast": 1.0, "start and stop": 1.1}
@@ -41,6 +42,7 @@ def default_process(plan: Plan) -> list[Figure]:
             row = _measured(f"thread {operation}, CPU", operation, on_threads, plan)
             for ours in (CALLBACKS, METHODS):
                 judge(row, ours, Reach(f"<= {limit:g} x Pykka", limit, PYKKA))
+            show_peer(row, METHODS, PROXY)
             made += row
         for operation in COUNTS:
             row = _measured(f"async {operation}, CPU", operation, on_loops, plan)

@@ -45,6 +45,10 @@ class PykkaCounter(pykka.ThreadingActor):
         self.state[0] += message[1]
         return self.state[0]
 
+    def add(self, amount):
+        self.state[0] += amount
+        return self.state[0]
+
 
 class FromThread:
     """A candidate that the main thread uses."""
@@ -109,6 +113,26 @@ class Pykka(FromThread):
     def start_and_stop(self, count):
         for _ in range(count):
             PykkaCounter.start([0]).stop()
+
+
+class PykkaProxy(FromThread):
+    """Pykka's counterpart of request methods."""
+
+    def __init__(self):
+        self.proxy = PykkaCounter.start([0]).proxy()
+
+    def call(self, count):
+        for _ in range(count):
+            self.proxy.add(1).get()
+
+    def cast(self, count):
+        for _ in range(count):
+            self.proxy.add.defer(1)
+        self.call(1)
+
+    def start_and_stop(self, count):
+        for _ in range(count):
+            PykkaCounter.start([0]).proxy().actor_ref.stop()
 
 
 class FromCoroutine:

@@ -28,7 +28,7 @@ CASTS: dict[str, tuple[Measure, int]] = {
     "otpy green, empty": (peers.empty_green_cast, 50_000),
     "otpy thread": (peers.thread_cast, 20_000),
     "otpy async": (peers.async_cast, 20_000),
-    "Pykka": (peers.pykka_cast, 10_000),
+    "Pykka": (peers.pykka_cast, 20_000),
     "a bare queue": (peers.bare_queue_cast, 50_000),
     "asyncio actor": (peers.asyncio_cast, 50_000),
 }
@@ -48,7 +48,7 @@ REACHES: dict[str, dict[str, tuple[Reach, ...]]] = {
         "otpy thread": (Reach("<= Pykka", 1.0, "Pykka"),),
     },
     "start_stop": {
-        "otpy thread": (Reach("<= 1.25 x Pykka", 1.25, "Pykka"),),
+        "otpy thread": (Reach("<= 1.1 x Pykka", 1.1, "Pykka"),),
     },
 }
 FLOORS = {

@@ -6,6 +6,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from typing import Any
 
@@ -13,6 +14,7 @@ import greenlet
 import pykka
 
 from otpy import GenServer, Node, NoReply, Ok, Pid, Reply, aio, gen_server, process, self_pid
+from otpy.runtime._default import default_or_none, set_default_node
 
 
 class Green(GenServer[int], green=True):
@@ -49,6 +51,20 @@ def on_node(body: Callable[[], float], green: bool, watchdog: bool = True) -> fl
         process.spawn(lambda: process.send(me, body()), green=True)
         seconds: float = process.receive(float)
         return seconds
+
+
+def on_plain_thread(body: Callable[[], float]) -> float:
+    """Run a body on a thread that is not attached to a node, as most callers are not.
+
+    Such a thread must look up its process for each request, which ``on_node`` would spare it.
+    """
+    before = default_or_none()
+    with Node("bench@127.0.0.1") as node, ThreadPoolExecutor(1) as thread:
+        set_default_node(node)
+        try:
+            return thread.submit(body).result()
+        finally:
+            set_default_node(before)
 
 
 def timed(count: int, work: Callable[[], Any]) -> float:
@@ -91,7 +107,7 @@ def green_call(count: int) -> float:
 
 
 def thread_call(count: int) -> float:
-    return on_node(lambda: _calls(Thread, count), green=False)
+    return on_plain_thread(lambda: _calls(Thread, count))
 
 
 def async_call(count: int) -> float:
@@ -174,7 +190,7 @@ def green_cast(count: int) -> float:
 
 
 def thread_cast(count: int) -> float:
-    return on_node(lambda: _casts(Thread, count), green=False)
+    return on_plain_thread(lambda: _casts(Thread, count))
 
 
 def green_start_stop(count: int) -> float:
@@ -182,7 +198,7 @@ def green_start_stop(count: int) -> float:
 
 
 def thread_start_stop(count: int) -> float:
-    return on_node(lambda: _start_stop(Thread, count), green=False)
+    return on_plain_thread(lambda: _start_stop(Thread, count))
 
 
 class Plain(pykka.ThreadingActor):
