@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 # There are two locks. ``lock`` guards the record. It is a leaf: no other lock is taken under it.
 # The process holds ``send_lock`` while it sends. Whoever kills it takes ``send_lock`` before
 # announcing the death, so no send of the dead process is under way then, and nothing arrives after
-# its ``Down``.
+# its ``Down``. ``put_from`` keeps that order with the receiver's ``lock`` alone.
 #
 # A signal handler or a destructor may interrupt a thread that holds one of these locks, and wait
 # for an answer that needs the lock. So the thread releases the locks while it sleeps
@@ -162,16 +162,17 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
     """Put an item of the current process into a mailbox; return False if the target is dead.
 
     This is the fast path between two processes of one node that have threads or tasks of their own.
+    It needs no ``send_lock``, because it checks the sender under the target's lock. If the sender
+    is killed after that check, its ``Down`` and all that follows from it wait for the same lock.
     """
-    with me.send_lock:
-        if not me.alive:
-            me.raise_dead()
-        THREAD.at = target
-        with target.lock:
-            alive = target.alive
-            if alive:
-                target.append(item)
-    return alive
+    THREAD.at = target
+    with target.lock:
+        if me.alive and target.alive:
+            target.append(item)
+            return True
+    if not me.alive:
+        me.raise_dead()
+    return False
 
 
 def was_interrupted(me: LockedProcess) -> bool:

@@ -1,14 +1,17 @@
 """A thread that otpy did not start finds its process quickly, but only while it may use it."""
 
 import asyncio
+import itertools
 import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
-from otpy import ProcessExit, WouldBlockLoop, gen_server, process, self_pid
+from otpy import Down, ProcessExit, WouldBlockLoop, gen_server, process, self_pid
+from otpy.runtime.threads import put_from
 
 FORKING = """
 import ctypes, os, sys
@@ -51,6 +54,30 @@ def test_a_task_on_the_thread_is_another_process_and_may_not_block(on_thread):
     own = on_thread(self_pid)
     assert on_thread(asyncio.run, main()) != own
     assert on_thread(self_pid) == own
+
+
+@pytest.mark.parametrize("step", range(5))
+def test_no_message_follows_the_down_of_a_sender_that_is_killed_meanwhile(node, on_thread, step):
+    me, sender, steps = self_pid(), on_thread(self_pid), itertools.count()
+
+    def kill_at_step(frame, event, arg):
+        if frame.f_code is not put_from.__code__:
+            return None
+        # While the sender holds the receiver's lock, the ``Down`` has to wait for it.
+        if not node.procs[me].lock._is_owned() and next(steps) == step:
+            with ThreadPoolExecutor(1) as killer:
+                killer.submit(process.exit, sender, "kill").result(60)
+        return kill_at_step
+
+    def send():
+        sys.settrace(kill_at_step)
+        with suppress(ProcessExit):
+            process.send(me, "last words")
+
+    process.monitor(sender)
+    on_thread(send)
+    process.exit(sender, "kill")
+    assert isinstance(process.info(me, "messages")["messages"][-1], Down)
 
 
 @pytest.mark.second_tier
