@@ -12,6 +12,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
 from struct import Struct
 from typing import Any
@@ -30,6 +31,7 @@ _CHANGING = threading.RLock()  # prevents a fork while an open socket is not in 
 def _opened(
     make: Callable[[], socket.socket], prepare: Callable[[socket.socket], None]
 ) -> socket.socket:
+    libc()  # a static build of Python cannot load it, and then could not use the socket
     with _CHANGING:
         sock = make()
         _OPEN.add(sock)
@@ -90,7 +92,7 @@ def accept(listener: socket.socket, max_packet: int) -> socket.socket:
 
 def close(sock: socket.socket) -> None:
     """Close a socket that this module has opened."""
-    with _CHANGING:
+    with _CHANGING, suppress(OSError):  # other code may have closed the descriptor
         _OPEN.discard(sock)
         sock.close()
 
@@ -109,8 +111,8 @@ def libc() -> Any:
 
 
 def _forked() -> None:
-    while _OPEN:
-        _OPEN.pop().close()
+    for sock in list(_OPEN):
+        close(sock)
     _CHANGING.release()
 
 

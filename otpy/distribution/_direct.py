@@ -40,6 +40,16 @@ GOODBYE_TIMEOUT = 0.25  # seconds that ZeroMQ gets to say why the peer has close
 NO_ROOM = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM)
 
 
+def _receive(sock: socket.socket) -> bytes | None:
+    """Return a short packet, None if there is none yet, or no bytes if the socket has failed."""
+    try:
+        return sock.recv(SECRET_BYTES)
+    except BlockingIOError:
+        return None
+    except OSError:
+        return b""
+
+
 class Listener:
     """The offer of a link, until the receiver has taken it or the time for a handshake is over."""
 
@@ -53,7 +63,7 @@ class Listener:
             self._give_up(error)
         else:
             link.control(handshake.offer(self.offer))
-            self.wire.later(self.wire.handshake_timeout, self.close)
+            self.wire.later(self.wire.handshake_timeout, self._expire)
 
     def _poll(self, sock: socket.socket, read: Callable[[socket.socket], None]) -> None:
         self.sockets.append(sock)
@@ -75,12 +85,8 @@ class Listener:
             packet_sockets.close(self._release(self.sockets[1]))
 
     def _check_secret(self, sock: socket.socket) -> None:
-        try:
-            secret = sock.recv(SECRET_BYTES)
-        except BlockingIOError:
+        if (secret := _receive(sock)) is None:
             return
-        except OSError:
-            secret = b""
         self._release(sock)
         if hmac.compare_digest(secret, self.offer.secret):
             self.close()
@@ -89,8 +95,12 @@ class Listener:
         else:
             packet_sockets.close(sock)
 
-    def _give_up(self, error: OSError) -> None:
-        LOG.debug("the link to %s stays on ZeroMQ: %s", self.link.address, error)
+    def _expire(self) -> None:
+        if self.sockets:
+            self._give_up("the peer has not connected; it may be busy, or behind a proxy")
+
+    def _give_up(self, why: OSError | str) -> None:
+        LOG.debug("the link to %s stays on ZeroMQ: %s", self.link.address, why)
         self.close()
 
     def close(self) -> None:
@@ -120,9 +130,7 @@ class Writer:
 
     def _on_input(self) -> None:
         """Give the link up, because the only thing that the peer does is to close its end."""
-        with suppress(BlockingIOError):  # the event was for an earlier owner of the descriptor
-            with suppress(ConnectionError):
-                self.sock.recv(1)
+        if _receive(self.sock) is not None:  # else the event was for an earlier socket's descriptor
             self._fail()
 
     def await_room(self) -> None:
@@ -185,7 +193,7 @@ class Readers:
             self.switched[sock.fileno()] = rid
             self.wire.events.register(sock.fileno(), READABLE)
 
-    def read(self, events: Iterable[tuple[int, object]]) -> bool:
+    def read(self, events: Iterable[tuple[int, int]]) -> bool:
         """Deliver frames for about ``READ_TURN_TIME``. Return whether none is left."""
         wire, ready, buffer = self.wire, self.ready, self.buffer
         for fd, _ in events:
@@ -206,9 +214,15 @@ class Readers:
                 self.close(rid)  # the sender notices that, and ends the session
         return True
 
-    def read_all(self) -> bool:
-        """Do what ``read`` does, without waiting for events."""
-        return self.read(self.switched.items())
+    def read_rest(self, rid: bytes) -> None:
+        """Deliver all frames that have arrived on the socket of a link whose session ends."""
+        sock = self.sockets.get(rid)
+        if sock is not None and sock.fileno() in self.switched:
+            with suppress(OSError):
+                sock.shutdown(socket.SHUT_RD)  # otherwise a fast sender could keep this loop going
+            is_empty = False
+            while rid in self.sockets and not is_empty:
+                is_empty = self.read([(sock.fileno(), READABLE)])
 
     def close(self, rid: bytes) -> None:
         """Close the socket of a link, if it has one."""

@@ -334,7 +334,14 @@ class Connection:
                 self.end("refused")
                 self._complain(f"refused: {reason}")
         elif data[:1] == b"B":
-            self._on_goodbye(data[1:])
+            self._read_rest()
+            if self.link is not None:
+                self._on_goodbye(data[1:])
+
+    def _read_rest(self) -> None:
+        """Deliver what is left in the other node's Unix socket. That may end the session."""
+        if self.in_id is not None and self.wire.readers is not None:
+            self.wire.readers.read_rest(self.in_id)
 
     def _on_other_node(self, other: Named) -> None:
         """End the attempt, because another node has answered at the address.
@@ -451,7 +458,10 @@ class Connection:
 
     def closed(self, refused: str) -> None:
         """End the session, because this node's link is gone: see ``Handler.closed``."""
-        self.is_absent = self.link is not None and self.link.refused
+        self._read_rest()
+        if self.link is None:
+            return
+        self.is_absent = self.link.refused
         if refused:
             self._complain(refused)
         self.end("connection_closed")

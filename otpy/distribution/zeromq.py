@@ -813,7 +813,8 @@ class Wire:
             data = link.receive()
             if data is None:
                 break
-            self.readers.read_all()  # a goodbye must not overtake the frames before it
+            if link.ready:
+                self.read_router()  # a goodbye must not overtake the frames before it
             self.handler.on_reply(link, data)
         if link.controls:
             link.send_controls()
@@ -881,7 +882,7 @@ class Wire:
         """
         if not link.open:
             return
-        whole = all((self.read_router(), self.readers.read_all())) or self.clock.now() > until
+        whole = self.read_router() or self.clock.now() > until
         if not link.open:
             return
         if whole:
