@@ -11,6 +11,7 @@ from otpy import At, GenServer, NoReply, Ok, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster
+from tests.distribution.ways import await_switch
 from tests.helpers.forking import Forked
 from tests.helpers.stopping import stop
 
@@ -56,6 +57,7 @@ def far(cluster: Cluster) -> Iterator[Program]:
             assert FAR in program.stdout.readline()
             with cluster.nodes["a"].attached():
                 eventually(lambda: FAR in nodes.list_())
+                await_switch(cluster.meshes["a"].routing.up[FAR])
                 yield program
         finally:
             program.kill()

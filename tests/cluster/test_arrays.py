@@ -10,6 +10,8 @@ from otpy.distribution import lending
 from otpy.distribution.fragments import MIN_FREE_MEMORY
 from tests.cluster.nodes import cluster
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 np = pytest.importorskip("numpy")
 __all__ = ["cluster"]
 ITEMS = 2_000_000

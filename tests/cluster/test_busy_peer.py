@@ -24,7 +24,7 @@ from tests.cluster.flooding import (  # noqa: F401 - pytest finds them here
 from tests.cluster.nodes import Cluster, cluster
 from tests.helpers.stopping import stop
 
-pytestmark = pytest.mark.second_tier
+pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("both_ways")]
 
 __all__ = ["cluster"]
 

@@ -2,8 +2,12 @@
 
 import threading
 
+import pytest
+
 from otpy import At, Down, gen_server, process, self_pid, start_node
 from otpy.testing import eventually
+
+pytestmark = pytest.mark.usefixtures("both_ways")
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 

@@ -10,6 +10,8 @@ from otpy import node as nodes
 from otpy.testing import Cluster, eventually
 from otpy.testing._fork_server import ForkServer
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 HERE, FAR = "here@127.0.0.1", "a@127.0.0.1"
 SINK, SMALL = At("sink", FAR), At("small", FAR)
 LARGE = 100_000_000  # bytes

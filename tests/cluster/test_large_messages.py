@@ -12,6 +12,8 @@ from otpy.distribution.fragments import MAX_MESSAGE
 from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 from tests.cluster.nodes import Cluster, cluster
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 __all__ = ["cluster"]
 
 

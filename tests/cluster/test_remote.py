@@ -31,6 +31,8 @@ from otpy.distribution.start import start_mesh
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE, Cluster
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 
 class Counter(GenServer[int], green=True):
     def init(self, arg: int) -> Any:

@@ -36,6 +36,8 @@ from otpy import sys as otpy_sys
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 
 

@@ -11,6 +11,8 @@ from otpy.terms.messages import Down, Exit
 from otpy.testing import eventually
 from tests.cluster.nodes import Cluster, cluster
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 __all__ = ["cluster"]
 
 

@@ -9,6 +9,8 @@ from otpy.distribution.codec import encode
 from tests.cluster.nodes import cluster
 from tests.distribution.releases import release
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 __all__ = ["cluster"]
 NOBODY = Via(registry, ("users", "nobody"))
 

@@ -14,6 +14,8 @@ from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.cluster.nodes import Cluster, cluster
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 __all__ = ["cluster"]
 A, B, C, H = (f"{short}@127.0.0.1" for short in "abch")
 

@@ -11,6 +11,8 @@ from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 
 

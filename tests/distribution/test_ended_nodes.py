@@ -7,6 +7,8 @@ from otpy.testing import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 
 

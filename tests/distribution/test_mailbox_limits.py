@@ -21,6 +21,7 @@ from otpy.runtime.remote_limits import ANSWER_TIMEOUT, FIRST_BURST, MAX_ADDRESSE
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from tests.cluster.nodes import cluster as cluster
+from tests.distribution import ways
 from tests.runtime.limited import FULL, LIMIT, SERVERS, Green, Thread, got, paused, until
 
 MANY = list(range(50))
@@ -46,13 +47,14 @@ def produce(send, dest, sent, numbers=MANY):
         sent.append(number)
 
 
-@pytest.fixture(params=["sockets", "simulated"])
-def pair(request):
+@pytest.fixture(params=[*ways.ALL, "simulated"])
+def pair(request, monkeypatch):
     """Functions that run a function as a process: on the sender's node, and on the receiver's."""
     if request.param == "simulated":
         simulation = ClusterSimulation(1, ("a@sim", B))
         simulation.run(process.sleep, 1)
         return lambda *job: simulation.run(*job), lambda *job: simulation.run(*job, node=B)
+    ways.force(request.param, monkeypatch)
     nodes = request.getfixturevalue("cluster").start("ab").nodes
     return nodes["a"].run, nodes["b"].run
 
@@ -282,7 +284,7 @@ def test_waiting_senders_go_on_when_the_receiver_ends_and_its_successor_has_a_li
         here(body, there(start, Green, "wait"))
 
 
-def test_waiting_senders_go_on_when_the_session_ends(cluster):
+def test_waiting_senders_go_on_when_the_session_ends(cluster, both_ways):
     nodes = cluster.start("ab").nodes
     pid = nodes["b"].run(start, Green, "wait")
 

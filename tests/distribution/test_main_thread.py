@@ -12,7 +12,9 @@ import pytest
 
 from otpy import At, GenServer, NoReply, Reply, aio, gen_server, start_node
 from otpy.distribution import zeromq
+from otpy.distribution._direct import Writer
 from otpy.runtime.signal_handlers import finish_first, may_interrupt
+from tests.distribution.ways import await_switch
 from tests.helpers.work import counted
 
 THERE = "b@127.0.0.1"
@@ -40,6 +42,7 @@ class Pair:
             gen_server.start(Log, self.note, name="log")
         self.call()
         self.link = node.router.routing.up[THERE]
+        await_switch(self.link)
         self.link.send = partial(self.send, self.link.send)
 
     def note(self, request):
@@ -61,7 +64,7 @@ class Pair:
 
 
 @pytest.fixture
-def pair(tmp_path):
+def pair(tmp_path, both_ways):
     start = partial(start_node, cookie="cookie of the tests", directory=tmp_path)
     with start("a@127.0.0.1") as node, start(THERE) as other:
         yield Pair(node, other)
@@ -126,14 +129,14 @@ def test_calls_leave_in_order_even_if_a_task_blocks_the_loop(pair):
 
 def test_ctrl_c_at_any_line_of_a_send_leaves_the_link_usable(pair):
     def interrupt(frame, event, arg):
-        if frame.f_code is not zeromq.ZeroLink.send_first.__code__:
+        if frame.f_code not in (zeromq.ZeroLink.send_first.__code__, Writer.send.__code__):
             return None
         if event == "line" and next(lines) == at:
             raise KeyboardInterrupt
         return interrupt
 
     interrupts = 0
-    for at in range(15):  # noqa: B007 - ``interrupt`` reads it
+    for at in range(20):  # noqa: B007 - ``interrupt`` reads it
         lines = itertools.count()
         before = sys.gettrace()
         sys.settrace(interrupt)

@@ -31,6 +31,8 @@ from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
 from tests.helpers.time_limits import within
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 
 

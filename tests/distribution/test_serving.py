@@ -11,6 +11,8 @@ from otpy.runtime.node import SystemClock
 from otpy.runtime.scheduler import Scheduler
 from otpy.testing import eventually
 
+pytestmark = pytest.mark.usefixtures("both_ways")
+
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 
 

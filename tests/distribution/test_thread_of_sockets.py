@@ -39,7 +39,7 @@ class Holder(GenServer[None], kernel=True):
 
 
 @pytest.fixture
-def pair(tmp_path: Path) -> Iterator[tuple[Node, Node]]:
+def pair(tmp_path: Path, both_ways: str) -> Iterator[tuple[Node, Node]]:
     """Two nodes that know each other."""
     with (
         start_node(A, cookie=COOKIE, directory=tmp_path) as a,

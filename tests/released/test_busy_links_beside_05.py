@@ -1,0 +1,30 @@
+"""Under load, two current nodes move to Unix sockets, and keep ZeroMQ for a node of otpy 0.5."""
+
+import pytest
+
+from otpy.testing import eventually
+from tests.released.members import ask_all
+from tests.released.released import FIFTH
+
+
+@pytest.mark.linux
+def test_messages_and_keys_keep_their_order_on_both_kinds_of_link(start_members):
+    members = start_members()({"imports": "mixed_links"}, a=FIFTH, b="current", c="current")
+    old, b, c = members
+    ask_all(members, "sees", [one.name for one in members])
+    ask_all(members, "mixed_links:start_server")
+    ask_all(members, "mixed_keys:open_horde", str(old.folder))
+    ask_all(members, "mixed_keys:has_members", 3)
+    turns = []
+
+    def offers_after_load():
+        answers = ask_all(members, "mixed_links:load", len(turns))
+        turns.append([answer for of_node in answers for answer in of_node])
+        return ask_all([b, c], "mixed_links:offers")
+
+    expected = [{c.name: True}, {b.name: True}]
+    eventually(lambda: offers_after_load() == expected, 90.0)
+    assert offers_after_load() == expected
+    ask_all(members, "mixed_links:check_order", len(turns))
+    old.ask("mixed_keys:check_answers", [answer for turn in turns for answer in turn])
+    assert not any("Traceback" in one.complaints() for one in members)
