@@ -19,17 +19,17 @@ import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
 from otpy._system import packet_sockets
-from otpy._system.polling import READABLE, WRITABLE
+from otpy._system.polling import READABLE, WRITABLE, Poll
 from otpy._system.sockets import NO_SIGPIPE, Ends
 from otpy.distribution import handshake
-from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME
+from otpy.distribution.refusals import Refusals
+from otpy.distribution.serving import Serving
+from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler
 from otpy.runtime.logger import logger
-
-if TYPE_CHECKING:
-    from otpy.distribution.zeromq import Wire, ZeroLink
+from otpy.runtime.ports import Clock
 
 LOG = logger("otpy.mesh")
 ENABLED = packet_sockets.ARE_SUPPORTED
@@ -38,6 +38,38 @@ SECRET_BYTES = 32
 MAX_CALLERS = 16  # connections to one offer that have not sent a secret yet
 GOODBYE_TIMEOUT = 0.25  # seconds that ZeroMQ gets to say why the peer has closed a socket
 NO_ROOM = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM)
+
+
+class Wire(Protocol):
+    """The part of ``zeromq.Wire`` that this module uses."""
+
+    clock: Clock
+    events: Poll
+    handler: Handler
+    handshake_timeout: float
+    refusals: Refusals
+    serving: Serving
+
+    def soon(self, job: Callable[[], None]) -> None: ...
+    def later(self, seconds: float, job: Callable[[], None]) -> None: ...
+    def poll_for(self, fd: int, events: int, work: Callable[[], Any]) -> None: ...
+    def poll_no_more(self, fd: int) -> None: ...
+    def read_link(self, link: Any) -> None: ...
+    def lose(self, link: Any) -> None: ...
+
+
+class Link(Protocol):
+    """The part of ``zeromq.ZeroLink`` that this module uses."""
+
+    address: str
+    lock: Any
+
+    @property
+    def wire(self) -> Wire: ...
+    def control(self, data: bytes) -> None: ...
+    def send_controls(self) -> None: ...
+    def push(self) -> None: ...
+    def switch_to(self, socket: Any) -> None: ...
 
 
 def _receive(sock: socket.socket) -> bytes | None:
@@ -53,7 +85,7 @@ def _receive(sock: socket.socket) -> bytes | None:
 class Listener:
     """The offer of a link, until the receiver has taken it or the time for a handshake is over."""
 
-    def __init__(self, link: "ZeroLink", ends: Ends) -> None:
+    def __init__(self, link: Link, ends: Ends) -> None:
         self.link, self.wire = link, link.wire
         self.offer = handshake.Offer(os.urandom(16).hex(), os.urandom(SECRET_BYTES), ends)
         self.sockets: list[socket.socket] = []  # the one that listens, and then its connections
@@ -112,7 +144,7 @@ class Listener:
 class Writer:
     """The sending end of a socket. ``full`` is the error for a frame that it cannot take now."""
 
-    def __init__(self, link: "ZeroLink", sock: socket.socket, full: type[Exception]) -> None:
+    def __init__(self, link: Link, sock: socket.socket, full: type[Exception]) -> None:
         self.link, self.wire, self.sock, self.full = link, link.wire, sock, full
         self.is_open = True
         self._send = packet_sockets.libc().send
@@ -166,7 +198,7 @@ class Writer:
 class Readers:
     """The receiving ends of all sockets of a node. They take turns, frame by frame."""
 
-    def __init__(self, wire: "Wire") -> None:
+    def __init__(self, wire: Wire) -> None:
         self.wire = wire
         self.sockets: dict[bytes, socket.socket] = {}  # by the id of the link
         self.switched: dict[int, bytes] = {}  # the ids of the links that are read, by descriptor

@@ -12,7 +12,6 @@ from otpy.distribution._machines.dialing import DIAL_AGAIN
 from otpy.terms.data_class import DataClass
 
 if TYPE_CHECKING:
-    from otpy.distribution._direct import Readers
     from otpy.distribution.outbox import Outbox
 
 
@@ -89,11 +88,20 @@ class Handler(Protocol):
         """Handle the refusal of connections that other hosts tried to open."""
 
 
+class DirectReaders(Protocol):
+    """The Unix sockets of incoming connections, by their ids: see ``_direct.py``."""
+
+    def take_offer(self, rid: bytes, data: bytes) -> None: ...
+    def switch(self, rid: bytes) -> None: ...
+    def read_rest(self, rid: bytes) -> None: ...
+    def close(self, rid: bytes) -> None: ...
+
+
 class Transport(Protocol):
     """The connections of one node."""
 
     @property
-    def readers(self) -> "Readers | None":
+    def readers(self) -> DirectReaders | None:
         """The Unix sockets of incoming connections; None in a simulation."""
         ...
 

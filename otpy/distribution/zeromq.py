@@ -208,7 +208,7 @@ class ZeroLink:
             made.append(self.socket)
             if self.server_key:
                 self.socket.curve_serverkey = z85.encode(bytes.fromhex(self.server_key))
-            self.send = _sender(self.socket)
+            self.send: Callable[[bytes], None] = _sender(self.socket)
             self.socket.ipv6 = "[" in self.address or self.way.ipv6
             self.fd: int = self.socket.getsockopt(zmq.FD)
             self.monitor: zmq.Socket[bytes] = self.socket.get_monitor_socket(WATCHED | FOUND)
