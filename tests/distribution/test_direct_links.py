@@ -4,14 +4,16 @@ These tests make the offers themselves. Those of ``tests/cluster/test_busy_links
 """
 
 import errno
+import itertools
 import logging
 import os
+import signal
 import socket
 import subprocess
 import sys
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from unittest.mock import Mock
 
 import pytest
@@ -143,7 +145,8 @@ def test_both_directions_keep_their_order_across_the_switch(stream, back):
 def test_the_socket_does_not_overtake_what_waits_in_zeromq(stream, is_full):
     switch_to, taken = stream.link.switch_to, Future()
     stream.link.switch_to = taken.set_result
-    stream.offer()
+    offer, stream.link.offer = stream.link.offer, lambda: None  # the delay must not cause another
+    run(stream.sender, offer)
     sock = taken.result(PATIENCE)
     with held(stream.receiver):
         stream.send()
@@ -181,7 +184,9 @@ def test_the_longest_frame_fits_through_the_socket(stream):
 
 def test_a_full_socket_makes_the_peer_busy_until_it_reads(stream):
     stream.switch()
-    stream.link.retrying = True  # so no timer helps, and only the socket's event resumes the link
+    # No timer helps, so only the socket's event can resume the link.
+    stream.link.retrying, stream.link.wire.poll_later = True, lambda: None
+    eventually(lambda: not stream.link.wire.poll_planned)
     with held(stream.receiver):
         stream.fill()
         assert B in stream.sender.connections.busy
@@ -197,6 +202,32 @@ def test_a_peer_that_does_not_read_the_socket_is_overloaded(stream, caplog):
             stream.send(60_000)
             assert stream.sent * 60_000 < 2 * OVERLOAD_BYTES
     eventually(lambda: "reads too slowly" in caplog.text and stream.receiver.got("down"))
+
+
+def test_ctrl_c_at_any_line_of_a_large_send_loses_and_repeats_no_piece(stream):
+    def trace(frame, event, arg):
+        if frame.f_code.co_name not in ("_turn", "_flush", "frame", "_piece", "send"):
+            return None
+        if event == "line" and next(lines) == at:
+            signal.raise_signal(signal.SIGINT)
+        return trace
+
+    stream.switch()
+    for at in itertools.count():  # noqa: B007 - ``trace`` reads it
+        lines, before = itertools.count(), sys.gettrace()
+        with held(stream.sender):  # so that this thread sends the pieces
+            stream.sender.send(stream.receiver.pid(), (stream.sent, bytes(100_000)))
+            stream.sent += 1
+            sys.settrace(trace)
+            try:
+                with suppress(KeyboardInterrupt):
+                    stream.link.push()
+                    break
+            finally:
+                sys.settrace(before)
+        stream.check()
+    stream.check()
+    assert at > 50
 
 
 # Links that stay on ZeroMQ.
@@ -394,6 +425,14 @@ def test_a_closed_socket_does_not_overtake_the_goodbye_through_zeromq(stream, ba
     stream.send()
     run(a, lambda: stream.link.control(a.router.goodbye()))
     assert seen.result(PATIENCE) == ([0], "bye")
+
+
+def test_a_session_that_ends_closes_a_socket_that_was_never_read(stream):
+    stream.link.switch_to = packet_sockets.close
+    stream.offer()
+    eventually(lambda: stream.readers.sockets)
+    stream.sender.router.disconnect(B)
+    eventually(lambda: not stream.readers.sockets)
 
 
 def test_a_session_that_ends_withdraws_its_offer(stream):
