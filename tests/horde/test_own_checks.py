@@ -1,7 +1,7 @@
 """A key with a thread checks its row on the connection of an idle worker."""
 
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from queue import SimpleQueue
 
 import pytest
@@ -142,6 +142,41 @@ def test_the_worker_finishes_a_check_that_meets_a_lock(db, queue, attempts, is_k
     assert task.await_(other, PATIENT) == ["2"]
     assert is_killed or answers.get(timeout=PATIENT) == ["1"]
     assert connection_of(queue) is connection
+
+
+@LENDERS
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_a_key_that_is_killed_in_its_query_returns_the_connection(db, queue, monkeypatch, is_slow):
+    borrowers, answers, is_killed = SimpleQueue(), [], threading.Event()
+    try_tags = Table.try_tags
+
+    def until_killed(table, ids):
+        tags = try_tags(table, ids)
+        borrowers.put(current())
+        is_killed.wait(PATIENT)
+        return tags
+
+    monkeypatch.setattr(Table, "try_tags", until_killed)
+    connection, checks = connection_of(queue), RowChecks(queue, 0.0)
+    with locked(db) if is_slow else nullcontext():
+        process.spawn(lambda: answers.append(checks.tags(["ann"])))
+        key = borrowers.get(timeout=PATIENT)
+        process.exit(key.pid, "kill")
+        eventually(lambda: not key.alive, PATIENT)
+        is_killed.set()
+        key.join_body(PATIENT)
+    assert answers == []  # or the dead key would go on to run its handler
+    assert on_a_thread(check, queue, "bob") == ["2"]
+    assert connection_of(queue) is connection
+
+
+@LENDERS
+def test_an_unexpected_error_of_the_driver_does_not_crash_the_key(queue):
+    def fail(query):
+        raise ValueError("a fault of the driver")
+
+    connection_of(queue).try_look_up = fail
+    assert on_a_thread(check, queue, "ann") == ["1"]
 
 
 @only("postgres")

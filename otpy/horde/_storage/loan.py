@@ -1,7 +1,7 @@
 """The loan of an idle worker's connection to a key, which then checks its row by itself.
 
 That saves two changes of threads. The key takes only a prompt and successful answer. In any other
-case it leaves its check to the worker, so a key never connects, closes or handles an error.
+case it leaves its check to the worker, so a key never connects or reports an error.
 
 A key acquires ``lock`` only while the worker is marked as idle, and the worker calls ``reclaim``
 whenever it has become busy. So the two never use the connection at the same time.

@@ -13,6 +13,7 @@ even if the key has been killed or has given up.
 import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, Literal, TypeVar
 
@@ -93,25 +94,34 @@ class TableQueue:
 
         If it needs a worker, return ``wait(job, ask)``, which must call ``ask(job)``.
         """
-        if (borrowed := self._borrow()) is None:
+        me = current()
+        # Any other kind of process would block a scheduler or an event loop.
+        if not isinstance(me, ThreadProcess) or (borrowed := self._borrow()) is None:
             return wait(Job(ids), partial(self.ask, "tags"))
         worker, loan = borrowed
         try:
             tags = loan.table.try_tags(ids)
-        except BaseException:  # nobody knows how much of the answer has been read
-            loan.table.close()
-            loan.lock.release()
-            raise
+        except BaseException as error:
+            try:
+                loan.table.close()  # nobody knows how much of the answer has been read
+            finally:
+                loan.lock.release()
+            if not isinstance(error, Exception):
+                raise
+            return wait(Job(ids), partial(self.ask, "tags"))
         if tags is None:
-            return wait(Job(ids), partial(self._hand_over, worker, loan))
+            job = Job(ids)
+            with ExitStack() as ending:  # a key that has been killed never begins its wait
+                ending.callback(self._hand_over, worker, loan, job)
+                return wait(job, partial(Job.wait, begin=ending.close))
         self.answers += 1
         loan.lock.release()
+        if not me.alive:
+            me.raise_dead()
         return tags
 
     def _borrow(self) -> tuple[Pid, Loan] | None:
         """Return the first worker and its locked loan, if the store is idle and in order."""
-        if not isinstance(current(), ThreadProcess):  # it would block a scheduler or an event loop
-            return None
         with self.lock:
             if not self.workers or not all(self.workers.values()) or "tags" in self.outages:
                 return None
@@ -121,19 +131,15 @@ class TableQueue:
                 return worker, loan
         return None
 
-    def _hand_over(self, worker: Pid, loan: Loan, job: Job) -> Any:
-        """Give a connection back with the check that has begun on it, and wait for that."""
-
-        def begin() -> None:
-            with self.lock:
-                loan.unfinished = job
-                loan.lock.release()
-                if self.workers.get(worker):
-                    self._wake(worker)
-                elif self.arrivals or any(self.waiting.values()):  # they would wait for this check
-                    self._employ()
-
-        return job.wait(begin)
+    def _hand_over(self, worker: Pid, loan: Loan, job: Job) -> None:
+        """Give a connection back with the check that has begun on it."""
+        with self.lock:
+            loan.unfinished = job
+            loan.lock.release()
+            if self.workers.get(worker):
+                self._wake(worker)
+            elif self.arrivals or any(self.waiting.values()):  # they would wait for this check
+                self._employ()
 
     def submit(self, kind: Kind, jobs: list[Job]) -> None:
         """Queue jobs together, without waiting for them."""
