@@ -32,7 +32,6 @@ from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock
 
 LOG = logger("otpy.mesh")
-ENABLED = packet_sockets.ARE_SUPPORTED
 SWITCH = b"X"
 SECRET_BYTES = 32
 MAX_CALLERS = 16  # connections to one offer that have not sent a secret yet
@@ -208,7 +207,7 @@ class Readers:
     def take_offer(self, rid: bytes, data: bytes) -> None:
         """Connect to the socket that a link offers, unless there is a proxy in between."""
         offer = handshake.read(data, handshake.Offer)
-        if isinstance(offer, str) or not ENABLED:
+        if isinstance(offer, str) or not packet_sockets.ARE_SUPPORTED:
             return
         self.close(rid)  # an earlier offer has expired
         if Ends(offer.ends.remote, offer.ends.local) in self.wire.refusals.connections.values():

@@ -51,6 +51,7 @@ import zmq
 import zmq.backend
 from zmq.utils import z85
 
+from otpy._system import packet_sockets
 from otpy._system.polling import READABLE, Waker, new_poll
 from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
 from otpy.distribution import _direct, libzmq
@@ -287,7 +288,7 @@ class ZeroLink:
 
     def allow_direct(self) -> None:
         """Let the link move to a Unix socket when it is busy, because the peer can read one."""
-        if _direct.ENABLED:
+        if packet_sockets.ARE_SUPPORTED:
             self.offer_at = BUSY_FRAMES
 
     def offer(self) -> None:

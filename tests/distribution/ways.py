@@ -2,11 +2,11 @@
 
 import pytest
 
-from otpy.distribution import _direct
+from otpy._system import packet_sockets
 from otpy.distribution.zeromq import ZeroLink
 from otpy.testing import eventually
 
-ALL = ["zeromq", "direct"] if _direct.ENABLED else ["zeromq"]
+ALL = ["zeromq", "direct"] if packet_sockets.ARE_SUPPORTED else ["zeromq"]
 
 
 def force(way, monkeypatch):
