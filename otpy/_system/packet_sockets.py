@@ -102,12 +102,9 @@ def libc() -> Any:
     """Return the C library, whose ``send`` and ``recv`` keep the interpreter's lock.
 
     The methods of a socket release it, which costs a switch interval beside a thread that computes.
+    Pass only bytes, buffers and small ints, because ``argtypes`` would slow down every call.
     """
-    found = ctypes.PyDLL(None, use_errno=True)
-    for function in (found.send, found.recv):
-        function.argtypes = (ctypes.c_int, ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
-        function.restype = ctypes.c_ssize_t
-    return found
+    return ctypes.PyDLL(None, use_errno=True)
 
 
 def _forked() -> None:

@@ -36,6 +36,7 @@ SWITCH = b"X"
 SECRET_BYTES = 32
 MAX_CALLERS = 16  # connections to one offer that have not sent a secret yet
 GOODBYE_TIMEOUT = 0.25  # seconds that ZeroMQ gets to say why the peer has closed a socket
+PEEK = int(socket.MSG_PEEK)
 NO_ROOM = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM)
 
 
@@ -202,7 +203,7 @@ class Readers:
         self.sockets: dict[bytes, socket.socket] = {}  # by the id of the link
         self.switched: dict[int, bytes] = {}  # the ids of the links that are read, by descriptor
         self.ready: dict[int, bytes] = {}  # those of them that may have a frame, in their order
-        self.buffer = ctypes.create_string_buffer(0)  # most nodes never need it
+        self.buffer: Any = ctypes.create_string_buffer(0)  # most nodes never need it
 
     def take_offer(self, rid: bytes, data: bytes) -> None:
         """Connect to the socket that a link offers, unless there is a proxy in between."""
@@ -230,16 +231,19 @@ class Readers:
         for fd, _ in events:
             if fd in self.switched:
                 ready[fd] = self.switched[fd]
+        recv = packet_sockets.libc().recv
         until = wire.clock.now() + READ_TURN_TIME
         while ready:
             fd = next(iter(ready))
             rid = ready.pop(fd)
-            size = packet_sockets.libc().recv(fd, buffer, MAX_FRAME + 1, 0)
+            size = recv(fd, buffer, MAX_FRAME + 1, 0)
             if 0 < size <= MAX_FRAME:
-                ready[fd] = rid
+                # Look for more now, because the frame may wake a thread that needs the interpreter.
+                if recv(fd, buffer, 0, PEEK) == 0:
+                    ready[fd] = rid
                 wire.serving.catch_up()
-                wire.handler.on_inbound(rid, ctypes.string_at(buffer, size))
-                if wire.clock.now() > until:
+                wire.handler.on_inbound(rid, buffer[:size])
+                if ready and wire.clock.now() > until:
                     return False
             elif size >= 0 or ctypes.get_errno() != errno.EAGAIN:
                 self.close(rid)  # the sender notices that, and ends the session

@@ -435,6 +435,11 @@ class Delivery:
         A dead process is marked dead in the tables of names and groups before any process of this
         node is notified of its death.
         """
+        if type(signal) is ReplySignal and signal.ok:
+            caller = self.node.procs.get(signal.dest)
+            if isinstance(caller, LockedProcess) and caller.direct:  # as ``answer`` does
+                caller.submit_reply(signal.ref.number, True, signal.value)
+                return
         dead = dead_in(signal)
         if dead is not None:
             for listener in list(self.death_listeners.values()):
