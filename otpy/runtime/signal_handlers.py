@@ -54,10 +54,14 @@ def finish_first(fn: Callable[[], T]) -> T:
 
 
 def _is_usual_for_ctrl_c(handler: Any) -> bool:
-    """Return whether this is Python's handler, or that of ``asyncio.run``. Both may raise."""
+    """Return whether this is the handler of Python, ``asyncio.run`` or ``asgi.running``.
+
+    The first two may raise, and the last one calls the handler that it has replaced.
+    """
     if type_of(handler) is partial:
         return getattr(handler.func, "__module__", None) == "asyncio.runners"
-    return handler is signal.default_int_handler
+    is_chained = getattr(handler, "__module__", None) == "otpy.asgi"
+    return is_chained or handler is signal.default_int_handler
 
 
 def _of_user(number: int, handler: Any) -> bool:

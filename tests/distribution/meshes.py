@@ -1,5 +1,6 @@
 """Fake nodes with a real mesh, and what it takes to see that they are one."""
 
+import signal
 import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -54,3 +55,11 @@ def meshed(*nodes: FakeNode) -> bool:
     """Whether each of these nodes is connected to all the others, and to nobody else."""
     names = sorted(node.name for node in nodes)
     return all(node.router.nodes() == [n for n in names if n != node.name] for node in nodes)
+
+
+@pytest.fixture
+def usual_ctrl_c():
+    """Give SIGINT to Python's own handler, whatever earlier tests have left in its place."""
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, before)

@@ -204,6 +204,7 @@ def test_a_peer_that_does_not_read_the_socket_is_overloaded(stream, caplog):
     eventually(lambda: "reads too slowly" in caplog.text and stream.receiver.got("down"))
 
 
+@pytest.mark.usefixtures("usual_ctrl_c")
 def test_ctrl_c_at_any_line_of_a_large_send_loses_and_repeats_no_piece(stream):
     def trace(frame, event, arg):
         if frame.f_code.co_name not in ("_turn", "_flush", "frame", "_piece", "send"):

@@ -6,11 +6,12 @@ import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
 
-from otpy import At, GenServer, NoReply, Reply, aio, gen_server, start_node
+from otpy import At, GenServer, NoReply, Reply, aio, asgi, gen_server, start_node
 from otpy.distribution import zeromq
 from otpy.distribution._direct import Writer
 from otpy.runtime.signal_handlers import finish_first, may_interrupt
@@ -150,7 +151,9 @@ def test_ctrl_c_at_any_line_of_a_send_leaves_the_link_usable(pair):
     assert interrupts > 5
 
 
-def test_a_second_ctrl_c_under_asyncio_run_waits_for_the_end_of_a_send():
+@pytest.mark.parametrize("block", [nullcontext, asgi.running])
+@pytest.mark.usefixtures("usual_ctrl_c")
+def test_a_second_ctrl_c_under_asyncio_run_waits_for_the_end_of_a_send(block):
     sent = []
 
     def send():
@@ -159,8 +162,9 @@ def test_a_second_ctrl_c_under_asyncio_run_waits_for_the_end_of_a_send():
         sent.append("all")
 
     async def main():
-        with pytest.raises(KeyboardInterrupt):
-            finish_first(send)
+        async with block([]):
+            with pytest.raises(KeyboardInterrupt):
+                finish_first(send)
 
     with pytest.raises(KeyboardInterrupt):
         asyncio.run(main())
