@@ -66,6 +66,7 @@ KINDS = ("otpy thread", "otpy async", "otpy green")
 JOINING = ("otpy, cluster=", "otpy, a cookie")
 WATCHED = ("otpy", "otpy, no watchers")
 METHODS = "otpy, request methods"
+FORMS = ("otpy, callbacks", "Pykka", METHODS, "Pykka, proxy")
 LOOPS = ("otpy, one loop", "otpy, asyncio.run", "asyncio task")
 REMOTE_KEY = "otpy, remote thread key"
 OTHER_KEYS = "FastAPI, other keys"
@@ -184,6 +185,9 @@ def lines(run: Run) -> dict[str, list[str]]:
     ledgers = "postgres", "mariadb", "redis"
     return {
         **{request: run.overview(*source) for request, source in OVERVIEW.items()},
+        "one call": run.numbers("µs", "thread call, CPU", *FORMS),
+        "one cast": run.numbers("µs", "thread cast, CPU", *FORMS),
+        "a start and a stop": run.numbers("µs", "thread start and stop, CPU", *FORMS),
         "does nothing": run.web("empty handler"),
         "sends `INCR` to Redis": run.web("Redis"),
         "reads from Redis and writes back": run.web("Redis, read and write", OTHER_KEYS),

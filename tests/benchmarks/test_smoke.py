@@ -75,6 +75,7 @@ def test_a_run_fills_every_cell_of_the_speed_page():
     measured.values = defaultdict(lambda: 1.0)
     marked = re.sub(r"(?<= \| )[\d.,?]+", "STALE", text)
     filled = page.fill(marked, measured)
+    assert "| ?" not in text
     assert "STALE" in marked
     assert "STALE" not in filled
     assert filled.count("|") == text.count("|")
