@@ -1,91 +1,118 @@
-"""Processes that are spread over the nodes: one for each key, or as in Elixir's Horde.
+"""Servers that are spread over the nodes: one for each key, or as in Elixir's Horde.
 
-``call``, ``cast`` and ``stop`` reach the process of a key. The horde that they name is a
-``dynamic_supervisor``, which ``child_spec(name=...)`` starts. With ``store=URL`` each key keeps its
-state and its alarm in a database, with the work that it has begun by ``start_task`` and ``tell``.
+Put ``child_spec(name=...)`` among the children of every node, and reach the server of a key with
+``call``. With ``store=URL`` these are *durable servers*: each keeps its state and its alarm in a
+database, together with the work that it has begun with ``start_task`` and ``tell``.
 
-The keys are divided into 1,024 *shards*. The node that owns a shard starts its new keys, and knows
-where the running ones are. Shards change owners when a node joins or leaves, which needs an answer
-from every node. A hidden node must connect to a member before it sends requests.
+Each function describes its own rules. The rules below concern a server's life as a whole.
 
-The running keys of a node that stops or is lost start again on other nodes, without a request. With
-``recover_keys=False``, those of a lost node wait for a request or their alarm, and those of a
-stopped node start in the background, at about 1,000 a second. After all nodes were down, only a
-request or an alarm starts a key, even one with ``every=``.
+**Where a server runs.** The keys are divided into 1,024 *shards*. The node that owns a shard starts
+the new servers of that shard, and knows where the running ones are. Shards change owners when a
+node joins or leaves, which needs an answer from every node. A frozen node is noticed only after
+``net_ticktime``. Until then some calls to healthy nodes wait too, because the frozen node knows
+where their servers run.
 
-If ``init`` fails in such a start, the key is tried again after pauses, and its requests wait. Once
-it has kept failing for five seconds, each call ends the pause, even that of the class's own
-``backoff=``, and raises ``StartError`` if the start fails again. The attempts end with the first
-failure after the key has had no request for its ``idle_timeout``, unless a timer of its own kept it
-running. Neither rule applies to a key that has a handed-over state to lose.
+**Starting and moving.** ``init`` runs at every start, even after a move, and otpy then replaces its
+result with the moved or saved state. Timers, subscriptions and attributes of ``self`` are left
+behind. If you need the state to recreate them, return ``Ok(state, continue_=None)`` from ``init``,
+so that ``handle_continue`` runs with the restored state. If only a part of the state can be sent,
+see ``handed_over``. Linked tasks end with the process, unless it waits for them.
 
-If a node stops while the database is down, its unsaved changes move to another node, and their
-callers get ``MaybeHandled``. The last node keeps trying to save until its deadline, and then logs
-the loss.
+A server that has stopped or crashed starts again at the next request. With ``restart="transient"``,
+``backoff=`` or ``every=``, it restarts by itself after a crash. A process that ends with unsaved
+changes is also restarted, in order to save them.
 
-A process that ends with unsaved changes is restarted to save them. A request that arrives just as
-an idle process stops goes to the next one.
+When a node stops or is lost, its running servers start again on other nodes, without a request.
+With ``recover_keys=False``, the servers of a lost node wait for a request or their alarm, and those
+of a stopped node start in the background, at about 1,000 a second. After all nodes were down, only
+a request, an alarm or a saved task starts a server, so its ``every=`` does not tick until then.
 
-In a long split each side runs all keys, unless the horde has a quorum. When the split heals:
+**When ``init`` fails after a move.** The cause may be an outage that passes, so otpy tries again
+after pauses, while requests wait. The cause may also last, for example because the server's user
+has been removed. So there are two limits:
 
-- A saved key goes on with the saved state. A process with an older state is restarted.
-- An unsaved key keeps its old state if its second process has had no request. That does not hold if
-  the key has moved meanwhile, or has a cluster-wide name.
-- A key that only one side has stopped lives on.
+- Callers wait for five seconds of failures. After that, each call runs ``init`` at once, whatever
+  the class's ``backoff=`` says, and raises ``StartError`` if it fails. Casts go on waiting, for up
+  to five minutes.
+- The attempts end with the first failure after the server has had no request for its
+  ``idle_timeout``, because a running server would have stopped by then. The log names the key in an
+  error. The saved state is kept, and a request, an alarm or a saved task starts the server again.
 
-A program that ends without stopping its node waits up to 8 s until stored keys have handled its
-casts, and those that they send on, and have saved their changes. It logs what is left. It does not
-wait for their tasks or timers, nor for other processes. The last node of a horde also finishes such
-casts before the horde stops: for 8 s if the starter of its tree has ended, and otherwise for 1 s.
+The attempts never end in a horde without an ``idle_timeout``, or for a server that one of its own
+timers was keeping alive. So a server that polls outlasts an outage of any length. A server reports
+its timers to the other nodes when it starts or moves, after each message that is not a request, and
+once in each ``idle_timeout``. The report takes up to a second, and a timer does not count if its
+node is lost before then.
 
-Limits of ``store=``:
+Neither limit applies if the previous process has handed over an unsaved state, because giving up
+would lose that state. After a graceful stop, this is true of every server without a store, and of a
+durable server with unsaved changes. Their callers wait until their own timeouts. Callers also wait
+while the database cannot be read, and while a server restarts on its own node after a crash.
 
-- A key whose row has changed takes the new state, and keeps the attributes of ``self``. It restarts
-  instead if the row is gone, if it owes a reply, or if it has ``hand_off`` or an ``init`` with
-  ``handed_over`` or ``continue_=``. A changed row also restarts a key that has run through a freeze
-  or the loss of a member, so that requests stay in order. A restart loses messages to the old pid.
-- The request and the reply of a local call are copied, unless they cannot be sent. Plain messages
-  and casts to the pid are not copied, and neither are immutable values.
-- A constant is not copied if it is the whole reply, or if its class has ``eq=False``. An instance
-  is a constant if its class, that class's module or the server's module has it as an attribute.
-- Queued requests are handled as a batch and saved together, so a reply may wait for later requests.
-  A reply with ``continue_=`` ends the batch.
-- ``gen_server.reply`` waits for the save too, unless a process on another node calls it.
-- A task's reply may confirm a message that the task has sent to its key. If the key stops without
-  handling that message, the reply is dropped. otpy does not know the senders of the messages that
-  were queued before the stop, so any unhandled one of those drops the replies of all tasks.
-- A task that must reach a stopping key should use ``horde.cast``, which goes to the successor. A
+**What is saved.** The state must be a sendable value of at most 4 MiB when encoded. A new server is
+first saved when its state changes, when it sets an alarm or starts a task, or when it gets a
+request with an id. Replies wait for the save, but casts, broadcasts and ordinary tasks do not; see
+``after_save``. A node without ``store=`` ignores the saved states, so never roll that option back.
+Nodes with different databases form separate hordes, and report this as ``horde_other_store``.
+
+A list, dict or set that is a class attribute of the state is shared by all servers of a node, and
+is not saved. otpy warns of this once, also for a class that is nested in the state. If you mean to
+share the value, annotate it with ``ClassVar`` or write its name in upper case.
+
+**What a durable server can lose.** A lost call raises ``MaybeHandled``, but the sender of a lost
+cast is not told. The server continues from its saved state.
+
+- A graceful stop within its deadline loses nothing.
+- A stop that misses its deadline loses the requests under way, and the log names what was left.
+  With a ``save_interval``, it loses the changes that were neither saved nor moved.
+- If a method crashes, or leaves a state that cannot be encoded, only that request is lost.
+- If the database refuses a state, the requests that share that save are lost. With a
+  ``save_interval``, all changes since the last save are.
+- A kill loses the requests under way, or with a ``save_interval`` the changes since the last save.
+  So does a network split or a freeze that outlasts ``takeover_after``, on the losing side.
+
+**Stopping.** Saving comes first. The horde writes the changes that wait for the ``save_interval``
+in batches, before it stops any server or waits for tasks. So one server's slow ``terminate`` cannot
+cost you the changes of another. A server with ``save_state`` saves when it is stopped.
+
+If the database does not answer for a second, the stop goes on. Unsaved changes then move to another
+node, and their callers get ``MaybeHandled``. The last node keeps trying to save until its deadline,
+and then logs the loss.
+
+A program that ends without stopping its node waits up to 8 s for its durable servers. In that time
+they handle the program's casts and any casts that those cause, and save their changes. The program
+logs what is left. It does not wait for saved tasks, which go on when the horde next runs, nor for
+timers or other processes. The last node of a horde also finishes such casts before the horde stops.
+It allows 8 s for that if the process that started its tree has ended, and otherwise 1 s.
+
+**Network splits.** In a long split each side runs all servers, unless the horde has a ``quorum=``.
+Without a store, the second process of a key starts empty. When the split heals:
+
+- A durable server goes on with the saved state. A process that has an older state is restarted.
+- A server without a store keeps its old state if its second process has had no request, unless it
+  has moved meanwhile or has a cluster-wide name. Otherwise either state may survive.
+- A server that only one side has stopped lives on.
+
+**When another program has changed the row**, the server takes the new state, and keeps the
+attributes of ``self``. It restarts instead if the row is gone or if it owes a reply. It also
+restarts if its class has ``hand_off``, or an ``init`` with ``handed_over`` or ``continue_=``.
+Finally it restarts if it has run through a freeze or the loss of a node, so that requests stay in
+order. A restart loses the messages that were sent to the old pid.
+
+**Replying later from a durable server.** ``gen_server.reply`` waits for the save like any reply,
+unless a process on another node calls it. If you reply from a ``Task``, an asyncio task or
+``terminate``, these rules apply:
+
+- A task's reply may be meant to confirm a message that the task has sent to its server. So if the
+  server stops without handling that message, the reply is dropped. otpy does not know who sent the
+  messages that were queued before the stop, so if any of those is left, the replies of all tasks
+  are dropped.
+- A task's reply is sent even if a full mailbox has dropped the task's earlier message.
+- A task that must reach a stopping server should use ``cast``, which goes to the next process. A
   call would deadlock with a ``terminate`` that waits for the task.
-- A task's reply leaves even if a full mailbox has dropped the task's earlier message.
-- A key that is deleted while its node is cut off may restart on the other side, if it is fully
-  replicated or was first saved less than a second before.
 - A reply from ``terminate``, or from an asyncio task during ``terminate``, is dropped if the state
-  has changed since the last save. otpy does not notice if another process changes the state then.
-
-Limits of ``load_state`` and ``save_state``:
-
-- After an error other than ``StoreRefused``, the save is repeated. Without a ``save_interval``, the
-  key's further requests wait meanwhile.
-- otpy gives such a change up only if ``load_state`` works, because otherwise the database may just
-  be down. It gives up a call when the caller has timed out. It gives up a cast or an answered
-  change after five minutes in which the node has saved other keys.
-- Without a ``save_interval``, it also gives a change up when ``save_state`` has kept raising an
-  ``IntegrityError`` or ``DataError`` for a second, and a caller waits for that save or behind it.
-  These are any classes with such a name, and their subclasses. With ``share_saves=True``, the later
-  changes of the same batch are lost with it.
-- Callbacks that wait for other keys can deadlock if you have given a ``store_concurrency``, or if
-  they reach a key through its pid or through another process.
-- Unsaved changes can move to another node only if the state can be sent.
-- A callback that hangs is the problem ``horde_store_slow``.
-- The wait for a turn to load counts towards the ``timeout`` of the class's own ``start_link``.
-- In an outage a key keeps up to 200 unsaved changes, fewer if they are large, and one if its state
-  cannot be sent. Further requests wait. Ticks and messages to the pid cannot wait, so beyond twice
-  that number, or with a state that cannot be sent, their changes share a save.
-- If a save raises but has written its row, the caller gets the reply only if all nodes were
-  reachable, and otherwise ``MaybeHandled``.
-- Without a quorum, a node that starts during a split runs keys although the two sides do not know
-  of each other. After a failed save, either side may then mistake the other's write for its own,
-  and lose answered changes. ``store=`` has no such limit.
+  has changed since the last save. otpy does not notice if another process changes the state at that
+  time.
 """
 
 from otpy.horde import _program_end, dynamic_supervisor, registry

@@ -15,22 +15,29 @@ LATEST = datetime(9999, 1, 1, tzinfo=UTC).timestamp()
 
 
 def set_alarm(when: datetime | Seconds | None) -> None:
-    """Set or replace the alarm of the current key, or clear it with None.
+    """Set or replace the alarm of the current durable server, or clear it with None.
 
-    Call this in a callback of a key that the horde's ``store`` saves. ``when`` is a datetime with a
-    time zone, or a delay from now. The alarm is saved in the same write as the state. In ``init``
-    it counts only for a key that is not stored yet.
+    Call this in one of the server's callbacks. ``when`` is a delay, in seconds or as a timedelta,
+    or a datetime with a time zone. The alarm is saved in the same write as the state. You can call
+    this in ``init`` too: ``init`` runs at every start, but sets the alarm only for a server that
+    has not been saved yet.
 
-    At that time the alarm is cleared and ``handle_alarm(state)`` runs, at least once, even if the
-    key had no process. It returns what ``handle_info`` does. Each attempt is saved first, so the
-    handler waits while the database is away. If it raises or its node ends, its changes are undone,
-    and it runs again after a pause that grows from one second to five minutes. From the third
-    attempt on, the nodes report the problem ``horde_alarms``.
+    When the time comes, otpy starts the server if necessary, clears the alarm, and runs
+    ``handle_alarm(self, state)`` at least once. That method may return the same results as
+    ``handle_info``. For periodic work, set the next alarm there, because ``every=`` ticks only
+    while the server runs.
 
-    Alarms follow the node's clock, not the database's. A node that has just started wakes no keys
-    until it has met another node of the horde, or five seconds have passed.
+    If the method raises or its node dies, its changes are undone, and it runs again after a pause
+    that grows from one second to five minutes. From the third attempt on, the nodes report this as
+    ``horde_alarms``. otpy records each attempt before it begins, so alarms wait while the database
+    is down.
 
-    Raises ``BadArgument``.
+    An alarm can be late, and a request may then be handled first. So if a deadline is strict, check
+    it in your request methods too. For example, a node that has just started fires no alarms until
+    it has met another node of the horde, or five seconds have passed. An alarm also waits until the
+    nodes have imported its class. Alarms follow the node's clock, not the database's.
+
+    Raises ``BadArgument``, for example outside a callback of a server that ``store=`` saves.
     """
     # The time is kept in microseconds, as ``get_alarm`` returns it.
     at = None if when is None else round(timestamp(when, "horde.set_alarm({})", ", or None"), 6)
@@ -44,7 +51,10 @@ def set_alarm(when: datetime | Seconds | None) -> None:
 
 
 def get_alarm() -> datetime | None:
-    """Return the time of the current key's alarm in UTC, or None. Raises as ``set_alarm``."""
+    """Return the time of the current durable server's alarm in UTC, or None if it has none.
+
+    Raises ``BadArgument`` outside a callback of a server that ``store=`` saves.
+    """
     at = _loop("get_alarm").life.alarm_time
     return None if at is None else utc_time(at)
 
@@ -54,14 +64,17 @@ def _loop(function: str) -> TableKeyLoop:
     loop: object = me and me.server
     if not isinstance(loop, TableKeyLoop):
         raise BadArgument(
-            f"horde.{function} works only in a callback of a key whose horde has store=, and whose "
-            "class has no save_state; elsewhere use process.send_after or cron.add"
+            f"horde.{function} works only in a callback of a server whose horde has store=, and "
+            "whose class has no save_state; elsewhere use process.send_after or cron.add"
         )
     return loop
 
 
 def timestamp(when: Any, call: str, more: str = "") -> float:
-    """Return a datetime or a delay in seconds since 1970. The others are for the error."""
+    """Convert a datetime or a delay to seconds since 1970.
+
+    ``call`` is a template with which the error's message begins, and ``more`` is added at its end.
+    """
     if isinstance(when, datetime) and when.utcoffset() is not None:
         return min(max(0.0, when.timestamp()), LATEST)
     delay: object = in_seconds(when)

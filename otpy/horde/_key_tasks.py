@@ -1,4 +1,4 @@
-"""What a stored key does after its save: ``horde.start_task``, ``tell`` and ``after_save``."""
+"""What a durable server does after its save: ``horde.start_task``, ``tell`` and ``after_save``."""
 
 from collections.abc import Awaitable, Callable
 from datetime import datetime
@@ -62,29 +62,62 @@ def start_task(function: Request[Any], *, after: datetime | Seconds = 0) -> str:
 def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     function: Any, *args: Any, after: Any = 0, then: Any = None, on_error: Any = None
 ) -> str:
-    """Save a task with the state of the current key, and return its id.
+    """Save a task with the state of the current durable server, and return the task's id::
 
-    ``function(*args)`` starts after that save, or at ``after``, which is a delay or a datetime with
-    a time zone. It runs at least once, beside the key, and may block or be ``async def``. It must
-    be a function of a module, and the arguments must be sendable. Use ``functools.partial`` for
-    keyword arguments. ``task_options`` has the time limit and the repeats. Attempts can overlap
-    after a timeout, a move or a split, because a thread cannot be stopped at once.
+        horde.start_task(charge, card, cents, then=Order.paid, on_error=Order.not_paid)
 
-    The request method ``then`` of this key gets the result, or ``on_error`` gets the last error, as
-    its first argument that a ``partial`` has not bound. Either is handled exactly once. Without
-    ``on_error`` a failed task is kept, and is the problem ``horde_tasks``. So is a task whose
-    method has crashed 10 times. If a result cannot be stored, the task runs again after each such
-    crash. An attribute that cannot be stored, such as the response of an HTTP error, is missing if
-    the key restarts just then. A task also fails if 10 attempts in a row end with their node.
+    Call this in one of the server's callbacks. It returns at once, so it needs no ``await``. If the
+    callback crashes, the task is dropped with its other changes. In ``init``, it adds a task only
+    to a server that has not been saved yet. The horde needs ``store=``, without a ``save_interval``
+    or ``save_state``.
 
-    If a release lacks the function, or the saved arguments do not fit it, the task is kept and
-    reported until another release can run it. The arguments of a decorated function, which has
-    ``__wrapped__``, are not checked, so its ``TypeError`` is an ordinary failure.
+    **The function.** ``function(*args)`` starts after the save, or at ``after``, which is a delay
+    or a datetime with a time zone. It runs in a process of its own, and may block or be
+    ``async def``. In an async function, use ``aio.blocking`` instead of ``asyncio.to_thread``,
+    whose thread would hold up the stop of the node. The function must belong to a module that the
+    nodes import, and the arguments must be sendable. Use ``functools.partial`` for keyword
+    arguments.
 
-    A request to this key in place of the function, such as ``Order.expire()``, makes a timer.
+    The function runs at least once; ``task_options`` sets its time limit and its retries. Two
+    attempts can overlap after a timeout, a move or a network split, because a thread cannot be
+    stopped at once. A task also fails if its node dies during 10 attempts in a row.
 
-    In ``init`` a task counts only for a key that is not stored yet. A key can have 1,000 tasks,
-    with 1 MiB of arguments in all. Raises ``TooManyTasks``, ``BadArgument`` and ``NotSendable``.
+    **Timers.** In place of a function you can pass a request to the same server, as in
+    ``horde.start_task(Order.close(), after=900)``.
+
+    **The outcome.** ``then`` and ``on_error`` are request methods of the same server. ``then`` gets
+    the result, or ``on_error`` gets the last exception. With ``functools.partial`` you can give
+    them further arguments, which come before the outcome. The method may be called again after a
+    crash, but its changes to the state count exactly once.
+
+    Return plain data, because a result that cannot be saved makes the function run again whenever
+    ``then`` crashes. An exception may have an attribute that cannot be saved, such as the response
+    of an HTTP error. That attribute is missing if the server restarts before ``on_error`` runs.
+
+    **Tasks that are kept.** In three cases otpy keeps a task, and reports this as ``horde_tasks``:
+
+    - The task has failed, and has no ``on_error``.
+    - Its ``then`` or ``on_error`` has crashed 10 times.
+    - You have deployed code that lacks the function, or does not accept the saved arguments. The
+      task then waits for code that can run it. So give each new parameter a default, and rename a
+      function or method only with ``formerly``. otpy cannot check the arguments of a function that
+      a decorator has wrapped, so there a mismatch is an ordinary ``TypeError``, which reaches
+      ``on_error``.
+
+    **Waiting for a turn.** When a node runs ``max_running_tasks`` functions, further tasks wait in
+    one queue for each function, and the queues take turns. An interrupted task joins the end of its
+    queue. The due tasks of one server begin in the order in which you added them, unless a
+    function's ``concurrency`` holds one back. The node logs a warning when a task is a minute
+    overdue.
+
+    A waiting task needs no process, so ``idle_timeout`` and ``max_running_keys`` may stop its
+    server, which starts again when its turn comes. Every node keeps a record of about 2 kB for each
+    server whose tasks wait.
+
+    **Limits.** A server can have 1,000 pending tasks, timers and requests from ``tell``, with 1 MiB
+    of arguments in all. Each step saves all of them again, so aim for tens.
+
+    Raises ``TooManyTasks``, ``BadArgument`` and ``NotSendable``.
     """
     after = in_seconds(after)
     loop = _loop("start_task")
@@ -106,7 +139,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     if args or then or on_error or not is_own or why_unknown(cls, function):
         raise BadArgument(
             f"horde.start_task({request_name(function)}): a timer needs a request of "
-            f"{cls.__qualname__}, and has no then= or on_error=; for another key, use horde.tell"
+            f"{cls.__qualname__}, and has no then= or on_error=; for another server, "
+            "use horde.tell"
         )
     outcome = True, encode_stored(None)
     name = request_name(function)
@@ -152,22 +186,32 @@ def tell(
 def tell(
     horde: Name, child: KeyedChild, request: Any, *, then: Any = None, on_error: Any = None
 ) -> None:
-    """Save a request to another stored key with the state of the current key.
+    """Save a request to another durable server with the state of the current one::
 
-    The receiver handles it exactly once, as a call, and after this key's earlier saved requests to
-    it. Neither key waits for the other. ``then`` gets the reply, and ``on_error`` an exception that
-    the method has declared with ``raises=``, as for ``start_task``.
+        horde.tell("shop", (Wallet, "ann"), Wallet.deposit(500), then=Order.refunded)
 
-    A request that crashes its receiver is repeated like a task. So is one whose receiver waits to
-    delete itself. If ``on_error`` then gets a ``TaskFailed``, the request has not been handled and
-    never will be. A request whose receiver cannot be reached, does not start or lacks the method is
-    kept and repeated, and is the problem ``horde_tasks``.
+    Unlike Pykka's ``tell``, this cannot lose the request. The receiver handles it exactly once, as
+    a call, and after anything that the same sender has told it before. Neither server waits for the
+    other, so this needs no ``await``. Each node sends about 100 such requests to one receiver at a
+    time.
 
-    If the receiver's node is lost before it answers, the request may be what has killed it. So it
-    is repeated only after a pause that grows from ten seconds to five minutes, and fails with
-    ``TaskFailed`` after ten such losses in a row.
+    ``then`` gets the reply, and ``on_error`` gets an exception that the receiver's method has
+    declared with ``raises=``. They work as in ``start_task``, whose conditions and limits apply
+    here too.
 
-    Raises as ``start_task``, and ``NotRegistered`` on a node without a cluster.
+    A request that crashes its receiver is retried like a task, and holds up the sender's later
+    requests to that receiver. The same happens while the receiver is waiting to delete itself. When
+    otpy gives up, ``on_error`` gets ``TaskFailed``, which means that the request has not been
+    handled and never will be.
+
+    If the receiver cannot be reached, does not start or lacks the method, otpy keeps trying, and
+    reports this as ``horde_tasks``.
+
+    If the receiver's node is lost before it answers, the request may be what has killed it, for
+    example by exhausting the memory. So the request is repeated only after a pause that grows from
+    ten seconds to five minutes. After ten such losses in a row, it fails with ``TaskFailed``.
+
+    Raises the errors of ``start_task``, and ``NotRegistered`` on a node without a cluster.
     """
     loop = _loop("tell")
     name, identity = checked_key(loop.proc, horde, child)
@@ -194,10 +238,17 @@ def _digest_of_key(horde: str, identity: bytes) -> bytes:
 
 
 def cancel_task(id: str | None) -> bool:
-    """Remove a task of the current key, so that no method gets its outcome.
+    """Remove a saved task or timer of the current durable server.
 
-    Returns False if there is no such task any more. An attempt that is under way is killed after
-    the save, but may have had its effect. Raises ``BadArgument``.
+    ``id`` is what ``start_task`` has returned, so keep that in the state::
+
+        order.timer = horde.start_task(Order.close(), after=900)
+        horde.cancel_task(order.timer)  # in a later request
+
+    Neither ``then`` nor ``on_error`` is called. An attempt that is under way is killed after the
+    save, but may already have had its effect. Returns False if there is no such task any more.
+
+    Raises ``BadArgument``.
     """
     loop = _loop("cancel_task")
     if not (id is None or isinstance(id, str)):
@@ -210,12 +261,15 @@ def cancel_task(id: str | None) -> bool:
 def task_id() -> str:
     """Return the id of the saved task that calls this, which is the same in all of its attempts.
 
-    Give it to other services as an idempotency key. If ``then``, ``on_error``, a timer or a saved
-    request has started the task, its id even survives the restore of an earlier backup: that step
-    runs again, and the same function with the same arguments gets the same id. Tasks that ``init``,
-    an alarm, a cast or a call starts have random ids, also if the call has a ``request_id``.
+    Give it to other services as an idempotency key. A key that you make from your own data, such as
+    the number of an order, is safer still, because it also covers a second task for the same order.
 
-    Raises ``BadArgument`` outside of such a task.
+    If ``then``, ``on_error``, a timer or a request from ``tell`` has started the task, the id even
+    survives the restore of an earlier backup. That step then runs again, and the same function with
+    the same arguments gets the same id. Tasks that ``init``, an alarm, a cast or a call starts have
+    random ids, even if the call has a ``request_id``.
+
+    Raises ``BadArgument`` outside a saved task.
     """
     if (id_ := TASK_ID.get()) is None:
         raise BadArgument("horde.task_id works only in a function that horde.start_task runs")
@@ -227,10 +281,18 @@ def after_save(
 ) -> None:
     """Call a function once the changes of the current callback are saved, and not if they are lost.
 
-    It runs at most once, in the process of the key and before the reply, so it should be quick, as
-    ``pubsub.broadcast`` is. It may be ``async def``, and must not change the key. The arguments are
-    copied now, and an exception is logged. For an effect that must survive a kill, use
-    ``start_task``. Raises ``BadArgument``.
+    A broadcast in a callback goes out at once, so it could announce a change that a crash then
+    loses. Write this instead::
+
+        horde.after_save(pubsub.broadcast, "news", "orders", order.status)
+
+    The function runs at most once, so use ``start_task`` for an effect that must survive a kill. It
+    runs in the server's process, before the reply, so it should be quick. It may be ``async def``,
+    and must not change the server. Its arguments are copied now, and an exception from it is
+    logged.
+
+    ``after_save`` itself returns at once, and needs the same kind of horde as ``start_task``.
+    Raises ``BadArgument``.
     """
     loop = _loop("after_save")
     if not callable(function):
@@ -261,7 +323,7 @@ def _loop(function: str) -> DurableLoop:
     loop: object = me and me.server
     if not isinstance(loop, KeyLoop):
         raise BadArgument(
-            f"horde.{function} works only in a callback of a key of a horde with store="
+            f"horde.{function} works only in a callback of a server in a horde with store="
         )
     if (why := _why_unsaved(loop.child[0], loop.horde)) is not None:
         raise BadArgument(f"horde.{function} does not work in {loop.local.title}: {why}")
@@ -272,7 +334,10 @@ def _loop(function: str) -> DurableLoop:
 
 
 def _why_unsaved(cls: type, horde: Horde | None) -> str | None:
-    """Return why the keys of a class can save neither tasks nor receipts, as far as is known."""
+    """Return why a class's servers can save neither tasks nor receipts, or None if they may.
+
+    ``horde`` is None if this node does not run the horde, whose options are then unknown.
+    """
     if has_callbacks(cls):
         return "its class has save_state, so otpy cannot save anything beside its state"
     if horde is not None and horde.key_options.table is None:
@@ -300,8 +365,9 @@ def _add(loop: DurableLoop, name: str, work: bytes, then: Any, on_error: Any, **
 def _save(loop: DurableLoop, task: Task) -> str:
     if loop.life.counts_changes and not loop.saved_tasks().schedule.add(task):
         raise TooManyTasks(
-            f"{loop.local.title} cannot save {task.name}: a key can have {MAX_TASKS:,} tasks with "
-            f"{MAX_BYTES:,} bytes in all. Spread the work over more keys, or pass smaller arguments"
+            f"{loop.local.title} cannot save {task.name}: a server can have {MAX_TASKS:,} tasks "
+            f"with {MAX_BYTES:,} bytes in all. Spread the work over more keys, or pass smaller "
+            "arguments"
         )
     loop.save_if_beside_callbacks()
     return task.id

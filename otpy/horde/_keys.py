@@ -70,28 +70,63 @@ def call(
     *,
     request_id: Id | None = None,
 ) -> Any:
-    """Send a request to the process of a key, and return the reply.
+    """Send a request to the server of a key, and return the reply::
 
-    ``child`` is ``(class, key)``: a ``GenServer`` class, and a str, an int, bytes, a UUID, None or
-    a tuple of these. If the key has no process, one starts on a node of the horde, with the key as
-    the argument of ``init``. If its process is moving or out of reach, the call waits. This node
-    need not run the horde itself.
+        horde.call("shop", (Order, "A-1"), Order.place("ann", 500))
 
-    As in a dict, equal values are the same key. ``init`` gets the plain value of a string or
-    integer enum, one of Django's choices or a named tuple, and 1 for ``True`` or ``1.0``.
+    ``horde`` is the name that you gave to ``child_spec``, and ``child`` is a ``GenServer`` class
+    and a key. If that server is not running, it starts on a node of the horde, with the key as the
+    argument of ``init``. If it is moving or out of reach, the call waits. A request that arrives
+    just as an idle process stops goes to the next process.
 
-    A stored key handles a request with a ``request_id`` once. For at least 24 hours, a repeat gets
-    the first reply or declared exception, even if the key was deleted. Another request with that id
-    raises ``RequestIdReused``; the order of a dict's items counts. Within ``timeout``, otpy itself
-    repeats the call after a graceful move or a superseded save. After the loss of a node it does so
-    only once, because the request itself may have killed that node. If the first reply was never
-    given, is not sendable or exceeds 2 MiB, a repeat raises ``MaybeHandled``.
+    The calling node need not run the horde itself, but a hidden node must first connect to one that
+    does. In a coroutine, write ``await aio.horde.call(...)``. From one durable server to another,
+    prefer ``tell``: two servers that call each other can deadlock, and a call can fail while the
+    whole cluster stops.
 
-    Raises ``MaybeHandled`` if the process crashed, lost its connection or did not reply within
-    ``timeout`` after it may have taken the request. All other errors mean that the request was not
-    handled: ``NotHandled`` (also a ``CallTimeout`` if no process was found in time),
-    ``StartError``, ``ChildError("max_children")``, ``BadArgument``, ``NotSendable``,
-    ``NotRegistered`` on a node without a cluster, and in a coroutine ``WouldBlockLoop``.
+    **Keys.** A key is a str, an int, bytes, a UUID, None, or a tuple of these. As in a dict, equal
+    values are the same key, so ``7`` and ``"7"`` are different. For a string or integer enum, one
+    of Django's choices or a named tuple, ``init`` gets the plain value. For ``True`` or ``1.0`` it
+    gets 1.
+
+    **Order.** The calls and casts of one sender arrive in order, even during a move. No request is
+    handled twice, because otpy sends it again only if no process can have handled it. A durable
+    server handles its queued requests as a batch and saves them together, so a reply may wait for
+    later requests. A reply with ``continue_=`` ends the batch.
+
+    **Repeating a call.** A durable server handles a request with a ``request_id`` only once. This
+    needs a horde with ``store=``, without a ``save_interval`` or ``save_state``.
+
+    - Each server has its own ids. For at least 24 hours, a repeat gets the first reply or declared
+      exception, even if the server has been deleted.
+    - A different request with the same id raises ``RequestIdReused``. Even the order of a dict's
+      items counts as a difference.
+    - Within ``timeout``, otpy repeats the call for you if the server moves, or if another program
+      has saved the same server first. After the loss of a node it does so only once, because the
+      request itself may have killed that node.
+    - A repeat raises ``MaybeHandled`` if the first reply was never given, is not sendable or
+      exceeds 2 MiB.
+    - A new server saves its first state before it handles such a call, so even a failed call may
+      leave a row.
+    - An id takes about 700 bytes in the database, so 100 such calls a second keep about 6 GB there.
+
+    **Copies.** The request and the reply of a durable server are copied even within one node,
+    unless they are immutable or cannot be sent. Plain messages and casts to its pid are not copied.
+    Neither is a constant that is the whole reply, or whose class has ``eq=False``. An object counts
+    as a constant if it is an attribute of its class, of that class's module or of the server's
+    module.
+
+    **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
+    crashed, lost its connection or did not reply within ``timeout``. That includes a server that
+    moves while it still owes you a later reply. After all other errors of otpy, the request was not
+    handled, and you can send it again:
+
+    - ``NotHandled``, which is also a ``CallTimeout`` if no process was found in time.
+    - ``StartError``, if ``init`` has failed or the saved state cannot be read. In the second case,
+      deploy code that can read it, or use ``delete``.
+    - ``ChildError("max_children")``, ``BadArgument`` and ``NotSendable``.
+    - ``NotRegistered``, if the node has no cluster and does not run the horde.
+    - ``WouldBlockLoop``, in a coroutine.
     """
     me = THREAD.proc
     if me is None or me.sched is None:
@@ -107,7 +142,7 @@ def call(
     failure = None
     if (pid := known_process(me, horde, child)) is not None:
         try:
-            if pid.node == me.pid.node:  # only another node can depart
+            if pid.node == me.pid.node:  # a local call need not watch for a node that leaves
                 return gen_server.call(pid, as_sent(me, pid, request), timeout, ONCE)
             return call_once(me, gen_server.call, pid, request, timeout, ONCE)
         except CallExit as error:
@@ -119,12 +154,12 @@ def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
     """Return the process that a key had when this node last looked for it."""
     try:
         return me.node.own(Targets).known.get((horde, child))
-    except TypeError:  # it is no key, which ``find_and_call`` explains
+    except TypeError:  # the key is unhashable; ``find_and_call`` raises a clearer error
         return None
 
 
 def as_sent(me: Process, pid: Pid, request: Any) -> Any:
-    """Return a request, or its copy if the process is a stored key of this node."""
+    """Return the request to send, which is a copy for a durable server on this node."""
     proc = None if type(request) in PLAIN else me.node.procs.get(pid)
     if proc is not None and type(proc.server) is DurableLoop:
         return copy_of_request(proc.server.child[0], request)
@@ -157,21 +192,25 @@ def find_and_call(
 
 
 def cast(horde: Name, child: KeyedChild, request: Any) -> None:
-    """Send a request without a reply to the process of a key, which starts if there is none.
+    """Send a request to the server of a key, without waiting for a reply.
 
-    The node keeps the request until a process has taken it, so a move neither loses it nor changes
-    the order of a sender's casts and calls. A cast that is given up is logged.
+    The arguments are those of ``call``, and the server starts if it is not running. Your node keeps
+    the request until a process has taken it, so a move neither loses it nor changes the order of
+    your casts and calls. A cast is dropped and logged in three cases: its receiver was lost and may
+    have handled it, no receiver has started within five minutes, or your node has stopped first.
 
-    If the process has a ``max_queue``, each node keeps at most that many casts for it, also while
-    it starts or moves. ``overflow`` says what happens to one more, as in ``process.limit_mailbox``:
+    To limit the waiting casts, give the class a ``max_queue``. Each node then keeps at most that
+    many casts for a server, also while the server starts or moves. The option ``overflow`` says
+    what happens to one more, as in ``process.limit_mailbox``:
 
     - "wait": the sender waits. In a coroutine, write ``await aio.sending(horde.cast, ...)``.
-    - "refuse": the cast is dropped, and this node's calls to the key raise ``NotHandled``.
+    - "refuse": the cast is dropped, and this node's calls to the server raise ``NotHandled``.
     - "drop_oldest": the oldest cast that has not left the node is dropped. A tenth of
-      ``max_queue``, rounded up, is sent ahead.
+      ``max_queue``, rounded up, is sent ahead and can no longer be dropped there.
     - "exit": as "refuse", and the process ends unless it is moving. The node then drops its casts.
 
-    A limit that is not an option of the class applies once the process has answered this node.
+    If the process sets its limit at run time, your node applies that limit only after it has had an
+    answer from the process.
 
     Raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a cluster, and
     ``Busy`` where a coroutine would have to wait.
@@ -188,11 +227,13 @@ def cast(horde: Name, child: KeyedChild, request: Any) -> None:
 
 
 def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
-    """Stop the process of a key, if it has one, after the caller's earlier requests.
+    """Stop the server of a key, if it is running, once it has handled your earlier requests.
 
-    The state is saved if the key has a store, and is discarded otherwise. The next request, or the
-    alarm, starts a new process. Raises as ``call``, and ``CallExit`` if the state could not be
-    saved; a new process then keeps trying.
+    A durable server keeps its saved state, and any other server loses its state. The next request,
+    or the alarm, starts a new process.
+
+    Raises the errors of ``call``, and ``CallExit`` if the state could not be saved. In that case a
+    new process keeps trying to save it.
     """
     me = current_for_blocking("horde.stop")
     request = new_request(me, "stop", horde, child, (), in_seconds(timeout), me.node.clock.now())
@@ -201,16 +242,27 @@ def stop(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
 
 
 def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
-    """Remove a key with its stored state and its alarm, after the caller's earlier requests.
+    """Remove a server with its saved state and alarm, once it has handled your earlier requests.
 
-    Its process does that, runs ``terminate``, and ends with ``("shutdown", "deleted")``. A key that
-    has a row starts for this, and an unknown one does not. If the key's code raises, the row is
-    removed all the same. The next request begins with a new state. A callback may delete its own
-    key, which takes effect when the callback returns and the saved tasks that are due have ended.
-    Until then it handles only calls from the processes of those tasks, even if a task fails and is
-    kept. Any other tasks that a deletion drops are logged.
+    The server's process removes the row, runs ``terminate``, and ends with
+    ``("shutdown", "deleted")``. A saved server that is not running starts for this purpose. If your
+    code raises meanwhile, the row is removed all the same. The next request with that key begins
+    with a new state.
 
-    Raises as ``stop``, ``StoreError``, and ``BadArgument`` for a class with ``save_state``.
+    Deleting a server drops its saved tasks, and logs them. The replies to calls with a
+    ``request_id`` stay until their ids expire.
+
+    A callback may delete its own server. That takes effect when the callback has returned, and the
+    saved tasks that are due have ended. Until then the server handles only calls from the processes
+    of those tasks, and other requests wait, even if a task fails and is kept. A deleted server
+    cannot act on a refusal, so after ``tell``, delete it only in the ``then`` method.
+
+    If you delete a server while its node is cut off, the other side may restart it. That can happen
+    if it was first saved less than a second before, or if it is fully replicated (see
+    ``child_spec``).
+
+    Raises the errors of ``stop``, ``StoreError``, and ``BadArgument`` for a class with
+    ``save_state``.
     """
     me = current_or_none() or current_for_blocking("horde.delete")
     request = new_request(me, "delete", horde, child, (), in_seconds(timeout), me.node.clock.now())
@@ -229,11 +281,12 @@ def delete(horde: Name, child: KeyedChild, timeout: Timeout = TIMEOUT) -> None:
     with suppress(BadArgument):  # the horde has no store, so the key has no row
         ask_table(me, horde, request.left(), "remove", request.key[1])
     with suppress(StartError, ChildError):
-        _has_deleted(request)  # a process may have loaded the row, or wait for its restart
+        # A new process may have loaded the row before its removal, or may be about to restart.
+        _has_deleted(request)
 
 
 def _has_deleted(request: KeyRequest) -> bool:
-    """Let the process of a key delete it; return False if that crashes first."""
+    """Ask a server to delete itself; return False if its process crashes first."""
     try:
         with lending():
             request.stop(DELETED, "deletion")
@@ -259,10 +312,13 @@ def new_request(
 
 
 def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
-    """Return a key as routers know it. Raises ``BadArgument`` and ``NotRegistered``."""
+    """Return the horde's name and the encoded class and key, by which requests are routed.
+
+    Raises ``BadArgument`` and ``NotRegistered``.
+    """
     key = local_key(horde), identity(child)
     if me.node.router is None:
-        find(me.node, horde)  # no other node can run it
+        find(me.node, horde)  # without a cluster, this node must run the horde itself
     if rows := me.node.own(ClassRows)[child[0]]:
         hosted = me.node.own(Hordes).table.get(key[0])
         lacks_store = hosted and hosted.pid in me.node.procs and hosted.storage.queue is None

@@ -1,4 +1,4 @@
-"""``horde.refresh_rows``: write the ``Row`` of each stored key, without starting it."""
+"""``horde.refresh_rows``: write the ``Row`` of each saved server, without starting the server."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -21,11 +21,12 @@ from otpy.terms.texts import shown
 class RefreshedRows:
     """The result of ``horde.refresh_rows``.
 
-    - ``refreshed``: the number of stored keys whose rows are now up to date.
-    - ``without_row``: how many of these have no row now, because the function has returned None.
+    - ``refreshed``: the number of saved servers whose rows are now up to date.
+    - ``without_row``: how many of these have no row, because your function has returned None.
     - ``failed``: the keys whose rows could not be written, each with the cause.
-    - ``orphans``: the keys of the table's rows that have no stored key. These rows are left alone,
-      because otpy cannot tell whether older code has deleted the key, or the row is your own.
+    - ``orphans``: the keys of rows in your table that belong to no saved server. These rows are
+      left for you to look at, because otpy cannot tell whether older code has deleted the server,
+      or you have inserted the row yourself.
     """
 
     refreshed: int
@@ -37,11 +38,11 @@ class RefreshedRows:
 def refresh_rows(
     horde: Name, cls: type[gen_server.GenServer[Any]], *, timeout: Timeout = TIMEOUT
 ) -> RefreshedRows:
-    """Write the ``Row`` of every stored key of a class from its saved state.
+    """Write the ``Row`` of every saved server of a class from its saved state.
 
-    Run this after a deploy that adds or changes the function, once all nodes have the new code. It
+    Run this after a deploy that adds or changes the ``Row``, once all nodes have the new code. It
     also repairs rows that somebody has edited or deleted. Requests may go on meanwhile, since a
-    newer save always wins. No key starts, and running it again does no harm.
+    newer save always wins. No server starts, and running it again does no harm.
 
     A node of the horde does the work with its own code, so this node need not run the horde.
     ``timeout`` applies to each step of up to 200 keys. A row that cannot be written, or stays

@@ -33,11 +33,11 @@ def stored_keys(
     limit: int = 100,
     timeout: Timeout = TIMEOUT,
 ) -> list[KeyedChild]:
-    """Return up to ``limit`` keys of a class that the horde's ``store`` has, as ``(class, key)``.
+    """Return up to ``limit`` saved servers of a class, each as ``(class, key)``.
 
-    For the next page, pass the last one as ``after``. An empty list is the end. The order is
-    stable, but not that of the keys. No process starts, and this node need not run the horde.
-    To visit all keys, use ``stored_states``.
+    For the next page, pass the last pair as ``after``. An empty list marks the end. The order is
+    stable, but it is not sorted by key. No server starts, and the calling node need not run the
+    horde. To visit all servers, ``stored_states`` is simpler.
 
     Raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
     """
@@ -54,15 +54,19 @@ def stored_keys(
 def stored_states(
     horde: Name, cls: type[gen_server.GenServer[Any]], *, timeout: Timeout = TIMEOUT
 ) -> Iterator[StoredKey]:
-    """Yield a ``StoredKey`` for every key of a class that the horde's ``store`` has.
+    """Yield a ``StoredKey``, with the key and the state, for every saved server of a class::
 
-    No process starts, and this node need not run the horde. The rows are read about a megabyte at
-    a time, each page within ``timeout``. No transaction stays open, so the loop may call or delete
-    keys. A key that exists throughout the loop comes exactly once, with the state that was saved
-    when its page was read. The order is not that of the keys.
+        for order in horde.stored_states("shop", Order):
+            print(order.key, order.state.status)
 
-    If rows cannot be read, the iterator yields all others, and then raises ``StoreRefused`` with
-    the keys and the causes. It also raises ``StoreError``, ``BadArgument`` and ``NotRegistered``.
+    No server starts, and the calling node need not run the horde. The rows are read in pages of
+    about a megabyte, each within ``timeout``, and are not sorted by key. No transaction stays open,
+    so your loop may call or delete servers. A server that exists throughout the loop comes exactly
+    once, with the state that it had saved when its page was read.
+
+    If some rows cannot be read, the iterator yields all others, and then raises ``StoreRefused``
+    with the keys and the causes. It also raises ``StoreError``, ``BadArgument`` and
+    ``NotRegistered``.
     """
     return chain.from_iterable(stored_pages(horde, cls, timeout))
 

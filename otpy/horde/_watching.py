@@ -45,40 +45,64 @@ from otpy.terms.reasons import MAILBOX_FULL, NOPROC, is_word
 from otpy.terms.texts import shown
 
 R = TypeVar("R")
-POLL_INTERVAL = 0.5  # seconds between two plain calls to a key that cannot keep watchers waiting
+POLL_INTERVAL = 0.5  # seconds between two calls to a server that cannot notify its watchers
 RETRY_PAUSES = Backoff(0.02, 1.0)  # seconds between two attempts to reach a key
-PATIENCE = 300.0  # seconds for which a watch that has had a value outlasts refusals
+PATIENCE = 300.0  # seconds of failed starts or a missing method that an established watch endures
 
 
 def watch(
     horde: Name, child: KeyedChild, request: Request[R], timeout: Timeout = None
 ) -> Generator[R, None, None]:
-    """Yield the reply to a read-only request now, and again whenever a saved change alters it.
-
-    ``child`` is ``(class, key)``, as for ``call``, and the key starts if it has no process.
-    ``request`` comes from a method of that class with ``@gen_server.request(read_only=True)``::
+    """Yield the reply to a read-only request now, and again whenever a saved change alters it::
 
         for status in horde.watch("shop", (Order, 7), Order.status(), timeout=25):
             if status != "paying":
                 break
 
-    You get the latest value, not each one: nothing is queued while your loop is busy. Each value is
-    your own copy. To stop watching, leave the loop; there is nothing to close.
+    The first two arguments are those of ``call``, and the server starts if it is not running. The
+    request must come from a method with ``@gen_server.request(read_only=True)``. That method should
+    depend only on the state, because nothing else makes it run again. If it replies later, with
+    ``NoReply``, you get at most two values a second.
 
-    The watch goes on through restarts, deploys and outages, and a watched key does not stop for
-    being idle. A change by a program outside the cluster arrives within about two seconds, unless
-    the horde has ``check_rows=False``. With a ``save_interval`` you see changes before they are
-    saved, as a call does. A key without a store, with ``save_state`` or on a node of an older
-    release is called twice a second instead, and its deletion goes unnoticed.
+    You get the latest value, not each one, because nothing is queued while your loop is busy. Each
+    value is your own copy, and a watch never returns to an earlier saved state. To stop watching,
+    leave the loop or cancel its task; there is nothing to close. A server that watches in a
+    callback handles no other message meanwhile, so let it watch in a task.
 
-    ``timeout`` limits the whole loop, counted from this call. The loop raises ``TimeoutError`` when
-    it has passed, and ``KeyDeleted`` when the key is deleted. As ``call`` does, it raises an
-    exception that the method declares, ``MaybeHandled`` if the method crashes the key,
-    ``NotHandled`` if the key's node lacks the method, ``StartError`` and ``ChildError``. After
-    the first value, it raises the last three only when they have lasted for five minutes. A reply
-    that cannot be sent to another node raises ``NotSendable``, even within one node.
+    The watch goes on through restarts, deploys, network splits and outages. If no node runs the
+    horde, it waits for one, and logs a warning after ten seconds.
 
-    The call itself raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a
+    **The watched server** keeps running, regardless of ``idle_timeout`` and ``max_running_keys``.
+    It keeps its thread too, unless it is green or async. ``otpy inspect`` shows how many watchers
+    it has. If it has a ``max_queue``, leave room for watchers that arrive together.
+
+    - A change by a program outside the cluster arrives within about two seconds. With
+      ``check_rows=False``, otpy does not look for such changes.
+    - With a ``save_interval`` you see changes before they are saved, as a call does. If a kill
+      loses them, the watch goes back to the saved state.
+    - A server is polled twice a second if it has no store, has ``save_state``, or runs on a node of
+      an older release. Its deletion then goes unnoticed, and the next poll starts it again.
+
+    **When the server is deleted**, the loop raises ``KeyDeleted``, and may have missed the last
+    value. A watch that begins afterwards gets the state from ``init``, as a call would. In two
+    cases a deletion can look like a mere change:
+
+    - The server is deleted and created again, either by a program outside the cluster between two
+      checks, or so that the new process has already stopped or moved when you ask for the next
+      value.
+    - The server has never been saved, and your loop is not waiting at that moment.
+
+    **Errors.** ``timeout`` limits the whole loop, counted from this call. When it has passed, the
+    loop raises ``TimeoutError``, which is neither logged nor counted as a failed call. As ``call``
+    does, the loop raises an exception that the method declares, and ``MaybeHandled`` if the method
+    crashes. A reply that cannot be sent to another node raises ``NotSendable``, even within one
+    node.
+
+    The loop raises ``NotHandled`` if the server's node lacks the method, and ``StartError`` or
+    ``ChildError`` if the server cannot start. These three may pass with a deploy, so a watch that
+    has already yielded a value keeps trying for five minutes first.
+
+    ``watch`` itself raises ``BadArgument``, ``NotSendable``, ``NotRegistered`` on a node without a
     cluster, and in a coroutine ``WouldBlockLoop``.
     """
     node = current_for_blocking("horde.watch").node
@@ -96,9 +120,9 @@ class Watcher:
         self.child = plain_child(child)
         _check_request(child[0], request)
         if node.router is None:
-            find(node, horde)  # no other node can run it
+            find(node, horde)  # without a cluster, this node must run the horde itself
         if (me := current_or_none()) is not None and is_process_of(me, self.key):
-            raise BadArgument("horde.watch: a key cannot watch itself; read its state directly")
+            raise BadArgument("horde.watch: a server cannot watch itself; read its state directly")
         self.called = "horde", "watch", (horde, child, request, timeout)
         self.request = encode(request, "request")
         self.now = node.clock.now
@@ -156,7 +180,8 @@ class Watcher:
                     self.gives_up_at = inf
                     return data, value
                 refusal = self._tolerated(self._error(value))
-                self.seen = self.seen._replace(state=None, reply=None)  # so that it is read again
+                # Forget the last reply, so that the server answers the next call without waiting.
+                self.seen = self.seen._replace(state=None, reply=None)
             pid = None
             attempts += 1
             self.pauses_until = self.now() + RETRY_PAUSES.pause(attempts, me.node.entropy.random())
@@ -179,7 +204,7 @@ class Watcher:
         return None if self.until == inf else max(0.0, self.until - self.now())
 
     def _find(self, attempts: int) -> Pid:
-        """Return the key's process. A key that has had a row starts only if it still has one."""
+        """Return the server's process, without creating a server again that has been deleted."""
         node = current().node
         search = KeyRequest(
             node, self.key, self.child, self.called, self.now(), self._left(), _call
@@ -200,7 +225,8 @@ class Watcher:
             return self._poll(pid)
         if self.crashes:
             self._read(pid)  # only a plain call tells whether this request is what crashes the key
-        # It asks for no proof, because a process that stops would try to answer such a call first.
+        # This call asks for no proof of whether it was handled (the 0). A stopping process would
+        # try to answer a call that does, instead of just leaving the watcher to ask again.
         answer = self._counting_crashes(pid, watch_call(self.request, self.seen), 0)
         if type(answer) is Failure:
             self.polled = pid
@@ -256,7 +282,8 @@ def _call(pid: Pid, request: Any, timeout: float | None, proof: int = 0) -> Any:
     """
     me = current()
     deadline = None if timeout is None else me.node.clock.now() + timeout
-    tag = me.ask(pid, "call", request, None, proof, deadline)  # it may wait for room in the mailbox
+    # Sending may wait for room in the receiver's mailbox, which uses up a part of the timeout.
+    tag = me.ask(pid, "call", request, None, proof, deadline)
     left = None if deadline is None else deadline - me.node.clock.now()
     ok, value = await_reply(me, left, lambda: give_up(me, pid, tag))
     if ok:

@@ -15,49 +15,71 @@ from otpy.terms.values import is_tuple, type_of
 
 
 class Row:
-    """Give each stored key of a class a row in a table of your own, for SQL and admin pages::
+    """Give each durable server of a class a row in a table of your own, for SQL and admin pages::
 
         class Order(GenServer):
             row = horde.Row(ShopOrder, lambda order: {"status": order.status})
 
-    The row is written in the transaction that saves the state, and is deleted with the key. So the
-    table must be in the database of the horde's ``store=``, and you create and migrate it yourself.
+    The row is written in the transaction that saves the state, and is deleted with the server. So
+    the table must be in the database of the horde's ``store=``, and you create and migrate it
+    yourself. With a ``save_interval``, the row is as old as the last save.
+
     The attribute may have any name. Give each class its own table, because equal keys of two
     classes or hordes would share a row. A subclass inherits the ``Row``, unless it sets the
     attribute to another one or to None.
 
-    - ``table``: a Django model, an SQLAlchemy ``Table`` or mapped class, or the name of a table,
-      with or without its schema. A model's own fields convert the values. With a name, the values
-      must be None, a bool, an int, a float, a str or bytes.
+    - ``table``: a Django model, an SQLAlchemy ``Table`` or mapped class (also one of SQLModel), or
+      the name of a table, with or without its schema. A model's own fields convert the values. With
+      a name, the values must be None, a bool, an int, a float, a str or bytes.
     - ``function``: gets a copy of the saved state, and returns the values by field, or None if the
-      key should have no row. With ``hand_off``, the saved state is what that returns. The function
-      should depend on nothing but the state, and always name the same fields, because a field that
-      it leaves out keeps its last value. Give a foreign key as the id of its target.
-    - ``key``: the unique field that takes the key, or several for keys that are tuples. The default
-      is the primary key. A key must have the type of its field, since 7 and "7" are different keys.
-      If the field reads a str as a date or a UUID, always spell the key in its standard form.
+      server should have no row. With ``hand_off``, the saved state is what that method returns. The
+      function should depend on nothing but the state. It should always name the same fields,
+      because a field that it leaves out keeps its last value.
+    - ``key``: the unique field that takes the key, or several fields for keys that are tuples. The
+      default is the primary key. A key must have the type of its field, because 7 and "7" are two
+      keys that would otherwise share a row. If the field reads a str as a date or a UUID, always
+      spell the key in its standard form.
 
-    Other fields get the model's defaults when the row is inserted, and are yours from then on. A
-    default that is a function also runs once in each process of a key whose row exists already.
-    ``save()``, its signals, validators, ``auto_now`` and ``onupdate`` play no part in an update.
-    A value that is an SQL expression is refused, and so is a field that converts its values in SQL.
+    **Other fields** get the model's defaults when the row is inserted, and are yours from then on.
+    A default that is a function also runs once each time that a server whose row exists gets a new
+    process. ``save()``, its signals, validators, ``auto_now`` and ``onupdate`` play no part in an
+    update. A value that is an SQL expression is refused, and so is a field that converts its values
+    in SQL.
 
-    If the function raises or the database rejects the row, the change is not saved: its caller gets
-    ``MaybeHandled``, the loss is logged, and the key goes on from its last saved state. With a
-    ``save_interval``, a violated constraint loses the changes since the last save. While somebody
-    else has locked the row, the key keeps trying and its replies wait. If the table or one of the
-    model's columns is missing, the keys of the class fail to start, and the error has its name.
+    **Foreign keys.** Give a foreign key as an id, as in ``{"customer_id": order.customer_id}``, and
+    commit the customer before you call the order. Protect the customer from deletion, for example
+    with Django's ``PROTECT``. Once it is gone, the database rejects every new version of the row
+    until the state drops that id.
 
-    The function also gets the state from ``init`` if ``init`` sets an alarm or starts a task, and
-    before a new key handles a request with an id or from ``tell``. Return None for that state
-    unless you want it in the table. The save before such a request does not fail for a rejected
-    row, and neither does a later save that changes only an alarm or a task. A warning is logged.
+    If another table refers to the row, the database must be able to delete the row on its own.
+    Django's ``CASCADE`` runs only in Python, so use ``DB_CASCADE`` (from Django 6.1 on) or
+    ``db_constraint=False``. Otherwise ``horde.delete`` fails, and a server that deletes itself may
+    answer no requests until you have removed the rows that refer to it.
 
-    A simulation and Django's ``TestCase`` keep keys in memory. There the function runs, but no row
-    is written. ``TransactionTestCase`` does get rows.
+    **When a row cannot be written**, only its server is affected, even if many were saved together:
 
-    Raises ``BadArgument``, and so does a request if the horde has no ``store=``. On a node that
-    does not run the horde, that request raises ``StartError`` instead.
+    - If the function raises or the database rejects the row, the change is lost and logged. The
+      caller gets ``MaybeHandled``, and the server goes on from its last saved state. An alarm or a
+      task's ``then`` is tried again. With a ``save_interval``, a violated constraint loses all
+      changes since the last save.
+    - While another transaction has locked the row, the server keeps trying and its replies wait.
+      After about a second, the node reports this as ``horde_store``. If the lock is on the whole
+      table, or on a row that yours refers to, MySQL can also delay other saves by a second or two.
+    - If the table or one of the model's columns is missing, the servers of the class fail to start
+      until you have migrated. The error names what is missing.
+
+    **The state from ``init``** reaches the function too if ``init`` sets an alarm or starts a task,
+    and before a new server handles a request with an id or from ``tell``. Return None for that
+    state, or an order whose first request fails stays in your table as an empty one. If the
+    database rejects the row in the save before such a request, otpy only logs a warning. The same
+    holds for a later save that changes only an alarm or a task.
+
+    **In tests**, a simulation and Django's ``TestCase`` keep the states in memory. There the
+    function runs and its field names are checked, but no row is written. ``TransactionTestCase``
+    and ``@pytest.mark.django_db(transaction=True)`` do get rows.
+
+    Raises ``BadArgument``. A request to the server raises it too if the horde has no ``store=``, or
+    ``StartError`` if the calling node does not run the horde.
     """
 
     def __init__(

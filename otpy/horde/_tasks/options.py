@@ -46,7 +46,7 @@ class Options:
         return self.retry is not None and bool(_ask(self.retry, _state(task, result, None)))
 
     def pause(self, task: Task, result: Any, error: BaseException | None) -> float | None:
-        """Return the seconds after a failed attempt, or None if that was the last one."""
+        """Return the seconds to wait after a failed attempt, or None to give the task up."""
         from tenacity import TryAgain
 
         state = _state(task, result, error)
@@ -104,23 +104,31 @@ def task_options(
     retry: "Condition | None" = None,
     concurrency: int | None = None,
 ) -> Callable[[F], F]:
-    """Declare how a function is attempted as a saved task. Direct calls are not affected.
+    """Set the time limit and the retries of a function that runs as a saved task::
 
-    An attempt that takes longer than ``timeout`` is killed, and fails with ``TimeoutError``.
-    Three options are tenacity's policies: ``retry`` says which outcomes are repeated, ``wait``
-    gives the pause, and ``stop`` ends the attempts. By default each exception is repeated, after
-    pauses that grow from one second to five minutes, for 10 attempts in all. ``tenacity.TryAgain``
-    is repeated whatever ``retry`` says, until ``stop`` ends the attempts.
+        @horde.task_options(timeout=30, retry=retry_if_exception_type(OSError))
+        def charge(card, cents): ...
 
-    The policies see the number of the attempt, its outcome and the time since the first one,
-    without the time for which the task has waited for room on its present node. They may be async,
-    as those of ``tenacity.asyncio`` are, but must not block.
+    Direct calls of the function are not affected. The options are not saved, so a deploy changes
+    them for pending tasks too.
 
-    ``concurrency`` is the most attempts of this function that run at once on each node, in all of
-    its hordes together. An attempt that has timed out counts until its thread has really ended.
+    - ``timeout``: an attempt that takes longer is killed, and fails with ``TimeoutError``.
+    - ``retry``: a policy of tenacity that says which outcomes are retried. By default, every
+      exception is. ``tenacity.TryAgain`` is retried whatever this policy says.
+    - ``wait``: a policy for the pause after a failure. By default, the pauses grow from one second
+      to five minutes.
+    - ``stop``: a policy that ends the attempts, even after ``TryAgain``. The default is 10
+      attempts.
+    - ``concurrency``: how many attempts of this function may run at once on each node, in all
+      hordes together. An attempt that has timed out counts until its thread has really ended.
 
-    The options are not saved, so a deploy changes them for pending tasks, too. Below
-    ``@gen_server.request`` only the policies apply, when that method crashes in a ``horde.tell``.
+    The policies see the number of the attempt, its outcome and the time since the first attempt.
+    That time leaves out the task's waits for a turn on its present node. A policy may be async, as
+    those of ``tenacity.asyncio`` are, but must not block.
+
+    You can also put this decorator below ``@gen_server.request``. The three policies then decide
+    how a request from ``horde.tell`` is retried when it crashes that method, and the other options
+    have no effect.
 
     Raises ``BadArgument``.
     """

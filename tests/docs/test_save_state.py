@@ -1,4 +1,4 @@
-"""The blocks of the pages on durable servers that are no programs of their own."""
+"""The blocks of the page on ``save_state`` that are not programs of their own."""
 
 import re
 import sqlite3
@@ -13,7 +13,7 @@ from otpy import CallExit, horde, supervisor
 from otpy.testing import ClusterSimulation
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGES = (DOCS / "durable-servers.md").read_text() + (DOCS / "save-state.md").read_text()
+PAGE = (DOCS / "save-state.md").read_text()
 
 
 def release(monkeypatch, kind, **names):
@@ -21,13 +21,9 @@ def release(monkeypatch, kind, **names):
     module = ModuleType("durable_shop")
     vars(module).update(names)
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    blocks = re.findall(rf"```python (?:{kind})\n(.*?)```", PAGES, re.DOTALL)
+    blocks = re.findall(rf"```python (?:{kind})\n(.*?)```", PAGE, re.DOTALL)
     exec("\n".join(blocks), vars(module))
     return module
-
-
-def test_the_test_of_an_alarm_passes(monkeypatch):
-    release(monkeypatch, "trial").test_a_trial_expires_after_a_restart()
 
 
 class Shop:
