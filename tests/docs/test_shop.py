@@ -79,7 +79,7 @@ class Host:
         with (folder / "app.py").open("a") as app:
             app.write("import events\napp.router.routes += events.app.routes\n")
         self.env = env | dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
-        log = folder / "log"
+        self.log = log = folder / "log"
         command = [sys.executable, "-m", "uvicorn", "app:app", "--port", "0"]
         with log.open("w") as file:
             self.process = subprocess.Popen(
@@ -128,4 +128,5 @@ def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, own_clu
         assert charges.read_text().split()[2:] == [str(survivor.process.pid), task_id]
 
         report = re.search(r"`(otpy cron run .+?)`", shop.text_of("process-per-key"))[1]
-        assert "[('paid', 1200)]" in run([sys.executable, "-m", *report.split()], survivor.env)
+        run([sys.executable, "-m", *report.split()], survivor.env)
+        assert "[('paid', 1200)]" in survivor.log.read_text()
