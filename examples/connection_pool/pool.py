@@ -1,4 +1,4 @@
-"""A pool of connections, as poolboy has it.
+"""A pool of connections, which clients check out and in, as with Erlang's poolboy.
 
     children = [(PoolSupervisor, Options("db", lambda: sqlite3.connect("shop.db"), size=5))]
 
@@ -6,13 +6,14 @@
         rows = run(shop, lambda db: db.execute("select * from orders").fetchall())
 
 Each connection lives in a process of its own, which alone uses it. The pool lends these processes.
-Who asks for one has a ticket and gives that back in the end, whatever the end is: the block is
-done, it failed, or nothing came in time. So a connection that was on its way to a client that no
-longer waits comes back like any other, and a ticket that is given back late touches nobody else's.
+A client asks with a ticket, and always hands the ticket in afterwards, even if its block has failed
+or its wait has timed out. So a connection that was on its way to a client that no longer waits
+comes back like any other, and a late ticket cannot release the connection of another client.
 
-A connection whose block failed, or whose client died, may be in the middle of something: it is
-closed and another is opened, as NimblePool does. So is one that breaks. While none can be opened,
-each is tried again after ``retry`` seconds, and the clients wait.
+A connection whose block failed, or whose client died, may be in the middle of a transaction. The
+pool closes that connection and opens another, as NimblePool does. The pool also replaces a
+connection that breaks. If a connection cannot be opened, the pool tries again after ``retry``
+seconds, and the clients wait.
 """
 
 from collections import deque
@@ -22,7 +23,6 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, Protocol, TypeVar
 
 from otpy import (
-    CallResult,
     Down,
     From,
     GenServer,
@@ -33,7 +33,6 @@ from otpy import (
     Pid,
     Ref,
     Reply,
-    Request,
     Stop,
     Supervisor,
     dynamic_supervisor,
@@ -70,36 +69,7 @@ class Options:
 
 
 @dataclass(frozen=True, slots=True)
-class Checkout(Request[Pid]):
-    """Wait for a connection."""
-
-    ticket: Ref
-
-
-@dataclass(frozen=True, slots=True)
-class Checkin:
-    """Wait no longer, or give back what was lent; ``whole`` if others may use it."""
-
-    ticket: Ref
-    whole: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Ready:
-    """A connection is open."""
-
-    connection: Pid
-
-
-@dataclass(frozen=True, slots=True)
-class Run(Request[R]):
-    """Call ``function(connection)`` where the connection is."""
-
-    function: Callable[[Any], R]
-
-
-@dataclass(frozen=True, slots=True)
-class Status(Request["Status"]):
+class Status:
     """The numbers of free connections, lent connections and waiting clients."""
 
     free: int = 0
@@ -138,28 +108,30 @@ class Pool(GenServer[State], green=True):
             open_one(state)
         return Ok(state)
 
-    def handle_call(self, request: Any, from_: From, state: State) -> CallResult[State]:
-        match request:
-            case Checkout(ticket):
-                monitor = process.monitor(from_.pid, tag=ticket)
-                state.waiting[ticket] = Client(from_, monitor)
-                lend(state)
-                return NoReply()
-            case Status():
-                return Reply(Status(len(state.free), len(state.lent), len(state.waiting)))
-        raise ValueError(f"a pool knows Checkout and Status, not {request!r}")
-
-    def handle_cast(self, request: Any, state: State) -> Next[State]:
-        match request:
-            case Ready(connection):
-                state.connections[connection] = "open"
-                state.free.append(connection)
-            case Checkin(ticket, whole):
-                take_back(state, ticket, whole)
-            case _:
-                raise ValueError(f"a pool knows Ready and Checkin, not {request!r}")
+    @gen_server.request
+    def check_out(self, state: State, ticket: Ref) -> Pid | NoReply[State]:
+        """Reply with a connection, as soon as one is free."""
+        caller = gen_server.caller()
+        state.waiting[ticket] = Client(caller, process.monitor(caller.pid, tag=ticket))
         lend(state)
         return NoReply()
+
+    @gen_server.request
+    def check_in(self, state: State, ticket: Ref, whole: bool) -> None:
+        """End a client's wait or loan. ``whole`` says whether others may use the connection."""
+        take_back(state, ticket, whole)
+        lend(state)
+
+    @gen_server.request
+    def add(self, state: State, connection: Pid) -> None:
+        """Begin to lend a connection that has just been opened."""
+        state.connections[connection] = "open"
+        state.free.append(connection)
+        lend(state)
+
+    @gen_server.request
+    def status(self, state: State) -> Status:
+        return Status(len(state.free), len(state.lent), len(state.waiting))
 
     def handle_info(self, message: Any, state: State) -> Next[State]:
         match message:
@@ -196,7 +168,7 @@ def take_back(state: State, ticket: Ref, whole: bool) -> None:
         state.free.append(connection)
     else:
         state.connections[connection] = "closing"
-        gen_server.cast(connection, "close")
+        gen_server.cast(connection, Connection.close())
 
 
 def open_one(state: State) -> None:
@@ -226,22 +198,18 @@ class Connection(GenServer[Closable | None], restart="temporary"):
 
     def handle_continue(self, options: Options, state: Closable | None) -> Next[Closable | None]:
         opened = options.connect()
-        gen_server.cast(options.name, Ready(self_pid()))
+        gen_server.cast(options.name, Pool.add(self_pid()))
         return NoReply(opened)
 
-    def handle_call(
-        self, request: Any, from_: From, state: Closable | None
-    ) -> CallResult[Closable | None]:
-        match request:
-            case Run(function):
-                return Reply(function(state))  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
-        raise ValueError(f"a connection knows Run, not {request!r}")
+    @gen_server.request
+    def run(
+        self, state: Closable | None, function: Callable[[Any], Any]
+    ) -> Reply[Closable | None, Any]:
+        return Reply(function(state))
 
-    def handle_cast(self, request: Any, state: Closable | None) -> Next[Closable | None]:
-        match request:
-            case "close":
-                return Stop("normal")
-        raise ValueError(f"a connection knows close, not {request!r}")
+    @gen_server.request
+    def close(self, state: Closable | None) -> Stop[Closable | None, None]:
+        return Stop("normal", reply=None)
 
     def terminate(self, reason: Any, state: Closable | None) -> None:
         if state is not None:
@@ -268,12 +236,12 @@ def connection(pool: str, timeout: float | None = 5.0) -> Generator[Pid, None, N
     ticket = make_ref()
     whole = True
     try:
-        lent = gen_server.call(pool, Checkout(ticket), timeout)
+        lent = gen_server.call(pool, Pool.check_out(ticket), timeout)
         whole = False
         yield lent
         whole = True
     finally:
-        gen_server.cast(pool, Checkin(ticket, whole))
+        gen_server.cast(pool, Pool.check_in(ticket, whole))
 
 
 def run(connection: Pid, function: Callable[[Any], R], timeout: float | None = 5.0) -> R:
@@ -281,9 +249,10 @@ def run(connection: Pid, function: Callable[[Any], R], timeout: float | None = 5
 
     What it raises ends the connection: ``CallExit`` with a ``Crash``. Raises ``CallTimeout``.
     """
-    return gen_server.call(connection, Run(function), timeout)
+    result: R = gen_server.call(connection, Connection.run(function), timeout)
+    return result
 
 
 def status(pool: str) -> Status:
     """Return the status of the pool."""
-    return gen_server.call(pool, Status())
+    return gen_server.call(pool, Pool.status())

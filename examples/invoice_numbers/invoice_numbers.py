@@ -12,14 +12,11 @@ from dataclasses import dataclass
 
 from otpy import (
     CallExit,
-    From,
     GenServer,
     Global,
     InitResult,
     Ok,
     Pid,
-    Reply,
-    Request,
     gen_server,
     global_,
     process,
@@ -69,13 +66,6 @@ class Books:
 
 
 @dataclass(frozen=True)
-class Invoice(Request[int | None]):
-    """Number this invoice and write it down: the number, or None if another leads by now."""
-
-    text: str
-
-
-@dataclass(frozen=True)
 class State:
     lease: global_.Lease
     books: Books
@@ -95,21 +85,23 @@ class InvoiceNumbers(GenServer[State]):
     def init(self, file: str) -> InitResult[State]:
         return Ok(State(global_.lease(NAME), process.own(Books(file))))
 
-    def handle_call(self, request: Invoice, from_: From, state: State) -> Reply[State]:
+    @gen_server.request
+    def add(self, state: State, text: str) -> int | None:
+        """Write an invoice down. Return its number, or None if another node leads by now."""
         if not state.lease.valid():
-            return Reply(None)
+            return None
         assert isinstance(state.lease.token, int)
-        LOG.info("numbering %s", request.text)
+        LOG.info("numbering %s", text)
         try:
-            return Reply(state.books.add(state.lease.token, request.text))
+            return state.books.add(state.lease.token, text)
         except Late as late:
-            LOG.warning("%s was not numbered here: %s", request.text, late)
-            return Reply(None)
+            LOG.warning("%s was not numbered here: %s", text, late)
+            return None
 
 
 def number(text: str) -> int | None:
     """The invoice's number; None if nobody answered: ask again, it gets one number only."""
     try:
-        return gen_server.call(Global(NAME), Invoice(text), BUSY_TIMEOUT)
+        return gen_server.call(Global(NAME), InvoiceNumbers.add(text), BUSY_TIMEOUT)
     except CallExit:
         return None

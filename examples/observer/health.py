@@ -3,7 +3,7 @@
 import logging
 from dataclasses import dataclass
 
-from otpy import From, GenServer, InitResult, Ok, Pid, Reply, Request, gen_server, process
+from otpy import GenServer, InitResult, Ok, Pid, gen_server, process
 
 
 @dataclass(frozen=True)
@@ -13,18 +13,6 @@ class Status:
     processes: int
     longest_queue: int
     level: str
-
-
-@dataclass(frozen=True)
-class Ask(Request[Status]):
-    """A request for the status of the node."""
-
-
-@dataclass(frozen=True)
-class Level(Request[Status]):
-    """Log from this level on; how the node was before."""
-
-    name: str
 
 
 class Health(GenServer[None]):
@@ -37,15 +25,20 @@ class Health(GenServer[None]):
     def init(self, arg: None) -> InitResult[None]:
         return Ok(None)
 
-    def handle_call(self, request: Ask | Level, from_: From, state: None) -> Reply[None]:
+    @gen_server.request
+    def check(self, state: None) -> Status:
+        return status()
+
+    @gen_server.request
+    def set_level(self, state: None, level: str) -> Status:
+        """Log from this level on, and return the status from before the change."""
         before = status()
-        if isinstance(request, Level):
-            logging.getLogger().setLevel(request.name)
-        return Reply(before)
+        logging.getLogger().setLevel(level)
+        return before
 
 
 def status() -> Status:
-    """That of this node."""
+    """Return the status of this node."""
     pids = process.list_()
     found = [process.info(pid, "message_queue_len") for pid in pids]
     waiting = [info["message_queue_len"] for info in found if info is not None]

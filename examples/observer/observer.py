@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from examples.observer.health import Ask, Health, Level
+from examples.observer.health import Health
 from otpy import erpc, gen_server, global_, node, start_node
 
 ANSWER_TIMEOUT = 5.0  # seconds
@@ -48,7 +48,7 @@ def holders(members: list[str]) -> dict[Any, set[str]]:
 
 def report(members: list[str], level: str | None = None) -> bool:
     """Print how the cluster is; whether all of it answered and sees all of it."""
-    request = Ask() if level is None else Level(level)
+    request = Health.check() if level is None else Health.set_level(level)
     answers, silent = gen_server.multi_call(Health, request, members, ANSWER_TIMEOUT)
     view = node.view(ANSWER_TIMEOUT)
     print(view, end="\n\n")

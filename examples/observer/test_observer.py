@@ -11,7 +11,7 @@ import pytest
 
 from examples.leader_election.leader_worker import LeaderWorker
 from examples.observer import observer
-from examples.observer.health import Ask, Health, Level, Status
+from examples.observer.health import Health, Status
 from examples.observer.observer import holders, observing, report
 from otpy import Global, gen_server, global_, node, self_pid
 from otpy.testing import Cluster
@@ -32,7 +32,7 @@ def of(c: Cluster) -> dict[str, Any]:
 
 
 def statuses(c: Cluster) -> list[Status]:
-    return [c.call(name, gen_server.call, Health, Ask()) for name in c.nodes]
+    return [c.call(name, gen_server.call, Health, Health.check()) for name in c.nodes]
 
 
 def leaders(c: Cluster) -> set[str]:
@@ -67,7 +67,7 @@ def test_it_has_all_members_log_from_another_level_on(three: Cluster) -> None:
     before = statuses(three)
     assert [status.level for status in before] == ["INFO"] * 3
     with observing(["a@127.0.0.1"], **of(three)) as members:
-        answers, silent = gen_server.multi_call(Health, Level("DEBUG"), members)
+        answers, silent = gen_server.multi_call(Health, Health.set_level("DEBUG"), members)
     assert [(name, status.level) for name, status in answers] == [
         (name, "INFO") for name in three.nodes
     ]

@@ -10,15 +10,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import (
-    CallResult,
-    From,
     GenServer,
     Next,
     NoReply,
     Ok,
     Pid,
-    Reply,
-    Request,
     TimerFired,
     gen_server,
     process,
@@ -33,13 +29,6 @@ class Limit:
     name: str
     requests: int
     seconds: float
-
-
-@dataclass(frozen=True, slots=True)
-class Take(Request[bool]):
-    """May one more request for ``key`` go on now?"""
-
-    key: str
 
 
 @dataclass(slots=True)
@@ -58,16 +47,14 @@ class RateLimiter(GenServer[Held], green=True):
     def init(self, arg: Limit) -> Ok[Held]:
         return Ok(Held(arg, Counter()))
 
-    def handle_call(self, request: Any, from_: From, state: Held) -> CallResult[Held]:
-        match request:
-            case Take(key) if state.places[key] < state.limit.requests:
-                state.places[key] += 1
-                process.start_timer(self_pid(), key, state.limit.seconds)
-                return Reply(True)
-            case Take():
-                return Reply(False)
-            case _:
-                raise ValueError(f"a rate limiter knows Take only, not {request!r}")
+    @gen_server.request
+    def take(self, state: Held, key: str) -> bool:
+        """Take one of the key's places, and return whether one was free."""
+        if state.places[key] >= state.limit.requests:
+            return False
+        state.places[key] += 1
+        process.start_timer(self_pid(), key, state.limit.seconds)
+        return True
 
     def handle_info(self, message: Any, state: Held) -> Next[Held]:
         match message:
@@ -80,4 +67,4 @@ class RateLimiter(GenServer[Held], green=True):
 
 def allow(limiter: str, key: str) -> bool:
     """Return whether one more request for ``key`` may go on; if so, it counts."""
-    return gen_server.call(limiter, Take(key))
+    return gen_server.call(limiter, RateLimiter.take(key))

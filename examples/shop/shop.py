@@ -4,19 +4,17 @@
 """
 
 import logging
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from examples.shop.stock import Left, Stock, Take
+from examples.shop.stock import Stock
 from otpy import (
     Application,
     GenServer,
     Node,
     Ok,
     Pid,
-    Reply,
-    Request,
     StartError,
     application,
     gen_server,
@@ -27,22 +25,7 @@ LOG = logging.getLogger("shop")
 PROJECT = Path(__file__).with_name("pyproject.toml")
 
 
-@dataclass(frozen=True)
-class Order(Request[str]):
-    """An order: "sold", "sold out", "too many" or "closed"."""
-
-    good: str
-    count: int
-
-
-@dataclass(frozen=True)
-class Door(Request[int]):
-    """Open or close; how many orders have been filled."""
-
-    is_open: bool
-
-
-@dataclass(frozen=True)
+@dataclass
 class Counter:
     """The state of the counter."""
 
@@ -60,20 +43,27 @@ class Orders(GenServer[Counter], green=True):
     def init(self, arg: None, /) -> Ok[Counter]:
         return Ok(Counter())
 
-    def handle_call(
-        self, request: Order | Door, from_: object, counter: Counter, /
-    ) -> Reply[Counter]:
-        match request:
-            case Door(is_open):
-                return Reply(counter.filled, replace(counter, is_open=is_open))
-            case Order() if not counter.is_open:
-                return Reply("closed")
-            case Order(_, count) if count > application.get_env("shop", "largest_order"):
-                return Reply("too many")
-            case Order(good, count):
-                if not gen_server.call(Stock, Take(good, count)):
-                    return Reply("sold out")
-                return Reply("sold", replace(counter, filled=counter.filled + 1))
+    @gen_server.request
+    def place(self, counter: Counter, good: str, count: int) -> str:
+        """Take an order, and return "sold", "sold out", "too many" or "closed"."""
+        if not counter.is_open:
+            return "closed"
+        if count > application.get_env("shop", "largest_order"):
+            return "too many"
+        if not gen_server.call(Stock, Stock.take(good, count)):
+            return "sold out"
+        counter.filled += 1
+        return "sold"
+
+    @gen_server.request
+    def open(self, counter: Counter) -> None:
+        counter.is_open = True
+
+    @gen_server.request
+    def close(self, counter: Counter) -> int:
+        """Refuse further orders, and return how many have been filled."""
+        counter.is_open = False
+        return counter.filled
 
 
 class ShopApp(Application):
@@ -86,14 +76,14 @@ class ShopApp(Application):
     def start_phase(self, phase: str, type: str, args: None, /) -> None:
         match phase:
             case "check":
-                if not any(gen_server.call(Stock, Left()).values()):
+                if not any(gen_server.call(Stock, Stock.left()).values()):
                     raise StartError("nothing_to_sell")
             case _:
-                gen_server.call(Orders, Door(is_open=True))
+                gen_server.call(Orders, Orders.open())
 
     def prep_stop(self, state: str, /) -> tuple[str, int]:
         # The tree still runs: what comes from now on is refused, not lost.
-        return state, gen_server.call(Orders, Door(is_open=False))
+        return state, gen_server.call(Orders, Orders.close())
 
     def stop(self, state: tuple[str, int], /) -> None:
         LOG.info("%s closed after %d orders", *state)

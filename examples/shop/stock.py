@@ -1,31 +1,14 @@
 """The application ``stock``: it knows how many there are of what."""
 
-from dataclasses import dataclass
-
 from otpy import (
     Application,
     GenServer,
     Ok,
     Pid,
-    Reply,
-    Request,
     application,
     gen_server,
     supervisor,
 )
-
-
-@dataclass(frozen=True)
-class Take(Request[bool]):
-    """Take so many, if they are there."""
-
-    good: str
-    count: int
-
-
-@dataclass(frozen=True)
-class Left(Request[dict[str, int]]):
-    """A request for the stock that is left."""
 
 
 class Stock(GenServer[dict[str, int]], green=True):
@@ -38,16 +21,17 @@ class Stock(GenServer[dict[str, int]], green=True):
     def init(self, arg: None, /) -> Ok[dict[str, int]]:
         return Ok(dict(application.fetch_env_("stock", "goods")))
 
-    def handle_call(
-        self, request: Take | Left, from_: object, goods: dict[str, int], /
-    ) -> Reply[dict[str, int]]:
-        match request:
-            case Take(good, count) if goods.get(good, 0) >= count:
-                return Reply(True, {**goods, good: goods[good] - count})
-            case Take():
-                return Reply(False)
-            case Left():
-                return Reply(dict(goods))
+    @gen_server.request
+    def take(self, goods: dict[str, int], good: str, count: int) -> bool:
+        """Take ``count`` items of a good, and return whether there were enough."""
+        if goods.get(good, 0) < count:
+            return False
+        goods[good] -= count
+        return True
+
+    @gen_server.request
+    def left(self, goods: dict[str, int]) -> dict[str, int]:
+        return dict(goods)  # a copy, because ``take`` changes the state in place
 
 
 class StockApp(Application):

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from examples.shop.shop import PROJECT, Order, Orders
-from examples.shop.stock import Left, Stock
+from examples.shop.shop import PROJECT, Orders
+from examples.shop.stock import Stock
 from otpy import ApplicationError, Node, application, gen_server, process
 from otpy.testing import capture_log, eventually
 
@@ -25,19 +25,19 @@ def shop(node: Node) -> None:
 
 
 def test_orders_are_filled_until_the_stock_is_empty(shop: None) -> None:
-    assert gen_server.call(Orders, Order("tea", 2)) == "sold"
-    assert gen_server.call(Orders, Order("tea", 1)) == "sold out"
-    assert gen_server.call(Stock, Left()) == {"tea": 0, "salt": 5}
+    assert gen_server.call(Orders, Orders.place("tea", 2)) == "sold"
+    assert gen_server.call(Orders, Orders.place("tea", 1)) == "sold out"
+    assert gen_server.call(Stock, Stock.left()) == {"tea": 0, "salt": 5}
 
 
 def test_the_largest_order_is_a_matter_of_the_environment(shop: None) -> None:
-    assert gen_server.call(Orders, Order("salt", 4)) == "too many"
+    assert gen_server.call(Orders, Orders.place("salt", 4)) == "too many"
     before = application.prep_config_change()
     application.put_env("shop", "largest_order", 4)
     with capture_log(logging.INFO, "shop") as log:
         application.config_change(before)
     assert "changed: {'largest_order': 4}" in log
-    assert gen_server.call(Orders, Order("salt", 4)) == "sold"
+    assert gen_server.call(Orders, Orders.place("salt", 4)) == "sold"
 
 
 def test_a_shop_without_goods_does_not_open(node: Node) -> None:
@@ -49,7 +49,7 @@ def test_a_shop_without_goods_does_not_open(node: Node) -> None:
 
 
 def test_the_shop_closes_before_the_stock_goes(shop: None, node: Node) -> None:
-    gen_server.call(Orders, Order("salt", 1))
+    gen_server.call(Orders, Orders.place("salt", 1))
     with capture_log(logging.INFO) as log:
         application.stop("shop")
         assert process.whereis(Stock) is not None

@@ -1,7 +1,7 @@
 """A cache whose entries end after a while.
 
 Each entry has a timer of the cache's process, so nothing has to be swept. A missing value is
-made by whoever wants it: a slow one holds up nobody else.
+computed by the caller, so a slow computation holds up no other user of the cache.
 """
 
 from collections.abc import Callable
@@ -9,15 +9,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import (
-    CallResult,
-    From,
     GenServer,
     Next,
     NoReply,
     Ok,
     Pid,
     Ref,
-    Reply,
     TimerFired,
     gen_server,
     minutes,
@@ -26,7 +23,6 @@ from otpy import (
 )
 
 TTL = minutes(5)
-MISSING = "missing"
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,22 +44,20 @@ class Cache(GenServer[Entries], green=True):
     def init(self, arg: None) -> Any:
         return Ok(Entries())
 
-    def handle_call(self, request: Any, from_: From, entries: Entries) -> CallResult[Entries]:
-        match request:
-            case ("get", key):
-                entry = entries.get(key)
-                return Reply(MISSING if entry is None else ("ok", entry.value))
-            case _:
-                raise ValueError(f"unknown request {request!r}")
+    @gen_server.request
+    def get(self, entries: Entries, key: Any) -> Entry | None:
+        return entries.get(key)
 
-    def handle_cast(self, request: Any, entries: Entries) -> Next[Entries]:
-        match request:
-            case ("put", key, value, ttl):
-                drop(entries, key)
-                entries[key] = Entry(value, process.start_timer(self_pid(), key, ttl))
-            case ("delete", key):
-                drop(entries, key)
-        return NoReply(entries)
+    @gen_server.request
+    def put(self, entries: Entries, key: Any, value: Any, ttl: float) -> None:
+        self.delete(entries, key)
+        entries[key] = Entry(value, process.start_timer(self_pid(), key, ttl))
+
+    @gen_server.request
+    def delete(self, entries: Entries, key: Any) -> None:
+        entry = entries.pop(key, None)
+        if entry is not None:
+            process.cancel_timer(entry.timer)
 
     def handle_info(self, message: Any, entries: Entries) -> Next[Entries]:
         match message:
@@ -72,40 +66,30 @@ class Cache(GenServer[Entries], green=True):
         return NoReply(entries)
 
 
-def drop(entries: Entries, key: Any) -> None:
-    entry = entries.pop(key, None)
-    if entry is not None:
-        process.cancel_timer(entry.timer)
-
-
 # What users of the cache call.
 
 
 def put(cache: str, key: Any, value: Any, ttl: float = TTL) -> None:
     """Keep ``value`` for ``ttl`` seconds, in place of what was there."""
-    gen_server.cast(cache, ("put", key, value, ttl))
+    gen_server.cast(cache, Cache.put(key, value, ttl))
 
 
 def get(cache: str, key: Any, default: Any = None) -> Any:
-    """The value, if it has not ended yet."""
-    match gen_server.call(cache, ("get", key)):
-        case ("ok", value):
-            return value
-        case _:
-            return default
+    """Return the value, or ``default`` if the key is missing or has expired."""
+    entry = gen_server.call(cache, Cache.get(key))
+    return default if entry is None else entry.value
 
 
 def delete(cache: str, key: Any) -> None:
     """Forget a value."""
-    gen_server.cast(cache, ("delete", key))
+    gen_server.cast(cache, Cache.delete(key))
 
 
 def fetch(cache: str, key: Any, make: Callable[[], Any], ttl: float = TTL) -> Any:
-    """The value; if it is missing, ``make()``, which is kept."""
-    match gen_server.call(cache, ("get", key)):
-        case ("ok", value):
-            return value
-        case _:
-            value = make()
-            put(cache, key, value, ttl)
-            return value
+    """Return the value. If the key is missing, call ``make()`` and keep the result."""
+    entry = gen_server.call(cache, Cache.get(key))
+    if entry is not None:
+        return entry.value
+    value = make()
+    put(cache, key, value, ttl)
+    return value

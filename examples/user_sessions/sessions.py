@@ -10,8 +10,6 @@ from typing import Any
 from otpy import (
     AlreadyStarted,
     CallExit,
-    CallResult,
-    From,
     GenServer,
     InitResult,
     Next,
@@ -51,13 +49,14 @@ class Session(GenServer[Values], restart="temporary", green=True):
     def init(self, user: str) -> InitResult[Values]:
         return Ok({}, timeout=IDLE)
 
-    def handle_call(self, request: Any, from_: From, values: Values) -> CallResult[Values]:
-        match request:
-            case ("get", key):
-                return Reply(values.get(key), timeout=IDLE)
-            case ("put", key, value):
-                return Reply(None, {**values, key: value}, timeout=IDLE)
-        raise ValueError(f"a session does not know {request!r}")
+    @gen_server.request
+    def get(self, values: Values, key: str) -> Reply[Values, Any]:
+        return Reply(values.get(key), timeout=IDLE)  # each message cancels the previous timeout
+
+    @gen_server.request
+    def put(self, values: Values, key: str, value: Any) -> Reply[Values, None]:
+        values[key] = value
+        return Reply(None, timeout=IDLE)
 
     def handle_info(self, message: Any, values: Values) -> Next[Values]:
         match message:
@@ -104,12 +103,12 @@ def session(user: str) -> Pid:
 
 def get(user: str, key: str, /) -> Any:
     """The value that the user's session has, or None."""
-    return call(user, ("get", key))
+    return call(user, Session.get(key))
 
 
 def put(user: str, key: str, value: Any, /) -> None:
     """Keep a value for as long as the session lives."""
-    call(user, ("put", key, value))
+    call(user, Session.put(key, value))
 
 
 def log_out(user: str) -> None:

@@ -25,10 +25,12 @@ class Journal(GenServer[list[int]]):
         process.flag(trap_exit=True)  # so that terminate runs
         return Ok([])
 
-    def handle_call(self, request: object, from_: object, given: list[int], /) -> Reply[list[int]]:
-        return Reply(len(given))
+    @gen_server.request
+    def count(self, given: list[int]) -> int:
+        return len(given)
 
-    def handle_cast(self, number: int, given: list[int], /) -> None:
+    @gen_server.request
+    def add(self, given: list[int], number: int) -> None:
         given.append(number)
 
     def terminate(self, reason: object, given: list[int], /) -> None:
@@ -36,7 +38,7 @@ class Journal(GenServer[list[int]]):
 
 
 class Counter(GenServer[int]):
-    """Counts: a task on the server's own loop, because a callback is async."""
+    """Counts. It runs on the web server's event loop, because its requests are async."""
 
     @classmethod
     def start_link(cls, start: int, /) -> Pid:
@@ -46,11 +48,14 @@ class Counter(GenServer[int]):
         process.flag(trap_exit=True)
         return Ok(start)
 
-    async def handle_call(self, request: object, from_: object, count: int, /) -> Reply[int]:
-        if request == "crash":
-            raise RuntimeError("asked to crash")
-        gen_server.cast(Journal, count + 1)
-        return Reply(count + 1, count + 1)
+    @gen_server.request
+    async def next(self, count: int) -> Reply[int, int]:
+        gen_server.cast(Journal, Journal.add(count + 1))
+        return Reply(count + 1, count + 1)  # the reply, and the new state
+
+    @gen_server.request
+    async def crash(self, count: int) -> None:
+        raise RuntimeError("asked to crash")
 
     def terminate(self, reason: object, count: int, /) -> None:
         LOG.info("counter closed at %d: %s", count, reason)
@@ -63,19 +68,17 @@ app = FastAPI(
 
 @app.get("/next")
 async def next_number() -> int:
-    number: int = await aio.call(Counter, "next")
-    return number
+    return await aio.call(Counter, Counter.next())
 
 
 @app.get("/entries")
 async def entries() -> int:
-    count: int = await aio.call(Journal, "entries")
-    return count
+    return await aio.call(Journal, Journal.count())
 
 
 @app.get("/crash")
 async def crash() -> None:
-    await aio.call(Counter, "crash")
+    await aio.call(Counter, Counter.crash())
 
 
 @app.exception_handler(CallExit)

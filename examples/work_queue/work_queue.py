@@ -1,8 +1,9 @@
-"""A queue of work with back-pressure: who submits to a full queue waits until there is room.
+"""A queue of work with back-pressure: a process that submits to a full queue waits for room.
 
-Workers pull. One that crashes or is killed gives its job back, once: a job that ends two workers
-has failed. So a job may be begun twice, and should not mind. Who submitted it gets ``Finished`` or
-``Failed`` as a message. The queue lives in memory: if it crashes, what it had is lost.
+The workers ask the queue for jobs. If a worker crashes or is killed, its job goes to another
+worker, so a job must be safe to begin twice. A job that ends two workers has failed. The process
+that submitted a job gets ``Finished`` or ``Failed`` as a message. The queue lives in memory, so
+the jobs are lost if the queue itself crashes.
 """
 
 from collections import deque
@@ -11,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from otpy import (
-    CallResult,
     ChildSpec,
     Down,
     From,
@@ -20,7 +20,7 @@ from otpy import (
     NoReply,
     Ok,
     Pid,
-    Request,
+    Reply,
     Supervisor,
     Task,
     gen_server,
@@ -40,7 +40,7 @@ class Closed(Exception):
 
 @dataclass(frozen=True)
 class Finished:
-    """To who submitted the job of this number: what it returned."""
+    """Tells the submitter of a job what the job has returned."""
 
     job: int
     value: Any
@@ -48,33 +48,10 @@ class Finished:
 
 @dataclass(frozen=True)
 class Failed:
-    """To who submitted the job: what its last worker ended with."""
+    """Tells the submitter of a job the exit reason of the job's last worker."""
 
     job: int
     reason: Any
-
-
-@dataclass(frozen=True)
-class Submit(Request[int | None]):
-    """The job's number, once it is in the queue; None if the queue is closed."""
-
-    work: Work
-
-
-@dataclass(frozen=True)
-class Pull(Request[Work]):
-    """The next work, as soon as there is some."""
-
-
-@dataclass(frozen=True)
-class Drain(Request[None]):
-    """Take no more; the answer comes when all is done."""
-
-
-@dataclass(frozen=True)
-class Result:
-    worker: Pid
-    value: Any
 
 
 @dataclass(slots=True)
@@ -106,31 +83,40 @@ class Queue(GenServer[State]):
     def init(self, arg: int) -> Ok[State]:
         return Ok(State(arg))
 
-    def handle_call(self, request: Any, from_: From, state: State) -> CallResult[State]:
-        match request:
-            case Submit() if state.closed:
-                gen_server.reply(from_, None)
-            case Submit(work):
-                watch(from_.pid, state)
-                state.blocked.append((from_, work))
-            case Pull():
-                watch(from_.pid, state)
-                state.idle.append(from_)
-            case Drain():
-                close(state)
-                state.drains.append(from_)
-            case _:
-                raise ValueError(f"the queue does not know {request!r}")
+    @gen_server.request(raises=Closed)
+    def submit(self, state: State, work: Work) -> int | NoReply[State]:
+        """Reply with the job's number, once the queue has room for the job."""
+        if state.closed:
+            raise Closed
+        submitter = gen_server.caller()
+        watch(submitter.pid, state)
+        state.blocked.append((submitter, work))
         advance(state)
-        return NoReply(state)
+        return NoReply()
 
-    def handle_cast(self, request: Any, state: State) -> Next[State]:
-        match request:
-            case Result(worker, value):
-                job = state.busy.pop(worker)
-                process.send(job.submitter, Finished(job.number, value))
-                advance(state)
-        return NoReply(state)
+    @gen_server.request
+    def pull(self, state: State) -> Reply[State, Work] | NoReply[State]:
+        """Reply with the next work, as soon as there is some."""
+        worker = gen_server.caller()
+        watch(worker.pid, state)
+        state.idle.append(worker)
+        advance(state)
+        return NoReply()
+
+    @gen_server.request
+    def finish(self, state: State, worker: Pid, value: Any) -> None:
+        """Pass the result of a worker's job on to the process that submitted the job."""
+        job = state.busy.pop(worker)
+        process.send(job.submitter, Finished(job.number, value))
+        advance(state)
+
+    @gen_server.request
+    def drain(self, state: State) -> NoReply[State]:
+        """Take no more work, and reply when all jobs are done."""
+        close(state)
+        state.drains.append(gen_server.caller())
+        advance(state)
+        return NoReply()
 
     def handle_info(self, message: Any, state: State) -> Next[State]:
         match message:
@@ -166,7 +152,7 @@ def close(state: State) -> None:
     """Refuse the callers that wait for room, because they have nothing in the queue yet."""
     state.closed = True
     while state.blocked:
-        gen_server.reply(state.blocked.popleft()[0], None)
+        gen_server.reply_error(state.blocked.popleft()[0], Closed())
 
 
 def advance(state: State) -> None:
@@ -195,8 +181,8 @@ class Worker(Task[None], restart="permanent"):
     @classmethod
     def run(cls, arg: object, /) -> None:
         while True:
-            work = gen_server.call(QUEUE, Pull(), None)
-            gen_server.cast(QUEUE, Result(self_pid(), work()))
+            work = gen_server.call(QUEUE, Queue.pull(), None)
+            gen_server.cast(QUEUE, Queue.finish(self_pid(), work()))
 
 
 @dataclass(frozen=True)
@@ -228,12 +214,9 @@ class WorkQueue(Supervisor):
 
 def submit(work: Work) -> int:
     """The number of the job; waits while the queue is full. Raises ``Closed``."""
-    number = gen_server.call(QUEUE, Submit(work), None)
-    if number is None:
-        raise Closed
-    return number
+    return gen_server.call(QUEUE, Queue.submit(work), None)
 
 
 def drain() -> None:
-    """Take no more work, and wait until what there is is done."""
-    gen_server.call(QUEUE, Drain(), None)
+    """Take no more work, and wait until all jobs in the queue are done."""
+    gen_server.call(QUEUE, Queue.drain(), None)
