@@ -1,64 +1,16 @@
 """Jobs on a schedule that run once in the cluster.
 
-``Cron`` is the process that runs them, ``Entry`` has the options of a job, and the *ledger* decides
-which node runs a slot.
+``Cron`` is the process that runs the jobs, and an ``Entry`` has the schedule and options of one
+job. Each planned run is a *slot*. The nodes claim slots in a shared database, the *ledger*.
+``Cron`` describes the kinds of ledger, and what happens in outages and deploys.
 
-The functions ask the ``Cron`` of this node, or the one that ``cron=`` names. With ``ledger=`` they
-need none, and use the ledger directly. It takes what the option "ledger" of ``Cron`` takes, or the
-dict of all its options. In a coroutine use ``await aio.cron.add(...)`` and so on.
+The functions of this module normally ask the ``Cron`` of the caller's node. If you have given that
+``Cron`` another name, pass the name as ``cron=``. A program that runs no ``Cron``, such as a web
+worker, passes ``ledger=`` and uses the ledger directly. The value is the same as for the option
+"ledger" of ``Cron``, or else the whole dict of options.
 
-## Ledgers
-
-The ledger's clock decides when a slot is due: that of the host for SQLite, of the server for a
-database, and of the leader for Raft. A ``Path`` names an SQLite file. A URL may be written as for
-SQLAlchemy, such as ``postgresql+psycopg://...``; whitespace and quotes around it are ignored. The
-default file is ``~/.otpy/cron/FOLDER-NUMBER.db``. otpy leaves the header and journal mode of an
-SQLite file alone. Rows have no checksums, so only some damage to a file is noticed.
-
-For PostgreSQL, libpq's form ``host=db dbname=shop`` works too. The URL may name several hosts, of
-which ``Cron`` uses one that accepts writes, and may lead to PgBouncer in transaction mode. The
-role's ``search_path`` decides where the tables are. Two roles with a schema each would get separate
-ledgers, so the second is refused. Give all nodes the same ``schema`` to share a ledger, or
-different ones to keep applications apart. A missing schema is created.
-
-In MySQL, ``slot.transaction()`` gives a PyMySQL connection. In Redis, a finished run takes 0.7 kB,
-or 1.5 kB with a stored entry. A full Redis refuses new entries and slots; to free memory, restart
-``Cron`` with a lower ``keep``. Even a planned ``SENTINEL FAILOVER`` can lose the latest changes.
-
-A transaction handles about 900 entries or slots at most, so other jobs continue while thousands are
-due at once. If many short jobs start too slowly, raise their queue's limit. While 900 entries wait
-for a queue, its other stored entries stay due, and ``catch_up`` applies to those that outlast their
-``grace``. Stored entries that are not due cost the nodes nothing.
-
-An idle ``Cron`` locks the ledger only for a heartbeat every five seconds. Four idle nodes compete
-for a due slot, and the others check half a second later. A job that locks an SQLite ledger for five
-seconds is reported as a problem.
-
-## Outages
-
-- If the ledger is unreachable for all nodes, no job is killed. Afterwards each node has
-  ``claim_time``, and at least 8 s, to renew its claims. A node that has just started waits up to 8
-  s before it treats another as dead.
-- When a node that was treated as dead returns, an "interrupted" slot whose job has ended meanwhile
-  gets its real outcome.
-- If a node freezes in a transaction, PostgreSQL ends it after 3 s, and Raft and Redis free the lock
-  after 5 s. With SQLite on Linux, the problem names the process id of the frozen program.
-- If the answer to a commit is lost, the node looks up the outcome, so a claimed slot runs once.
-- If the ledger is dropped, emptied or restored from a backup, running nodes log a warning, and
-  write their entries, pauses and running jobs again. Stored entries, the history and waiting slots
-  are lost. If no node is running, a deleted ledger looks like a first start.
-
-## Deploys
-
-- When the times of an entry change, the newest crontab applies even if an old node restarts. A slot
-  that falls between the two releases runs if both have it. If only the old one has it, it is
-  skipped with a warning, as are the old schedule's slots that passed before a rollback.
-- If an entry comes back more than an hour after a release removed it, its missed slots are skipped.
-- Crontabs with an entry in common count as one application, so ``@reboot`` runs when the first of
-  its nodes starts.
-- A stored entry whose job no node declares waits, and is reported as a problem.
-- A function with ``@formerly("shop.jobs:remind")`` keeps its oldest name in the ledger, in a
-  crontab and in ``add``. Nodes of both releases then run its entries, also after a rollback.
+If the ledger does not answer, the functions raise ``StoreError`` after five seconds, or after ten
+during a commit. In a coroutine, write ``await aio.cron.add(...)`` and so on.
 """
 
 import secrets
@@ -125,27 +77,35 @@ def add(
 ) -> None:
     """Store an entry in the ledger. Nodes that have declared its job run it from then on.
 
-    - ``name``: its identity. An entry of the same name is replaced, and stays paused if it was. If
-      the schedule is the same, its next run does not move, so a call can safely be repeated.
-      A slot that has begun, or comes from ``run_now``, keeps its job, arguments and options. Other
-      waiting slots are skipped if the schedule changes. Otherwise they get the new definition,
-      except for backfills, and for recurring slots if the job has changed.
-      It must not contain "@" or "!", so build it from an id rather than an email address.
-    - ``job``: a function from the option "jobs" of ``Cron``, or its name, "module:function".
-    - ``expression``: a cron expression. Or give ``every`` for an interval in whole seconds, which
-      counts from now; ``at`` for one run; or both for an interval that begins at that time.
-    - ``args`` and ``kwargs``: up to 64 KB of None, bool, int, float, str, bytes, ``Decimal``,
-      ``UUID``, the types of ``datetime``, and lists, tuples, sets and dicts of these. A parameter
-      named ``slot`` gets the slot.
-    - ``options``: those of ``Entry``, which override those in "jobs". ``queue``, ``isolated``,
-      ``max_memory`` and a function as ``backoff`` can only be given in "jobs". A single run waits
-      for an earlier run of the same name, unless you pass ``overlap="skip"`` here.
+    - ``name`` identifies the entry. It must not contain "@" or "!", so build it from an id rather
+      than an email address.
+    - ``job`` is a function from the option "jobs" of ``Cron``, or that function's name,
+      "module:function".
+    - ``expression`` is a cron expression. In its place, you can give ``at`` for a single run, or
+      ``every`` for an interval in whole seconds, which counts from now. With both ``at`` and
+      ``every``, the interval begins at that time.
+    - ``args`` and ``kwargs`` are passed to the job. They may hold up to 64 KB of None, bool, int,
+      float, str, bytes, ``Decimal``, ``UUID``, the types of ``datetime``, and lists, tuples, sets
+      and dicts of these. They are stored unencrypted. If the job has a parameter named ``slot``,
+      that parameter gets the slot.
+    - ``options`` are the options of ``Entry``, and override what "jobs" declares. ``queue``,
+      ``isolated``, ``max_memory`` and a function as ``backoff`` can only be given in "jobs".
 
     Raises ``BadArgument``, and ``StoreError`` if the ledger does not answer.
 
-    Nodes notice the entry within ``poll`` seconds. A single run whose time has passed is caught up,
-    and so is the start of an interval within its ``grace``. Arguments are stored unencrypted. An
-    entry that was removed or has had its only run is deleted after ``keep`` seconds.
+    The nodes notice the entry within ``poll`` seconds. A single run whose time has already passed
+    is caught up. The first run of an interval is caught up if it is less than ``grace`` seconds
+    late. A single run waits for an earlier run of the same name, unless you pass ``overlap="skip"``
+    here. An entry that was removed, or has had its only run, is deleted after ``keep`` seconds.
+
+    **Replacing an entry.** If the name exists already, the new entry replaces the old. A paused
+    entry stays paused. If the schedule is the same, the next run does not move, so you can safely
+    repeat a call.
+
+    A slot that has begun keeps its old job, arguments and options, even for its retries. So does a
+    slot from ``run_now``. Other slots that are waiting are skipped if you change the schedule. If
+    you keep the schedule, they get the new definition, with two exceptions: slots from
+    ``backfill``, and the slots of a recurring entry whose job you have changed.
     """
     check_may_wait("cron.add")
     given = all_in_seconds(options)

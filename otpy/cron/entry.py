@@ -82,27 +82,41 @@ class EntryOptions(RunOptions, total=False):
 
 @dataclass(frozen=True)
 class Entry:
-    """A line of a crontab.
+    """A line of a crontab: a schedule, a job and their options.
+
+    Each planned run of an entry is a *slot*. In a crontab, you can also write an entry as a tuple,
+    such as ``("0 3 * * *", report, {"max_attempts": 5})``.
 
     - ``expression``: a cron expression, a ``timedelta`` for an interval, or a ``datetime`` for one
-      run. ``every=timedelta(...)`` may stand in its place.
-    - ``name``: its identity in the ledger, without "@" and "!"; by default that of the job.
+      run. You can write ``every=timedelta(...)`` in its place.
+    - ``name``: identifies the entry in the ledger; by default the job's "module:function". The name
+      must not contain "@" or "!".
     - ``zone``: the time zone of the expression, such as "Europe/Berlin".
-    - ``days``: "both" if both day fields must match, as in Oban and Quantum.
-    - ``promise``: "at_most_once" or "at_least_once", if the node dies while the job runs.
-    - ``catch_up``: which slots run that were missed because no node ran: "skip" for none, "once"
-      for the latest, "all" for the latest ``max_runs``, one after the other. A slot is missed if
-      it is late by ``grace`` seconds, and never runs if it is late by ``max_lateness`` seconds.
-    - ``overlap``: what happens to a slot while an earlier run still goes on, on any node: "skip" to
-      leave it out, "queue" to let one wait, "allow" to run both, "replace" to end the earlier one.
-    - ``jitter``: delays each slot by a pseudo-random time up to this value, the same on every node.
-    - ``max_attempts`` and ``backoff``: how often a job that fails is tried, and the seconds between
-      two attempts, or a function of the attempt's number.
-    - ``timeout``: the seconds after which the job is killed, and has failed.
-    - ``queue``: jobs of one queue share a limit on how many run at once on a node.
-    - ``isolated``: the job runs in an OS process of its own, which ``timeout`` really ends, and
-      which may have ``max_memory`` bytes resident. Its imports do not count towards ``timeout``.
-      It has no ``slot.transaction()``.
+    - ``days``: "both" if the day of the month and the day of the week must both match, as in Oban
+      and Quantum.
+    - ``promise``: what happens if the node dies while the job runs. With "at_most_once", the slot
+      is recorded as interrupted. With "at_least_once", another node runs the job again, whatever
+      ``max_attempts`` says. otpy gives up on a slot that has been interrupted about 20 times.
+    - ``grace``: the seconds by which a slot may be late before it counts as missed.
+    - ``catch_up``: which missed slots run after an outage: "skip" for none, "once" for the latest,
+      or "all" for the latest ``max_runs``, one after the other. With "once", no missed slot runs if
+      a newer slot is still within its ``grace``.
+    - ``max_lateness``: a slot that is late by this many seconds never runs.
+    - ``overlap``: what happens to a slot while an earlier run is still going, on any node: "skip"
+      leaves the slot out, "queue" lets it wait, "allow" runs both, and "replace" ends the earlier
+      run. Except with "allow", at most one further slot is queued while a job runs or catches up.
+    - ``jitter``: delays each slot by a pseudo-random time of up to this many seconds. The delay is
+      the same on every node.
+    - ``max_attempts``: how often a job that fails is tried in all.
+    - ``backoff``: the seconds between two attempts, or a function that computes them from the
+      attempt's number.
+    - ``timeout``: the seconds after which the job is killed, and the attempt has failed.
+    - ``queue``: jobs of the same queue share a limit on how many run at once on a node. You set the
+      limit in the option ``queues`` of ``Cron``.
+    - ``isolated``: runs the job in an OS process of its own, so that ``timeout`` can stop even
+      blocking code. The time for that process's imports does not count towards ``timeout``. An
+      isolated job cannot use ``slot.transaction()``.
+    - ``max_memory``: the bytes of resident memory that an isolated job may use.
 
     **Jobs.** A job is a function, a coroutine function, a ``cron.Call``, or a class with
     ``start_link``, which is called with the slot; the slot then ends with that process. A job
@@ -126,19 +140,20 @@ class Entry:
       hour. Seconds come first, unlike in croniter, and day 2 is Tuesday, unlike in Quartz. The zone
       ``Etc/GMT+2`` is two hours behind UTC, and ``EST`` has no daylight saving time.
 
-    **Skipped slots** have a row with the reason, and emit ``cron_skipped``. After a long outage
-    only the latest 100 are recorded. ``max_lateness`` also applies while a slot waits in a queue,
-    counts as at least 1 s plus ``jitter``, and does not apply to retries or backfills.
+    **Skipped slots** are recorded in the ledger with the reason, and emit the event
+    ``cron_skipped``. After a long outage, only the latest 100 are recorded. ``max_lateness`` also
+    applies while a slot waits in a queue, but not to retries or backfills. It is never less than
+    one second plus ``jitter``.
 
     After a short outage, several slots may be within their ``grace``, and run one after the other.
-    With ``overlap="skip"`` they are skipped if a run from before the outage is still going, when
-    their ``grace`` is over, or when two new slots have come. Backfills and ``catch_up="all"`` are
-    exempt.
+    With ``overlap="skip"``, these late slots must not crowd out new slots. So they are skipped if a
+    run from before the outage is still going, if their ``grace`` runs out while they wait, or if
+    two new slots have come. This does not apply to backfills or with ``catch_up="all"``.
 
-    **A slot counts as running** while it waits for its next attempt, so a long ``backoff`` skips
-    slots with ``overlap="skip"``. A killed job counts as running until its code has ended,
-    including its tasks and thread calls but not its subprocesses. If its node loses the ledger or
-    stops ``Cron``, other nodes wait only for ``claim_time``.
+    **A slot counts as running** while it waits for its next attempt. So with ``overlap="skip"``,
+    the slots that come during a long ``backoff`` are skipped. A killed job counts as running until
+    its code has ended, including its tasks and thread calls but not its subprocesses. If the killed
+    job's node loses the ledger or stops ``Cron``, the other nodes wait only for ``claim_time``.
     """
 
     expression: Any = None

@@ -78,34 +78,118 @@ LEAST_STEP = 10  # entries or slots of one transaction
 
 
 class Cron(GenServer["Scheduler"]):
-    """Runs a crontab: ``(Cron, {"crontab": [...]})``.
+    """Runs jobs on a schedule, each run on only one of your nodes.
 
-    - ``jobs``: the functions that entries of ``cron.add`` may name, each alone or with the options
-      of an ``Entry``: ``[remind, (report, {"max_attempts": 5})]``. A dict gives each a name.
+    Give every node the child ``(Cron, {"crontab": [("0 3 * * *", report)], "ledger": url})``. Each
+    planned run is a *slot*. When a slot is due, the nodes try to claim it in a shared database, the
+    *ledger*, and the node that succeeds runs the job. These are the options:
+
+    - ``crontab``: a list of entries. Each is ``(schedule, job)``, ``(schedule, job, options)`` or
+      an ``Entry``, which describes the schedules and the options of a job.
     - ``ledger``: ``sqlite:///FILE``, ``postgresql://...``, ``mysql://...``, ``redis://...`` or
-      ``raft``. By default a file in ``~/.otpy/cron``, which all programs of the user share whose
-      jobs come from the same folder; with the app ``otpy.django``, the default database. A URL may
-      be SQLAlchemy's object, or come from a function, which is called for each connection.
+      ``raft``. The default is a file that only programs on one host share. With the app
+      ``otpy.django``, the default is Django's default database.
+    - ``jobs``: the functions that entries from ``cron.add`` may run, each alone or with the options
+      of an ``Entry``, as in ``[remind, (report, {"max_attempts": 5})]``. Pass a dict to choose
+      their names yourself.
     - ``schema``: the schema of the tables in PostgreSQL. By default the role's search path decides.
-    - ``queues``: how many jobs of a queue run at once on this node, such as ``{"reports": 2}``; 100
-      for a queue that is not named.
+    - ``queues``: how many jobs of each queue may run at once on this node, such as
+      ``{"reports": 2}``. A queue that you do not list has a limit of 100.
     - ``around``: a function that returns a context manager, inside which each attempt of each job
-      runs. If it has a parameter, it gets the slot.
+      runs. If the function has a parameter, it gets the slot.
     - ``name``: the local name of the process, "otpy_cron" by default.
     - ``poll``: the seconds between two polls for changes in the ledger; 1 by default.
-    - ``claim_time``: the seconds after which a silent node's slots are taken over; 15 by default.
+    - ``claim_time``: the seconds after which a silent node counts as dead, and loses its slots; 15
+      by default.
     - ``keep``: the seconds for which the ledger keeps finished slots; 30 days by default. The last
       slot of each entry is always kept.
     - ``shutdown``: the seconds for which jobs may continue when ``Cron`` stops. By default they
-      have the time of the program's stop, or 30 seconds if only ``Cron`` is stopped.
+      have until shortly before the deadline of the program's stop, or 30 seconds if only ``Cron``
+      is stopped.
     - ``wait_for_killed``: whether a killed job counts as running until its thread has ended; True
-      by default. With False, its next attempt and later slots may run beside that thread.
+      by default. With False, the job's next attempt and later slots may run beside that thread.
 
-    The hook ``around`` runs on the job's thread, which for a coroutine function is that of the
-    event loop. An async context manager works for both kinds of job, and runs on the event loop. If
-    a manager supports both protocols, plain jobs use ``with`` and coroutines ``async with``. The
-    hook sees the job's exception but cannot suppress it, and an exception of the hook fails the
-    attempt.
+    **Code around each job.** The context manager from ``around`` runs on the job's thread. For a
+    coroutine function, that is the event loop's thread. An async context manager works for both
+    kinds of job, and runs on the event loop. If a manager supports both protocols, plain jobs use
+    ``with``, and coroutines use ``async with``. The manager sees the job's exception, but cannot
+    suppress it. If the manager itself raises, the attempt fails.
+
+    **Ledgers.** You can write the URL as for SQLAlchemy, such as ``postgresql+psycopg://...``, and
+    otpy ignores whitespace and quotes around it. You can also pass SQLAlchemy's URL object, or a
+    function that returns the URL for each connection. Several applications can share a ledger if
+    their entries have different names.
+
+    The ledger's clock decides when a slot is due. That is the clock of the database server, of the
+    host for SQLite, or of the leader for Raft.
+
+    - *The default ledger* is the SQLite file ``~/.otpy/cron/FOLDER-NUMBER.db``, which the log names
+      at the start. A user's programs share the file if they import their jobs from the same folder.
+      Set ``ledger`` yourself if each release has a new folder, or if there is no writable home
+      directory.
+    - *SQLite.* A ``Path`` also names an SQLite file. otpy leaves the file's header and journal mode
+      alone. Rows have no checksums, so otpy notices only some kinds of damage.
+    - *PostgreSQL.* libpq's form ``host=db dbname=shop`` works too. If the URL names several hosts,
+      ``Cron`` uses a host that accepts writes. The URL may lead to PgBouncer in transaction mode.
+      Two roles that each have their own schema would get separate ledgers by accident, so otpy
+      refuses the second role. Give all nodes the same ``schema`` to share a ledger, or different
+      schemas to keep applications apart. A missing schema is created.
+    - *Redis.* A finished run takes 0.7 kB, or 1.5 kB with a stored entry. Every program also keeps
+      a copy of all unfinished entries in its own memory, so use an SQL database if you have very
+      many. A full Redis refuses new entries and slots; to free memory, restart ``Cron`` with a
+      lower ``keep``. Even a planned ``SENTINEL FAILOVER`` can lose the latest changes.
+    - *Raft.* See ``cron.RaftLedger``.
+
+    **Many nodes or many jobs.** An idle ``Cron`` makes about one query a second, and locks the
+    ledger only for a heartbeat every five seconds. When a slot is due, four idle nodes compete for
+    it, and the others check half a second later. Each start of a ``Cron`` locks the ledger briefly,
+    so a hundred web workers that start together can delay ``cron.add`` for seconds.
+
+    Stored entries cost the nodes nothing until they are due. A transaction handles at most about
+    900 entries or slots, so other jobs continue even while thousands are due at once. If many short
+    jobs start too slowly, raise the limit of their queue. Once 900 entries are waiting for a queue,
+    further stored entries of that queue simply stay due. If they have to wait for longer than their
+    ``grace``, they count as missed, and ``catch_up`` applies.
+
+    **Outages.** While a node cannot reach the ledger, it starts no job, reports a lasting problem,
+    and retries every second.
+
+    - If the ledger is unreachable for all nodes, no job is killed. Afterwards each node has
+      ``claim_time``, and at least 8 seconds, to renew its claims. A node that has just started
+      waits up to 8 seconds before it treats another node as dead.
+    - A node that was treated as dead may come back. It then kills the jobs whose slots it has lost.
+      If a job has ended meanwhile and its slot is marked "interrupted", the node records the real
+      outcome.
+    - If a node freezes while it has locked the ledger, a database server ends the transaction after
+      a few seconds. PostgreSQL takes 3 seconds, and Raft and Redis free the lock after 5.
+    - SQLite cannot end another program's transaction. If a debugger or ``docker pause`` stops a
+      program inside a transaction, no job starts until that program continues or is killed. On
+      Linux, the problem that the other nodes report names the frozen program's process id.
+    - If the answer to a commit is lost, the node looks up the outcome, so a claimed slot runs once.
+    - If the ledger is dropped, emptied or restored from a backup, running nodes log a warning, and
+      write their crontabs, pauses and running jobs again. Stored entries, the history and waiting
+      slots are lost. If no node is running, a deleted ledger looks like a first start.
+
+    **Deploys.** A stopping node starts no more jobs. When its time is up, it kills the jobs that
+    still run, and each entry's ``promise`` decides whether the slot is repeated. A killed job whose
+    thread is blocked lives on until the program exits, so it may overlap the entry's next slot.
+
+    - If you change an entry's schedule, the newest crontab applies on all nodes, even if an old
+      node restarts. After a rollback, the old schedule applies again once the last new node has
+      stopped. Slots of the old schedule that passed before the rollback are skipped with a warning.
+    - A slot that falls into the gap between two releases runs if both schedules have it. If only
+      the old schedule has the slot, it is skipped with a warning.
+    - If a release removes an entry, and the entry comes back more than an hour later, the slots
+      that it has missed are skipped.
+    - Crontabs that have an entry in common count as one application. ``@reboot`` runs when the
+      first node of that application starts.
+    - If no node lists a stored entry's function in ``jobs``, the entry waits, and the nodes report
+      a problem.
+    - A function with ``@formerly("shop.jobs:remind")`` keeps its oldest name in the ledger, whether
+      you use it in a crontab or in ``cron.add``. Nodes of both releases can then run its entries,
+      even after a rollback.
+    - If your nodes use different ledgers, each slot runs once for each ledger. The nodes can notice
+      and report this only if they are connected to each other.
     """
 
     _otpy_takes_name = False  # its name is in its argument

@@ -38,29 +38,39 @@ class Slot:
     _transaction: Callable[[], Any] = field(repr=False, compare=False)
 
     def transaction(self) -> Any:
-        """Return a context in which the effect of the job and its end are committed together.
+        """Return a context that commits the job's writes together with the end of its slot.
 
-        ``with slot.transaction() as connection:`` gives the connection of the ledger's database.
-        Raises ``SlotLost`` if another node has the slot by now. Only such an effect happens
-        exactly once, whatever fails.
+        ``with slot.transaction() as connection:`` gives you the driver's connection to the ledger's
+        database. Only what you write through this connection can happen exactly once, whatever
+        fails. If another node has taken the slot over, the block rolls back and raises
+        ``SlotLost``. The connection blocks, so there is no ``async with``.
 
-        The commit ends the slot: a later exception is only logged, and a second block raises
-        ``SlotLost``. The connection blocks, so there is no ``async with``. Keep the block short,
-        because with SQLite no other node can use the ledger meanwhile.
+        Make the block the job's last step, because the commit ends the slot. A later exception is
+        only logged, and a second block raises ``SlotLost``.
 
         If the connection is lost, let the driver's error end the job. An "at_least_once" slot then
         runs again unless its commit went through, up to 20 times beyond ``max_attempts``.
 
-        A living job may pause inside the block for any time. The transaction of a killed job is
-        rolled back; on Django's connection to a server, only when its thread leaves the block.
+        A job may stay inside the block for as long as it needs. If the job is killed, its
+        transaction is rolled back. On Django's connection to a database server, that happens only
+        when the job's thread leaves the block.
 
-        The block waits for an unreachable ledger for ``claim_time``, and at least 6 s. After the
-        same time a server rolls it back if the whole program is frozen or cut off.
-        PostgreSQL does not notice a freeze within psycopg's ``stream``, ``copy``, ``executemany``
-        or ``pipeline``. MySQL takes a job for frozen that leaves results unread for so long, such
-        as those of an ``SSCursor`` or of a procedure.
+        If the ledger is unreachable, the block waits for ``claim_time``, and at least 6 seconds. If
+        the whole program is frozen or cut off for that long inside the block, a database server
+        rolls the transaction back.
 
-        For an SQLite file that is locked, the block waits five minutes longer.
+        **PostgreSQL** does not notice a program that freezes within psycopg's ``stream``, ``copy``,
+        ``executemany`` or ``pipeline``.
+
+        **MySQL** gives you a PyMySQL connection. Keep statements such as ``CREATE TABLE`` out of
+        the block, because they commit by themselves. Read all results promptly, including those of
+        an ``SSCursor`` or a procedure: if a job leaves results unread for the time above, MySQL
+        treats the job as frozen.
+
+        **SQLite** locks the whole ledger during the block, so no job starts on any node until the
+        block ends. The node reports a problem after five seconds. If your job may hang, give its
+        entry a ``timeout``, which frees the lock. A block that finds the file locked waits five
+        minutes longer than for an unreachable ledger, and then its slot counts as interrupted.
         """
         return self._transaction()
 

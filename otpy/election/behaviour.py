@@ -393,32 +393,46 @@ def _option(cls: type, name: str) -> Any:
 
 
 class Leader(GenServer[S], Generic[S]):
-    """Base class of processes of which one at a time leads.
+    """A ``GenServer`` that runs on several nodes, of which one at a time leads.
 
-    Class options besides those of ``GenServer``: ``election``, such as ``Global("warmer")`` or
-    ``Etcd("warmer")``; ``candidate=False`` for a process that never leads and gets
-    ``LeaderChanged`` messages instead; ``stall_limit``, the seconds after which a leader whose
-    callback still runs loses its term.
+    Subclass it, as in ``class Warmer(Leader, election=Postgres("warmer", url))``, and start your
+    class on every node. Each process runs ``init``, and begins as a *follower*. otpy calls
+    ``elected`` when the process becomes the leader, and ``surrendered`` when it becomes a follower
+    again. The time in between is a *term*. Followers handle messages too, but only the leader gets
+    the ticks of ``every=``.
 
-    All processes run ``init`` and follow, also after a term. The tasks and other processes that a
-    leader starts with a link during a term end with that term. Those of ``init`` live on.
+    The class takes these options besides the options of ``GenServer``:
+
+    - ``election``: how the leader is chosen, such as ``Global("warmer")`` or ``Etcd("warmer")``.
+    - ``candidate``: False for a process that only observes the election. That process never leads,
+      and gets a ``LeaderChanged`` message up to half a second after each change.
+    - ``stall_limit``: the seconds that one callback may run before the leader loses its term.
+
+    **The end of a term.** No callback begins between the end of a term and ``surrendered``, however
+    many messages are waiting. The process handles those messages afterwards, in their order and as
+    a follower, and a warning gives their number. If a term ends before ``elected`` could begin,
+    neither ``elected`` nor ``surrendered`` is called.
+
+    A callback that is running when the term ends is never interrupted, so check ``lease.valid()``
+    in long loops. If the callback still runs after ``orphan_grace`` seconds, the node reports a
+    problem. In a graceful stop, the next leader is elected once ``surrendered`` and ``terminate``
+    have returned.
+
+    **Processes that the leader starts.** A ``Task`` or any other process that the leader starts
+    with a link during a term ends with that term. Processes that were started in ``init`` live on.
     When a term is lost, tasks end after ``surrendered``, stages finish their events, and
-    supervisors wait only 0.1 s for each child. Whatever is left after 6 s is killed. A callback
-    of the leader itself is never interrupted, but is a problem after ``orphan_grace``.
+    supervisors wait only 0.1 seconds for each child. Whatever is left after 6 seconds is killed. If
+    a callback starts a task and then returns ``Stop("normal")``, the task has ``orphan_grace`` (5
+    seconds) to finish.
 
-    If ``elected`` fails at a takeover, the supervisor pauses before the restart, and does not count
-    it.
+    **Failures.** If ``elected`` raises at a takeover, the supervisor pauses before it restarts the
+    process, and that restart does not count towards the supervisor's limit. While the store is
+    down, a candidate tries again at least every 3 seconds. If an answer of the store is lost, otpy
+    looks up whether the candidate was elected, and gives the lease back if the process has ended
+    meanwhile.
 
-    After a graceful stop the next leader is elected when ``surrendered`` and ``terminate`` have
-    returned. ``LeaderChanged`` arrives up to half a second after a change. The telemetry events
-    ``elected``, ``surrendered`` and ``renewal_failed`` report each step.
-
-    No callback begins between the end of a term and ``surrendered``, however many messages wait.
-    They are handled afterwards, in their order, when the process is a follower; a warning gives
-    their number. If a term ends before its ``elected`` could begin, neither callback is called.
-
-    A candidate whose store is down tries again at least every 3 seconds. If an answer is lost, it
-    looks up whether it has the key, and gives the key back if its process has ended meanwhile.
+    You can follow an election through the telemetry events ``elected``, ``surrendered`` and
+    ``renewal_failed``.
     """
 
     _otpy_loop = LeaderLoop
@@ -479,20 +493,20 @@ class Leader(GenServer[S], Generic[S]):
     def elected(self, state: S, lease: Lease, /) -> Next[S]:
         """Begin to lead. Called once in each term, and never while another callback runs.
 
-        ``lease.valid()`` says whether the term still lasts, and ``lease.token`` is its fencing
-        token. The result is that of ``handle_info``.
+        ``lease.valid()`` says whether the term still lasts, and ``lease.token`` is the term's
+        fencing token. You can return the same results as from ``handle_info``.
         """
         return None
 
     def surrendered(self, state: S, /) -> Next[S]:
         """Stop leading: the term is over. Return ``NoReply(state)``, ``Stop`` or None.
 
-        Called once for each ``elected``, also before ``terminate`` if the process ends. If the
-        process is killed, it is not called. It may be ``async def``.
+        otpy calls this method once for each call of ``elected``, unless the process is killed. If a
+        leader stops, ``surrendered`` runs before ``terminate``. The method may be ``async def``.
 
-        The processes of the term still run, so that it can stop them in its own way. They end when
-        it returns. At the latest they are killed 5 seconds after a lost term, or when the lease of
-        a resigned one would have expired.
+        The processes that were started during the term are still running, so you can stop them in
+        your own way. Otherwise they end when this method returns. At the latest, they are killed 5
+        seconds after a lost term or, after ``election.resign``, when the lease would have expired.
         """
         return None
 

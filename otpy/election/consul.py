@@ -86,12 +86,17 @@ class Consul(StoreElection):
     ``CONSUL_HTTP_TOKEN_FILE``, ``CONSUL_CACERT``, ``CONSUL_CLIENT_CERT``, ``CONSUL_CLIENT_KEY``,
     ``CONSUL_NAMESPACE``.
 
-    Consul replaces a silent leader after up to three times the ``ttl``. It refuses one of less than
-    10 seconds, unless ``session_ttl_min`` in the configuration of its servers is lower.
+    Consul replaces a silent leader after up to three times the ``ttl``. Consul refuses a ``ttl`` of
+    less than 10 seconds, unless you lower ``session_ttl_min`` in the configuration of its servers.
 
-    A term lasts at most 60 seconds without a renewal. If the leader's agent leaves the cluster, as
-    in a restart, nobody is elected for one more ``ttl``. ``Consul("warmer/.lock")`` and ``consul
-    lock warmer`` exclude each other.
+    **A change of Consul's own leader can end your leader's term.** No lease is renewed while
+    Consul's servers elect a leader among themselves. With Consul's default settings, that can take
+    18 seconds, which is longer than the default ``ttl``. Terms do not overlap, but nobody may lead
+    for ten seconds or so. Pass ``ttl=30`` to ride out these elections.
+
+    However long the ``ttl`` is, a term lasts at most 60 seconds without a renewal. If the agent
+    that your leader uses leaves Consul's cluster, as in a restart, nobody is elected for one more
+    ``ttl``. ``Consul("warmer/.lock")`` and the command ``consul lock warmer`` exclude each other.
 
     A restart of Consul, or a change of its own leader, may delay a takeover by one ``ttl``. If the
     key is deleted or the data is lost, two processes may lead for up to a ``ttl``. After a loss of

@@ -91,10 +91,13 @@ class MySQL(ServerElection, WithLock):
     The table is created if it does not exist. This needs PyMySQL:
     ``pip install 'otpy-actors[mysql]'``.
 
+    Take backups with ``mysqldump --single-transaction``. By default, ``mysqldump`` locks the table
+    ``otpy_elections``, so no lease can be renewed, and nobody leads until the dump has finished.
+
     After a restore or a failover to an asynchronous replica, two processes may lead for up to a
-    ``ttl``. If the row is deleted, candidates that have seen it wait one ``ttl``, but a newly
-    started one can be elected too early. Tokens follow the server's clock, so they keep growing
-    after a loss of data, unless that clock is set back.
+    ``ttl``. If the election's row is deleted, candidates that have seen the row wait one ``ttl``,
+    but a candidate that has only just started can be elected too early. Fencing tokens follow the
+    database's clock, so they keep growing after a loss of data, unless that clock is set back.
     """
 
     url: Url = field(repr=False)  # it may have a password

@@ -148,28 +148,38 @@ PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 class Postgres(StoreElection, WithLock):
     """An election in a PostgreSQL database: ``Postgres("warmer", "postgresql://user@host/db")``.
 
-    ``url`` is a URL or a string like ``host=a,b dbname=jobs``, as libpq or SQLAlchemy take it. What
-    it leaves out comes from the variables ``PGHOST``, ``PGUSER`` and so on. Of several hosts the
-    first one that takes writes is used. ``url`` and ``direct`` may also be SQLAlchemy's URL object,
-    or a function that returns the URL for each connection.
+    Candidates that use the same name and database compete for one row of the table
+    ``otpy_elections``. The leader keeps renewing that row, and is replaced if it fails to do so for
+    ``ttl`` seconds. You need psycopg, which comes with otpy's extra ``postgres``.
 
-    If ``url`` leads to a pooler that shares its connections, such as PgBouncer in transaction mode,
-    ``direct`` should lead to the server itself. Notices do not pass such a pooler, and without them
-    a key that is given back is noticed later. Behind any pooler, ``election.once`` needs ``direct``
-    for its lock.
+    **Connecting.** ``url`` is a URL as for libpq or SQLAlchemy, or a string like
+    ``host=a,b dbname=jobs``. Settings that you leave out come from the variables ``PGHOST``,
+    ``PGUSER`` and so on. If you name several hosts, otpy uses the first that accepts writes.
+    ``url`` and ``direct`` may also be SQLAlchemy's URL object, or a function that returns the URL
+    for each connection. libpq's ``passfile`` is read for each connection, too.
 
-    The table is in ``schema``, or else where the role's ``search_path`` finds it. It is created if
-    it does not exist. This needs psycopg: ``pip install 'otpy-actors[postgres]'``.
+    **Poolers.** If ``url`` leads to a pooler that shares its connections, such as PgBouncer in
+    transaction mode, also pass the database's own URL as ``direct``. PostgreSQL's notifications do
+    not pass such a pooler, so without ``direct``, a follower may need up to a ``ttl`` to notice
+    that the leader has stopped. Behind any kind of pooler, ``election.once`` needs ``direct`` for
+    its lock.
 
-    All candidates must use the same table, so give roles that have schemas of their own the same
-    ``schema``. Without it, otpy refuses to create a second table in a database unless the URL sets
-    ``search_path``, and warns if there are two already. Without ``direct``, a follower behind such
-    a pooler waits for up to a ``ttl``. libpq's ``passfile`` is read for each connection.
+    **The table** is in ``schema``, or else where the role's ``search_path`` finds it. otpy creates
+    the table if it does not exist.
 
-    After a restore, a deleted row or a failover to an asynchronous replica, two processes may lead
-    for up to a ``ttl``. Tokens grow through a failover. A service that hides its timeline, such as
-    Aurora, may repeat one, and otpy warns of that. If the data is lost, tokens begin again with
-    smaller numbers, and a process that has led before logs a warning.
+    All candidates must use the same table, or each table has a leader. So if your candidates
+    connect as roles that have their own schemas, give them all the same ``schema``. As a safeguard,
+    otpy refuses to create a second table in one database unless you pass ``schema`` or the URL sets
+    ``search_path``. Without ``schema``, it also warns if there are two tables already.
+
+    **Lost data.** After a restore, a deleted row or a failover to an asynchronous replica, two
+    processes may lead for up to a ``ttl``. Fencing tokens keep growing through a failover. The
+    exception is a service that hides PostgreSQL's timeline, such as Aurora, where a token may be
+    repeated; otpy warns you of that.
+
+    If the data is lost, tokens begin again with smaller numbers, and a process that has led before
+    logs a warning. Reset the highest token that you have recorded, or your fence refuses the new
+    leaders.
     """
 
     url: Url = field(default="", repr=False)  # it may have a password

@@ -100,13 +100,16 @@ class Redis(ServerElection):
     ``url`` may also be a function that returns the URL for each connection. A Redis Cluster must
     have one shard. This needs redis-py: ``pip install 'otpy-actors[redis]'``.
 
-    After every start of the server, candidates wait one ``ttl``, so that a forgotten lease expires.
-    If the key is evicted or deleted, those that have seen it wait as long, but a newly started one
-    can be elected too early. After a failover, two processes lead only if the old primary is cut
-    off together with the leader and still accepts writes. Tokens follow the server's clock, so they
-    keep growing after a loss of data, unless that clock is set back.
+    Redis may forget a lease when it restarts, so after every start of Redis, candidates wait one
+    ``ttl`` for that lease to expire. If the election's key is evicted or deleted, candidates that
+    have seen the key wait just as long, but a candidate that has only just started can be elected
+    too early. After a failover, two processes lead only if the old primary is cut off together with
+    the leader and still accepts writes. Fencing tokens follow Redis's clock, so they keep growing
+    after a loss of data, unless that clock is set back.
 
-    An election goes on while the server has reached ``maxmemory`` and refuses other writes.
+    An election goes on while Redis has reached ``maxmemory`` and refuses other writes. Redis 8 also
+    refuses new subscriptions while it is full. A candidate that connects in that time polls
+    instead, and takes over a second or two later than usual.
     """
 
     url: Url = field(repr=False)  # it may have a password

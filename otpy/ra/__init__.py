@@ -340,9 +340,13 @@ def process_command(
     ``local_query`` there sees the command. The leader answers if that node has no member. If the
     member is down, the command is applied, and the call raises ``MaybeDone``.
 
-    ``max_bytes`` limits the encoded command, by default to 16 MiB. With None it may have the 990 MB
-    that a store can take. A member sends no heartbeat while it copies a command, so very large ones
-    need longer ``Timings``.
+    ``max_bytes`` limits the encoded command, by default to 16 MiB. With None, a command may have up
+    to 990 MB, which is also the limit for the machine's whole state. A member sends no heartbeat
+    while it copies a command, so very large commands need longer ``Timings``.
+
+    Commands are applied one at a time, so a slow command delays all later commands.
+    ``ra.key_metrics`` names the slow command. While the leader's disk is full, new commands raise
+    ``NotDone`` until you free some space.
 
     Raises ``CommandFailed`` if ``apply`` raised, which changes nothing; ``NotDone`` if the command
     was certainly not applied, as with "too_large" for more than ``max_bytes``; ``MaybeDone`` if the

@@ -122,12 +122,36 @@ def quorum_of(quorum: Any) -> tuple[str, ...] | int:
 
 
 class Global(DataClass, frozen=True):
-    """``{:global, name}``: a name with one holder in the cluster. ``name`` may also be an int,
-    bytes or a tuple of names; a class is stored as its text.
+    """A name that one process holds for all connected nodes, such as ``Global("stock")``.
 
-    ``quorum`` is a list of node names, or the number of nodes in the cluster. With it, the process
-    that registers the name holds it as a lease, granted by a majority of these nodes. It is not
-    part of the name, so other callers may leave it out. Raises ``NotAName`` and ``BadArgument``.
+    Give it to a server as ``name=``, and any node can call the server by that name. If the name is
+    taken, a supervised child waits as a *standby*, and takes over when the name becomes free.
+    ``name`` is usually a string, but may also be an int, bytes or a tuple of names. A class is
+    stored as its text. In Elixir, this is ``{:global, name}``.
+
+    During a network split, each side can have a holder. To prevent that, pass ``quorum``: a list of
+    node names, or the total number of nodes in the cluster. The process that registers the name
+    then holds it as a *lease*, which a majority of these nodes must keep granting. The quorum is
+    not part of the name, so code that only calls the holder may leave it out.
+
+    **Losing the name.** A process that was started under the name ends when it loses the name, and
+    a supervised child then becomes a standby again. The exit reason tells you why:
+
+    - ``("name_conflict", name, winner)``: two holders met after a split, and the other one stays.
+    - ``("lease_lost", name)``: the lease could not be renewed.
+    - ``("name_lost", name)``: the name was unregistered, or given to another process. This ends
+      only a supervised child.
+
+    If your server has to hand its state over first, let it trap exits and define ``handle_info``.
+    When the server loses a conflict or its lease, it then gets an ``Exit`` message, and its ticks
+    stop. It has 5 seconds to hand over or to take the name again, and one more second for
+    ``terminate``.
+
+    A server that has lost its lease takes no more requests in that time, and may only clean up. It
+    handles the ``Exit``, and any message that it sends to itself while doing so. All other messages
+    stay in the mailbox.
+
+    Raises ``NotAName`` and ``BadArgument``.
     """
 
     name: Any

@@ -38,9 +38,9 @@ class RaftLedger(Machine[Tables]):
     clusters=[ra.ClusterSpec("cron", cron.RaftLedger, nodes)])``, and give ``Cron`` the ledger
     "raft", or ``raft://NAME`` for a cluster of another name.
 
-    The ledger needs a majority of its members. It keeps stored entries in memory and in each
-    snapshot. Only nodes with a member can use it. ``otpy cron`` connects to them as ``otpy ls``
-    does.
+    The ledger works while a majority of its members run. It keeps stored entries in memory and in
+    each snapshot. Only nodes with a member can use the ledger, so the command ``otpy cron`` has to
+    connect to those nodes. It finds them as ``otpy ls`` does, and also takes ``--node``.
     """
 
     def init(self, config: Any, /) -> Tables:

@@ -249,6 +249,9 @@ class Machine(Generic[S]):
     two places stays one object, and cycles work. ``apply`` may change the state in place, because
     callers get copies of replies and of the results of queries.
 
+    Import your machine's class when the program starts. A member that is restarted from its folder
+    waits until the class has been imported.
+
     **Effects.** ``apply`` may return a list of effects as a third value. The leader carries out
     ``SendMessage``, ``Monitor``, ``Demonitor``, ``Timer``, ``Call``, ``AppendCommand`` and
     ``ReadLog``. Every member carries out ``Aux``, ``Checkpoint`` and ``ReleaseCursor``. Timers and
@@ -260,34 +263,41 @@ class Machine(Generic[S]):
     waits for a receiver: up to 100,000 replies and messages wait for a slow node, and those for a
     node that is not connected are dropped.
 
-    **Failures.** If ``apply`` raises on the leader, the leader records that in the log. No other
-    member applies the command, and a replay under other code skips it too. The leader undoes
+    **Failures.** If ``apply`` raises on the leader, the leader records the failure in the log. No
+    other member applies the command, and a replay under other code skips it too. The leader undoes
     any change by rebuilding the state from its last copy, which takes about as long as a restart.
-    It skips that if the state is immutable: scalars, tuples, frozen sets and frozen dataclasses or
-    structs of these. It also skips it with ``raises_before_changes = True``, which promises that
-    ``apply`` never raises after it has changed the state in place. ``ra.try_out`` tests that.
+    No rebuild is needed if the state is immutable: scalars, tuples, frozen sets and frozen
+    dataclasses or structs of these. You can also avoid the rebuild with
+    ``raises_before_changes = True``, which promises that ``apply`` never raises after it has
+    changed the state in place. ``ra.try_out`` tests that promise.
 
-    **Releases.** A leader may die before it has told anybody the result of a command. If ``apply``
-    raises on its successor, that declares the command failed only if both ran the same release;
-    otherwise the cluster waits for a member with the old leader's release, or for
-    ``ra.fail_command``. Graceful stops never lead to this, nor do refusals that are replies.
+    **A leader that is killed during a deploy.** A leader may die before it has told the other
+    members the result of its last command. Suppose that ``apply`` raises for that command on the
+    next leader. If both leaders ran the same release of your code, the command must have failed on
+    the old leader too, so the new leader declares it failed. If the releases differ, the old leader
+    may have confirmed the command to its caller, so the cluster waits. To go on, start a member
+    with the old leader's release, or give the command up with ``ra.fail_command``. This never
+    happens after a graceful stop, or for a refusal that ``apply`` returns as a reply.
 
     otpy recognizes a release by the source files of the machine's top-level package, by the modules
-    that it imports from the same folder, by the versions of Python and otpy, and by
-    ``release_name``. Keep these equal on all nodes. Set that name if ``apply`` depends on anything
-    else that a deploy can change, such as a library, a data file or a setting. Code without source
-    files needs a name too, or every restart counts as a new release.
+    that it imports from the same folder, by the versions of Python and otpy, and by the class
+    attribute ``release_name``. Keep these equal on all nodes. If ``apply`` depends on anything else
+    that a deploy can change, such as a library, a data file or a setting, give the class a new
+    ``release_name`` in each deploy. Otherwise a confirmed command can be lost if the leader is
+    killed during the deploy. Code without source files needs a ``release_name`` too, or every
+    restart counts as a new release.
 
     **Stopped members.** A member stops if it lacks a class, or if ``apply`` raises on a command
     that succeeded on the leader. That also happens after a rollback, while a newer command is in
     the log. The member refuses queries and hands over its leadership, but still votes and stores
     the log. It retries every second, and after ten seconds also asks for the leader's state.
 
-    **Versions.** A class that changes what ``apply`` does with old commands gets a greater
-    ``version``. It is in force as soon as all members have it, at the same command on each of them.
-    Until then, and when old commands are replayed, ``which_module(version)`` does the work. The
-    ``init`` of the version with which the cluster was started makes the first state. A member whose
-    code is older than the version in force stays down.
+    **Versions.** If you change what ``apply`` does with old commands, give the class a greater
+    ``version``. The new version comes into force as soon as all members have it, at the same
+    command on each of them. Until then, and when old commands are replayed, the class that
+    ``which_module(version)`` returns applies the commands. The first state comes from the ``init``
+    of the version with which the cluster was started. A member whose code is older than the version
+    in force stays down.
 
     **Large commands.** A queue need not keep large messages in its state, which is copied for each
     snapshot. With ``keeps_log = True`` it keeps ``meta.index`` instead, and fetches the command
