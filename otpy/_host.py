@@ -27,8 +27,13 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
+# Relies on internals of gunicorn: a reload starts the new workers before it stops the old workers.
+# If that changes, jobs pause during a reload. Check with tests/asgi/test_rolling_deploy.py.
+
 LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
-TAKEOVER_PAUSE = 0.3  # seconds in which the signal that stops all workers reaches the last one
+# Seconds for which a web worker's standby pauses after an orderly end of the name's holder. If all
+# workers are being stopped, the signal reaches the last of them in this time.
+TAKEOVER_PAUSE = 0.3
 SUCCESSOR_SHARE = 0.5  # the share of a stop's time that is spent waiting for a starting worker
 POLL_INTERVAL = 0.05  # seconds between two polls of the new workers
 

@@ -37,6 +37,10 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NORMAL, Crash
 from otpy.terms.texts import shown
 
+# Relies on internals of Pykka: its message classes (``Envelope`` and ``_ActorStop``) and the
+# private methods of an actor's loop. If these change, processes on threads or supervised actors do
+# not run. Check with tests/pykka_/test_pykka_child.py and tests/pykka_/test_actor_ref.py.
+
 
 def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: Any) -> ChildSpec:
     """Return the child specification of a Pykka actor, ``actor_class(*args, **kwargs)``.

@@ -23,6 +23,10 @@ from otpy._stores.conninfo import Params
 from otpy._stores.dialer import wait
 from otpy._stores.owner import own_socket
 
+# Relies on internals of psycopg: ``find_libpq_full_path``, libpq's ``PQsetErrorVerbosity`` through
+# ctypes, and the form of verbose messages. If these change, the import fails, or a refusal counts
+# as an outage. Check with tests/election/test_postgres.py.
+
 DEFAULT_VERBOSITY, VERBOSE = 1, 2
 CODE = re.compile(r":  ([0-9A-Z]{5}): ")  # behind the severity, in a verbose message
 SOURCE_LINE = re.compile(r"\n[^\n]*\.c:\d+(?=\n|$)")  # where the server has raised it

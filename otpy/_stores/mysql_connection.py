@@ -21,6 +21,11 @@ from otpy._stores.mysql import IS_READ_ONLY, MySQLUrl
 from otpy._stores.route import is_socket_path
 from otpy.terms.errors import StoreError, StoreRefused
 
+# Relies on internals of PyMySQL: a connection's timeouts, ``_execute_command``,
+# ``_read_query_result``, ``_read_ok_packet``, ``_result``, ``_secure`` and ``_ssl_required``. If
+# these change, deadlines or the demand for TLS silently stop applying, or a heartbeat disturbs a
+# job's query. Check with tests/election/test_mysql.py and tests/cron/test_mysql_ledger.py.
+
 Row = tuple[Any, ...]
 
 LOCK_TIMEOUT = 4  # seconds for which a statement waits for a lock

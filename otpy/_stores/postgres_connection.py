@@ -34,6 +34,9 @@ from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
 from otpy.terms.values import INFINITE
 
+# Relies on internals of psycopg: all waits go through ``Connection.wait``. If that changes,
+# requests silently lose their deadline. Check with tests/election/test_postgres.py.
+
 T = TypeVar("T")
 
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)

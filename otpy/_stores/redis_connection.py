@@ -19,6 +19,9 @@ from otpy._stores.redis import RedisUrl
 from otpy._stores.route import Host
 from otpy.terms.errors import StoreError, StoreRefused
 
+# Relies on internals of redis-py: a connection's ``_connect``, ``_host_error`` and ``_parser``. If
+# these change, no connection opens. Check with tests/election/test_redis.py.
+
 RIGHTS = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
 NO_RIGHT = r"NOPERM|no permissions|ACL failure|can't (run|access)"
 FULL = "used memory > 'maxmemory'"

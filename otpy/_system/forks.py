@@ -5,6 +5,9 @@ import os
 import sys
 from collections.abc import Callable
 
+# Relies on internals of Linux: ``MADV_WIPEONFORK``. Without that flag, each call or cast from a
+# plain thread costs one more system call. Check with tests/runtime/test_plain_threads.py.
+
 CAN_FORK = hasattr(os, "fork")
 MADV_WIPEONFORK = 18  # Python has no name for it
 

@@ -3,6 +3,10 @@
 Recent kernels size that table by the number of processors, so it may have as few as 16 slots. Each
 wakeup searches one slot, which makes every lock several times slower beside 10,000 idle threads.
 Older kernels have one large table for all programs, and need no help.
+
+Once a program has more than ``FEW_THREADS`` threads, otpy asks for at least ``SLOTS_PER_THREAD``
+slots for each. If the user has set a size with ``prctl``, otpy keeps that size, unless the kernel
+could have chosen it by itself.
 """
 
 import os
@@ -12,6 +16,10 @@ from functools import lru_cache
 
 from otpy._system.forks import own_pid
 from otpy._system.kernel import prctl_result
+
+# Relies on internals of Linux: ``PR_FUTEX_HASH``, and the sizes that the kernel chooses by itself.
+# If these change, every lock is slow in a program with thousands of threads. Check with
+# tests/runtime/test_many_threads.py.
 
 PR_FUTEX_HASH, SET_SLOTS, GET_SLOTS = 78, 1, 2
 FEW_THREADS = 64  # the kernel's own table is good enough for so many

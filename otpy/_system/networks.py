@@ -4,6 +4,10 @@ import ctypes
 import os
 import sys
 
+# Relies on internals of Linux: ``unshare``, called through ctypes. If that call stops working, a
+# test's nodes do not start in network namespaces. Check with
+# tests/testing/test_cluster_namespaces.py.
+
 HAS_NAMESPACES = sys.platform == "linux"
 HAS_MANY_LOOPBACKS = sys.platform == "linux"  # macOS answers only at 127.0.0.1
 CLONE_NEWNET = 0x40000000

@@ -20,6 +20,10 @@ from typing import Any
 from otpy._system.forks import register_at_fork
 from otpy._system.sockets import NO_SIGPIPE
 
+# Relies on internals of CPython: ctypes can load the C library, for ``send`` and ``recv``. If that
+# changes, busy connections silently stay on ZeroMQ. Check with
+# tests/distribution/test_direct_links.py.
+
 ARE_SUPPORTED = sys.platform == "linux"
 CREDENTIALS = Struct("iII")  # the process, user and group at the other end
 PACKET_OVERHEAD = 32  # bytes of the send buffer that the kernel does not let a packet use

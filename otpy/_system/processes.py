@@ -11,6 +11,10 @@ from typing import NamedTuple
 
 from otpy._system.kernel import kernel_file, prctl
 
+# Relies on internals of Linux: ``prctl``, called through ctypes. If that call stops working, a
+# child may outlive its parent. Check with tests/tools/test_guardian.py and
+# tests/peer/test_programs.py.
+
 if sys.platform != "win32":
     import resource
 

@@ -4,6 +4,9 @@ import os
 import sys
 import tempfile
 
+# Relies on internals of Linux: ``memfd_create``, called through ctypes. If that call stops working,
+# large values travel more slowly. Check with tests/peer/test_arrays.py.
+
 MFD_CLOEXEC = 1
 
 

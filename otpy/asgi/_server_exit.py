@@ -22,6 +22,11 @@ from otpy.runtime._current import running_loop
 from otpy.runtime.handlers import HANDLERS_TIMEOUT
 from otpy.runtime.logger import LOG_THREAD
 
+# Relies on internals of uvicorn and hypercorn: how they handle SIGTERM, the modules of their tasks,
+# and uvicorn's ``shutdown``. If these change, the tree is not stopped gracefully, or the program
+# exits with 0 after a failure. Check with tests/django/test_servers.py and
+# tests/asgi/test_web_server_exit.py.
+
 FAILURE = 1  # the exit code, as that of ``otpy run`` when its tree has ended
 POLL_INTERVAL = 0.05  # seconds between two checks whether the server has raised the signal again
 

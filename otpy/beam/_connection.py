@@ -45,7 +45,8 @@ MONITOR_PAUSE = 0.001  # seconds for which a monitor is held back: see rule 3 of
 BURST_TIME = 0.0005  # seconds in which signals of one scheduler leave together
 DEMONITOR_DELAY = 0.05  # seconds for which the end of a monitor waits to be sent
 MAX_COUNTED_BYTES = BUSY_LIMIT + 1  # bytes of one message that count, so that it ends no connection
-OVERLOAD_BYTES = 64 * BUSY_LIMIT  # bytes that may wait for a node before the connection ends
+# Bytes of unsent data for a BEAM node at which its connection is ended.
+OVERLOAD_BYTES = 64 * BUSY_LIMIT
 
 Data = bytes | bytearray
 State = Literal["opening", "up", "over"]

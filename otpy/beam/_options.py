@@ -20,11 +20,14 @@ LEAST_LIMIT = 128 * 1024  # bytes; a BEAM node sends longer messages in fragment
 class BeamTimings:
     """The limits of the connections with BEAM nodes that otpy's tests change."""
 
-    handshake_timeout: float = 7.0  # seconds for a handshake with a BEAM node, as on a BEAM
+    # Seconds that a handshake with a BEAM node may take, as on a BEAM. A message waits as long for
+    # its connection.
+    handshake_timeout: float = 7.0
     handshakes: int = 100  # handshakes that BEAM nodes may have open at the same time
     release_timeout: float = 1.0  # seconds for a BEAM node to report its release
     renewal_interval: float = 60.0  # seconds between two readings of the certificates
-    check_interval: float = 1.0  # seconds between two checks of names on BEAM nodes, at most
+    # The longest time, in seconds, between two checks that all BEAM nodes know a name.
+    check_interval: float = 1.0
     name_timeout: float = 10.0  # seconds in which a name must become known to all BEAM nodes
 
 

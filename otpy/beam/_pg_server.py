@@ -29,7 +29,8 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_list
 
 LOG = logger("otpy.beam")
-GREETING_INTERVAL = 1.0  # seconds between two greetings, and between two questions for new nodes
+# Seconds between two greetings, and between two searches for new BEAM nodes that have groups.
+GREETING_INTERVAL = 1.0
 MAX_REMEMBERED_NODES = 10  # nodes that are remembered for the time after a break of all connections
 PREFIX: Final = "beam_pg:"  # it keeps the name of a scope's server apart from that of ``pg``
 # ``erlang:nodes()`` through ``rex``, which answers C nodes as well

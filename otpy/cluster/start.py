@@ -39,7 +39,9 @@ from otpy.terms.defaults import (
 from otpy.terms.errors import CallExit, NodeError
 from otpy.terms.values import Seconds
 
-MEET_TIME = 15.0  # the default ``sync_nodes_timeout`` of nodes that are listed in a database
+# Seconds for which a starting node waits for the services that are listed in the cluster's
+# database, unless the user has changed ``sync_nodes_timeout``.
+MEET_TIME = 15.0
 
 # A new node first connects to the nodes that run already.
 #

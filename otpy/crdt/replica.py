@@ -16,7 +16,8 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import NOCONNECTION, is_word
 
 TAG = "horde"  # the first part of each message between replicas
-EXCHANGE_INTERVAL = 1.0  # seconds between two exchanges of vectors
+# Seconds between two exchanges of the vectors that say which changes each replica has seen.
+EXCHANGE_INTERVAL = 1.0
 
 
 class Replica:

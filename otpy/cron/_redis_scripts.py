@@ -1,4 +1,32 @@
-"""The Lua scripts of a ledger in Redis. ``docs/internals.md`` describes their keys."""
+"""The Lua scripts of a ledger in Redis, and the Redis keys that they read and write.
+
+The name of each Redis key begins with ``otpy:{cron}:``. Three of them are hashes:
+
+- ``rows`` has each row under its *row key*, which is its table and primary key. Both the row and
+  the row key are JSON.
+- ``more`` is like ``rows``, for the tables that otpy 0.3 does not know.
+- ``state`` has the format, the lock, the numbers of the latest changes, and the epochs.
+
+The others are sorted sets of row keys. ``order`` has the rows of ``rows``, and ``gone`` the most
+recently deleted rows, both sorted by the number of the change. Nodes of 0.3 use only ``rows``,
+``state``, ``order`` and ``gone``. The remaining seven sets are indexes:
+
+- ``live`` and ``left`` are like ``order`` and ``gone``, for the rows that are not history. These
+  are the rows that each program copies.
+- ``sole`` has each finished slot that is the only one of its entry, by time. Pruning skips these.
+- ``ended`` has all other finished slots, by time.
+- ``failed`` has the failed slots, by time.
+- ``over`` has the stored entries that have ended or were removed, by position.
+- ``named`` is sorted as text. It has the ended entries by name. It also has the finished slots by
+  name, then by a letter ("r" if the slot has a result, otherwise "s"), and then by time.
+
+The script that begins a transaction updates the indexes from ``order`` and ``gone``, ``STEP_ROWS``
+rows at a time. If the indexes do not match the rows, the script rebuilds them.
+
+The numbers of changes can be compared only within an *epoch*. A new epoch begins when the server
+has restarted or failed over, or when the Redis keys do not match each other. Every program then
+makes a new copy of the rows. The indexes survive a restart.
+"""
 
 from otpy.cron._machines.slots import DIED
 from otpy.cron.ledger import STORED

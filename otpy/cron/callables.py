@@ -15,6 +15,9 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds
 
+# Relies on internals of CPython: ``contextlib._GeneratorContextManagerBase``. Without that class,
+# ``around=`` raises AttributeError. Check with tests/cron/test_outcomes.py.
+
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 JOBS = (
     "a function, a coroutine function, a class that starts a process, or cron.Call(server, request)"

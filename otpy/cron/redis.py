@@ -3,7 +3,7 @@
 Each process has a copy in memory (``row_copy.py``) of all rows but the history. A transaction locks
 the ledger, gets the rows that have changed since the last one, fetches the history that it needs,
 and in the end sends the rows that it has changed. The lock has a time limit. A commit is refused if
-another process has taken it since. ``docs/internals.md`` describes the keys.
+another process has taken it since. ``_redis_scripts.py`` describes the keys.
 """
 
 import json

@@ -35,7 +35,9 @@ EXPLAINED = {
     "connection_closed": ": its program has ended, or the network has failed",
     "net_tick_timeout": ": no sign of life from it",
 }
-PAUSES = Doubling(0.01, 1.0)  # seconds between attempts, before the jitter
+# The first and the longest pause between attempts to connect, in seconds. Each pause is twice as
+# long as the one before, and jitter then changes it by up to a half.
+PAUSES = Doubling(0.01, 1.0)
 ACCEPT_TIME = 0.25  # seconds after which a host that is silent frees its place for a handshake
 
 

@@ -27,7 +27,8 @@ from otpy.terms.pid import Creation
 from otpy.terms.texts import shown
 
 LOG = logger("otpy.discovery")
-POLL_INTERVAL = 0.25  # seconds between rounds of calls
+# Seconds between two searches for new nodes.
+POLL_INTERVAL = 0.25
 LOOKUP_TIMEOUT = 1.0  # seconds that a stopping node waits for a call that is running
 
 

@@ -61,6 +61,10 @@ from otpy.terms.signals import (
 )
 from otpy.terms.values import type_of
 
+# Relies on internals of CPython: the garbage collector's third threshold prevents full collections.
+# If that changes, large messages take longer. tests/distribution/test_inbox.py checks only the
+# threshold, so also run the benchmark remote_beside_rows.
+
 # Delivering signals of another node, on the I/O thread.
 #
 # A run of messages or casts to one process enters its mailbox atomically.

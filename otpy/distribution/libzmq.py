@@ -13,6 +13,10 @@ from typing import Any
 
 from otpy.runtime._current import has_gil
 
+# Relies on internals of pyzmq: its extension module exposes libzmq's functions, and ``zmq_msg_t``
+# has 64 bytes. Without those functions, otpy falls back on pyzmq's slower calls. A larger
+# ``zmq_msg_t`` would corrupt memory. Check with tests/distribution/test_libzmq.py.
+
 DONTWAIT = 1
 MESSAGE_WORDS = 8  # a ``zmq_msg_t`` has 64 bytes, and is aligned like a pointer
 Fail = Callable[[int], Exception]  # makes the error for an ``errno``

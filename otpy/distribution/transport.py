@@ -144,7 +144,8 @@ class Timings(DataClass, frozen=True, kw_only=True):
     connect_timeout: float = 5.0  # seconds that signals and callers wait for a session
     handshake_timeout: float = 3.0  # seconds that the handshake of a new link may take
     handshakes: int = 8  # links that a node opens at a time, unless something waits for them
-    mentioned_timeout: float = 300.0  # seconds for which a node that only a peer named is dialed
+    # Seconds for which this node tries to reach a node that only its peers have mentioned.
+    mentioned_timeout: float = 300.0
     departed_nodes: int = 256  # nodes whose addresses are kept although nobody dials them
     members_interval: float = 30.0  # seconds between two reports of the connected nodes to peers
     dial_again: float = DIAL_AGAIN  # seconds between attempts to dial a node that drained
@@ -152,4 +153,6 @@ class Timings(DataClass, frozen=True, kw_only=True):
     # With ``cluster=``.
     row_interval: float = 3.0  # seconds between two writes of the node's row
     table_grace: float = 10.0  # seconds for which the table may fail before that is reported
-    apart_grace: float = 15.0  # the same for a missing node; the row of a dead one is stale by then
+    # Seconds without a connection to a listed service before the node reports ``cluster_apart``. If
+    # that service has died, its row is stale by then.
+    apart_grace: float = 15.0

@@ -69,6 +69,9 @@ from otpy.runtime.scheduler import Scheduler
 from otpy.runtime.signal_handlers import MAIN_THREAD, finish_first
 from otpy.terms.errors import AddressInUse, NodeError
 
+# Relies on internals of CPython: ``RLock._is_owned``. Without that method, sends raise
+# AttributeError. Check with tests/runtime/test_destructors.py and tests/distribution/test_mesh.py.
+
 LOG = logger("otpy.mesh")
 # Seconds until a full connection is tried again, in case its event was missed.
 RETRY_INTERVAL = 0.01

@@ -16,6 +16,10 @@ from django.db.backends.signals import connection_created
 
 from otpy.cron.sqlite import MemoryDatabase
 
+# Relies on internals of Django: ``atomic_blocks`` and ``_from_testcase``. If these change,
+# production is not affected, but cron's entries and the states of durable servers silently outlast
+# a test. Check with tests/django/test_inside.py.
+
 
 class RollbackLedgers:
     """A ledger for each ``atomic`` block of a test. Any thread may ask for it."""

@@ -21,6 +21,9 @@ from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple
 from otpy.wsgi._tree import SHUTDOWN, START_WAIT
 
+# Relies on internals of Django: ``_TestState``. If that class changes, production is not affected,
+# but a test silently counts as production. Check with tests/django/test_inside.py.
+
 TIMES = {"START_WAIT": START_WAIT, "SHUTDOWN": SHUTDOWN}
 DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", **TIMES}
 EXAMPLE = 'OTPY = {"CHILDREN": "shop.jobs.children"}'

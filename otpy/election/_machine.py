@@ -28,7 +28,9 @@ from typing import Any, Literal
 
 from otpy.terms._doubling import Doubling
 
-MAX_DRIFT = 0.02  # how much faster the store's clock may run than this one, as a share of the ttl
+# A leader's term ends earlier than its lease in the store by this share of the ttl, because the
+# store's clock may run faster than the node's.
+MAX_DRIFT = 0.02
 RENEWALS_PER_TTL = 5  # requests within one ttl while all goes well
 DEADLINES_PER_TTL = 3  # deadlines of requests that fit into one ttl
 PAUSES = Doubling(0.1, 2.0)  # seconds between attempts while the store does not answer

@@ -19,6 +19,8 @@ can write the key while it is held, and that sets it to 0.
 
 The key has the flags that Consul's own locks have, so ``Consul("warmer/.lock")`` and
 ``consul lock warmer`` exclude each other.
+
+In each ttl, a leader sends the server 10 requests, and a follower sends 1.
 """
 
 from base64 import b64decode, b64encode

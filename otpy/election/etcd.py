@@ -14,6 +14,8 @@ candidates and otpy's can take part in one election.
 
 Every read is linearizable: a member without a quorum cannot answer it. The token is the revision
 of etcd at which the key was created.
+
+In each ttl, a leader sends the server 10 requests, and a follower sends 1.8 on average.
 """
 
 import json

@@ -14,6 +14,8 @@ Kubernetes' own electors compare the times of a record in whole seconds. They mi
 the same second as the write before it, and count from that write. So such a renewal lengthens the
 term by a second less. A short ttl cannot spare that second: there the record gets a second more,
 and the annotation ``otpy/ttl`` lets otpy's own candidates, which see each renewal, leave it out.
+
+In each ttl, a leader sends the server 5 requests, and a follower sends 0.1 on average.
 """
 
 import math

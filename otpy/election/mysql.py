@@ -11,6 +11,8 @@ These rules make it safe:
 
 MySQL has no notifications. Instead the leader holds a named lock, for which the others wait. The
 lock only saves them from polling, and decides nothing.
+
+In each ttl, a leader sends the server 7 requests, and a follower sends 3.
 """
 
 import hashlib

@@ -14,6 +14,8 @@ The table's comment names its format. A table without that comment has format 1.
 
 Advisory locks would not do. Through a pooler, or on a primary and a standby, two sessions get the
 same one, and a holder that hangs or whose host has vanished keeps it.
+
+In each ttl, a leader sends the server 5 requests, and a follower sends 1.
 """
 
 import json

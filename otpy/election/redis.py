@@ -15,6 +15,8 @@ A server that has reached ``maxmemory`` refuses ``HSET``, unless the script has 
 because a script must not stop halfway. So the script first deletes a field that does not exist.
 That is harmless, because the hash is small and never grows. The flag ``allow-oom`` would have the
 same effect, but needs Redis 7.
+
+In each ttl, a leader sends the server 5 requests, and a follower sends 2.
 """
 
 import time

@@ -29,7 +29,8 @@ from otpy.terms.hashing import partition_of
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
-BUFFER_SIZE = 10_000  # events that a producer, or each partition, buffers by default
+# How many events without demand a producer, or each of its partitions, buffers by default.
+BUFFER_SIZE = 10_000
 MAX_UNREAD = 10_000  # unreadable events for which their consumer gets others in their place
 NO_LIMIT = float("inf")
 Send = tuple[Any, list[Any], bool]  # the subscriber's key, its events, True if each comes alone

@@ -51,7 +51,8 @@ from otpy.terms.values import is_hashable
 
 LOG = logger("otpy.global")
 SERVER = "global_name_server"
-RESOLVER_DEADLINE = 5.0  # seconds a resolver function may take
+# Seconds that a resolver function has to settle a name conflict.
+RESOLVER_DEADLINE = 5.0
 
 
 class Service(Protocol):

@@ -26,6 +26,10 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, sendable
 from otpy.terms.texts import shown
 
+# Relies on internals of CPython: the local variables in the frame of another process can be read.
+# If that changes, an inspection lacks the message that is being handled. Check with
+# tests/inspection/test_processes.py.
+
 T = TypeVar("T")
 KindOf = Callable[[Process], Any]  # returns the class or function by which a process is shown
 READ_PAUSE = 0.0005  # seconds for other threads between two parts of what is read

@@ -44,6 +44,9 @@ from otpy.terms.reasons import SHUTDOWN
 if TYPE_CHECKING:
     from otpy.peer._coroutines import Coroutines
 
+# Relies on internals of CPython: the garbage collector leaves frozen objects alone. If that
+# changes, collections take longer, and children share less memory. No test checks that here.
+
 
 def prepare(plan: dict[str, Any]) -> None:
     """Load the large parts of otpy that the program uses in the fork server, not in each child."""

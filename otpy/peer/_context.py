@@ -12,6 +12,9 @@ from otpy.peer._wire import or_text
 from otpy.runtime.logger import logger
 from otpy.terms.values import type_of
 
+# Relies on internals of structlog: the prefix of its context variables. If the prefix changes,
+# isolated code may also get these as ordinary variables. Check with tests/peer/test_context.py.
+
 LOG = logger("otpy.peer")
 
 

@@ -27,6 +27,9 @@ from otpy.terms.errors import NotSendable, OtpyError, ProcessExit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import Crash
 
+# Relies on internals of CPython: a generator has a frame before it runs. If that changes, the
+# traceback of isolated code cannot be rebuilt. Check with tests/peer/test_context.py.
+
 ASK, RETURN, RAISE, NOTE = range(4)
 MAIN_IN_CHILD = "__mp_main__"  # the ``__name__`` of the program's script, as in ``multiprocessing``
 Place = tuple[str, str, str, int]  # a frame's module, file, function and line

@@ -14,6 +14,9 @@ from typing import Any, Literal, NamedTuple
 from otpy.behaviours.isolation import pinned, pinned_file
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 
+# Relies on internals of CPython: ``subprocess._args_from_interpreter_flags``. Without that
+# function, no isolated process starts. Check with tests/peer/test_peer.py.
+
 ANSWER_TIMEOUT = 60.0  # seconds for the server to start, to fork or to end
 START = """
 import json, sys

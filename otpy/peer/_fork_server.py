@@ -8,6 +8,10 @@ It also watches its children from outside, whatever they or the program do:
 - The server kills all children and ends when the program ends, for any reason.
 - A contained child leads a process group, which is killed when the child ends. On Linux the server
   also adopts its orphans, reaps them, and kills them with it even if they have left the group.
+
+To show the server whose descendant an orphan is, each child writes its pid into ``RLIMIT_LOCKS``.
+Linux passes that limit on to descendants, but does not enforce it. An orphan that has lost this
+mark ends with the last child.
 """
 
 import gc
@@ -25,6 +29,9 @@ from typing import Any, NoReturn
 from otpy._system import processes
 from otpy.peer._fork_client import Cause
 from otpy.peer._wire import Frame, Wire
+
+# Relies on internals of CPython: the garbage collector leaves frozen objects alone. If that
+# changes, collections take longer, and children share less memory. No test checks that here.
 
 PARENT_INTERVAL = 0.25  # seconds between two checks that the program lives
 MEMORY_INTERVAL = processes.USAGE_INTERVAL  # seconds between two checks of ``max_memory``

@@ -23,6 +23,13 @@ from otpy.runtime.scheduler import yield_if_user_green
 from otpy.terms.texts import text_of
 from otpy.terms.values import INFINITE, is_tuple, type_of
 
+# Relies on internals of CPython: ``__dataclass_fields__``. If that attribute changes, dataclasses
+# cannot be sent. Check with tests/runtime/test_data_class.py and tests/distribution/test_codec.py.
+#
+# Relies on internals of pydantic: the contents of ``__pydantic_generic_metadata__``. If these
+# change, values are refused or arrive incomplete. Check with
+# tests/distribution/test_kinds_of_values.py and tests/distribution/test_whole_values.py.
+
 Find = Callable[[str, str], Any]  # returns what a module has under a qualified name
 HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # classes of otpy
 _DATA_CLASSES = ("__dataclass_fields__", "__attrs_attrs__", "__struct_fields__", "_field_defaults")

@@ -18,6 +18,9 @@ from otpy.peer._wire import Packed, pack
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
 
+# Relies on internals of Django: ``_TestState``, and ``_wrapped`` of the settings. If these change,
+# isolated code lacks a test's settings. Check with tests/peer/test_surroundings.py.
+
 BLAS = b"OMP_NUM_THREADS OPENBLAS_NUM_THREADS MKL_NUM_THREADS VECLIB_MAXIMUM_THREADS".split()
 
 

@@ -14,6 +14,10 @@ from otpy.peer import _output
 from otpy.peer._fork_server import IGNORED, LAST_SIGNAL, do_nothing
 from otpy.runtime.logger import logger
 
+# Relies on internals of CPython: ``atexit._run_exitfuncs``, ``threading._shutdown``,
+# ``gc.get_objects``, and C's ``fflush``. If these change, a child ends without running its exit
+# handlers or writing its buffered output. Check with tests/peer/test_way_out.py.
+
 LOG = logger("otpy.peer")
 FILE = io.IOBase.__mro__[1]  # the real base of all files; a test for the abstract one is slow
 # Files are closed from the outside in. Other classes, such as that of gzip, count as 1.

@@ -27,7 +27,8 @@ from otpy.terms.values import is_tuple
 
 NOTHING: Any = object()
 ABSENCE_GRACE = 5.0  # seconds for which the entries of a node that is out of reach stay visible
-ABSENCE_TIMEOUT = 600.0  # seconds after which they are deleted
+# Seconds for which the entries of a node that is out of reach are kept, in case it returns.
+ABSENCE_TIMEOUT = 600.0
 FORGOTTEN_AT_ONCE = 1000  # entries that ``forget`` deletes at most; one message names them all
 ENTRIES_AT_ONCE = 200  # entries that are handled in a few milliseconds
 Incarnation = tuple[int, int]  # when a node started, and its random bits

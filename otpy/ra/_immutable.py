@@ -11,6 +11,10 @@ import msgspec
 
 from otpy.terms.values import type_of
 
+# Relies on internals of CPython: the attributes that describe a dataclass, such as
+# ``__dataclass_params__``. If these change, Raft rebuilds a frozen state needlessly. Check with
+# tests/ra/test_immutable.py.
+
 TIMES = (datetime.date, datetime.datetime, datetime.time, datetime.timedelta)
 SCALARS = frozenset((int, str, bytes, float, bool, type(None), Decimal, UUID, *TIMES))
 

@@ -25,6 +25,20 @@ if TYPE_CHECKING:
     from otpy.runtime.tasks import LoopWaits, TaskProcess
     from otpy.runtime.threads import LockedProcess
 
+# Relies on internals of CPython: ``_is_gil_enabled``, and a thread's ``_context``. If the first
+# changes, shortcuts that need the GIL run without it. If the second changes, a thread acts as the
+# asyncio task that started it. Check with tests/runtime/test_free_threads.py and
+# tests/test_new_pythons.py.
+#
+# Relies on internals of CPython: the file name in importlib's frames. If that name changes, an
+# error message lacks a hint. Check with tests/behaviours/test_errors_that_lead_on.py.
+#
+# Relies on internals of CPython: asyncio's ``_get_running_loop``. Without that function, calls
+# raise AttributeError once asyncio is loaded. Check with tests/aio/test_aio.py.
+#
+# Relies on internals of IPython: the name of the file that runs a cell. If that name changes, a
+# plain call in a notebook raises ``WouldBlockLoop``. Check with tests/aio/test_notebook.py.
+
 MODULES = sys.modules
 IS_ASYNC = CO_COROUTINE | CO_ASYNC_GENERATOR  # flags of a code object
 ITERATORS = ("horde.stored_states", "horde.watch")  # their twins in ``aio`` are not awaited

@@ -25,6 +25,10 @@ from otpy.terms.secrets import redacted
 from otpy.terms.texts import is_printable, shown, shows_secret, text_of, traceback_of
 from otpy.terms.values import is_exactly, is_tuple
 
+# Relies on internals of CPython: ``dictConfig`` and ``fileConfig`` assign ``disabled`` from code in
+# the module ``logging.config``. If that changes, they silently disable otpy's loggers. Check with
+# tests/runtime/test_logging_configs.py.
+
 EXIT_TIMEOUT = 2.0  # seconds for which the program's exit waits for handlers
 LOCK_TIMEOUT = 0.2  # seconds for which it then waits for each handler's lock
 _NAMES: set[str] = set()  # the names of otpy's loggers

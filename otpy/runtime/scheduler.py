@@ -40,8 +40,11 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.scheduler")
-TIME_SLICE = 0.001  # seconds of one turn of a process, and between two polls
-MAX_DISPATCH_MESSAGES = 100  # messages in one turn
+# Seconds for which a green or async process runs before it yields between two messages. The
+# scheduler polls for timers and for work of other threads at the same interval.
+TIME_SLICE = 0.001
+# How many messages a green process may handle before the next process has its turn.
+MAX_DISPATCH_MESSAGES = 100
 POLL_EVERY = 64  # dispatches between two polls, at most; a power of two
 MAX_POSTED = 1_000  # items that a poll takes beyond those that it found, while processes are ready
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse

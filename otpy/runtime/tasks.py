@@ -28,6 +28,21 @@ from otpy.terms.reasons import KILLED, NORMAL, SHUTDOWN
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
+# Relies on internals of CPython: asyncio's ``_get_running_loop``. Without that function, calls
+# raise AttributeError once asyncio is loaded. Check with tests/aio/test_aio.py.
+#
+# Relies on internals of CPython: ``_fut_waiter``, ``_children``, ``_callbacks`` and ``_tasks`` of
+# futures and task groups, and the closures of their callbacks. If these change, a successor
+# silently stops waiting for its predecessor's ``asyncio.to_thread``, and calls are slower. Check
+# with tests/cluster/test_one_job_at_a_time.py and tests/election/test_end_of_term.py.
+#
+# Relies on internals of CPython: an event loop's ``_scheduled``, and that ``gc.get_referents``
+# finds the context of a task or timer. If these change, a stop ends a worker whose call an asyncio
+# task would have answered. Check with tests/behaviours/test_idle_workers.py.
+#
+# Relies on internals of CPython: a task's ``_exception``. Without that attribute, the process of a
+# failed task silently ends as if the task had succeeded. Check with tests/aio/test_aio_ends.py.
+
 LOG = logger("otpy.process")
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -34,6 +34,14 @@ if TYPE_CHECKING:
 
     from otpy.runtime.node import Node
 
+# Relies on internals of CPython: the private methods of ``RLock`` (``_is_owned``, ``_release_save``
+# and ``_acquire_restore``). If these change, sends and waits raise AttributeError. Check with
+# tests/runtime/test_destructors.py and tests/distribution/test_mesh.py.
+#
+# Relies on internals of Pykka: the private methods of an actor's loop. If these change, processes
+# on threads or supervised actors do not run. Check with tests/pykka_/test_pykka_child.py and
+# tests/pykka_/test_actor_ref.py.
+
 
 # Processes whose body has a thread or a task of its own. Locks protect their records.
 #

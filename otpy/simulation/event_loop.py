@@ -30,6 +30,10 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.simulation.scheduler import SimulatedScheduler
 
+# Relies on internals of CPython: asyncio's ``_set_running_loop`` and ``_log_destroy_pending``, and
+# a handle's ``_run``. If these change, coroutines fail in simulations. Check with
+# tests/testing/test_simulated_coroutines.py.
+
 
 LOG = logger("asyncio")
 SHOWN = ("message", "exception")  # keys of an error's context that the log shows by themselves

@@ -26,6 +26,10 @@ from otpy.terms.texts import shown
 if TYPE_CHECKING:
     from otpy.simulation.scheduler import SimulatedScheduler
 
+# Relies on internals of CPython: audit events, and the module names in the frames of callers. If
+# these change, real I/O goes unnoticed, or an import is refused. Check with
+# tests/testing/test_sandbox.py.
+
 
 FILES = frozenset(
     f"os.{name}"

@@ -25,6 +25,11 @@ from otpy.simulation.sandbox_threads import (
     waiting_process,
 )
 
+# Relies on internals of CPython: the sandbox replaces functions of the standard library, including
+# private functions of threading, random and queue. If these change, a simulation fails to start, or
+# uses real time, randomness or threads. Check with tests/testing/test_sandbox.py and
+# tests/testing/test_sandbox_threads.py.
+
 Replacement = tuple[Any, str, Any]  # owner, name, new value
 CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time")
 _BEFORE: list[Replacement] = []  # the originals of what ``replace`` has replaced

@@ -19,6 +19,11 @@ from otpy.runtime.process_state import REPLY, Process
 from otpy.runtime.scheduler import GreenProcess, SimulatedThreadProcess
 from otpy.simulation.sandbox import Sandbox, here, refuse
 
+# Relies on internals of CPython: the sandbox replaces functions of the standard library, including
+# private functions of threading, random and queue. If these change, a simulation fails to start, or
+# uses real time, randomness or threads. Check with tests/testing/test_sandbox.py and
+# tests/testing/test_sandbox_threads.py.
+
 # Locks of a simulation. A process that waits for a lock is parked, so that the others run.
 #
 # Each contains a real lock, so it also works on real threads if it outlives its simulation. An

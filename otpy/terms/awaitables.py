@@ -9,6 +9,10 @@ from collections.abc import Awaitable
 from functools import partial
 from typing import Any, TypeGuard
 
+# Relies on internals of CPython: the values of code flags, and the attribute that ``partialmethod``
+# sets. If these change, an async function is taken for a plain function. Check with
+# tests/runtime/test_awaitables.py.
+
 CO_COROUTINE, CO_ITERABLE_COROUTINE, CO_ASYNC_GENERATOR = 0x80, 0x100, 0x200  # a code's flags
 PARTIAL = {"_partialmethod", "__partialmethod__"}  # attributes of what ``partialmethod`` makes
 

@@ -14,6 +14,9 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import INFINITE, Seconds, in_seconds, is_seconds, is_tuple, plain_number
 
+# Relies on internals of tenacity: a wait policy reads only ``attempt_number``. If a policy reads
+# more, ``backoff=`` refuses it. Check with tests/behaviours/test_backoff.py.
+
 FIRST_PAUSE = 0.1  # seconds
 LONGEST_PAUSE = 10.0  # seconds, unless the first pause is longer than a tenth of this
 

@@ -13,6 +13,9 @@ import msgspec
 if TYPE_CHECKING:
     from dataclasses import Field
 
+# Relies on internals of CPython: ``__dataclass_fields__``. If that attribute changes, dataclasses
+# cannot be sent. Check with tests/runtime/test_data_class.py and tests/distribution/test_codec.py.
+
 
 @functools.cache
 def _fields_of(kind: "type[DataClass]") -> "dict[str, Field[Any]]":

@@ -6,6 +6,7 @@ from typing import Final
 
 AUTO_SHUTDOWN: Final = "never"
 MAX_RESTARTS: Final = 3  # within ``MAX_SECONDS``, before a supervisor gives up
+# The period, in seconds, in which a supervisor counts the restarts of its children.
 MAX_SECONDS: Final = 5.0
 
 # Nodes.
@@ -13,9 +14,11 @@ MAX_SECONDS: Final = 5.0
 AUTO_CONNECT: Final = "always"
 GREEN_LIMIT: Final = 5.0  # seconds for which a green process may block its scheduler
 LEASE_TIME: Final = 5.0  # seconds
-NAMES_PER_MINUTE: Final = 600  # registrations of global names before a warning
+# How many global names may be registered in a minute before the node warns.
+NAMES_PER_MINUTE: Final = 600
 NET_TICKTIME: Final = 10.0  # seconds of silence before a peer counts as down
-ORPHAN_GRACE: Final = 5.0  # seconds for which a killed process that runs on keeps its global names
+# Seconds for which a killed process keeps its global names while its code still runs.
+ORPHAN_GRACE: Final = 5.0
 PREVENT_OVERLAPPING_PARTITIONS: Final = True
 # Seconds; of ``otpy run``. With less, dozens of waiting threads use up a core by their timeouts.
 SWITCH_INTERVAL: Final = 0.0005

@@ -32,6 +32,10 @@ import msgspec
 from otpy.terms.secrets import LONGEST_SECRET, redacted, redacted_address, redacted_value
 from otpy.terms.values import type_of
 
+# Relies on internals of CPython: what ``gc.get_referents`` returns, and that each instruction takes
+# two bytes. If these change, a report of a large value is slow, or a report marks the wrong code.
+# Check with tests/runtime/test_reports.py.
+
 MAX_TEXT = 1_000  # characters of a value in an error or a log line
 MAX_TRACEBACK = 100_000  # characters of a traceback
 HEAVY_REPR = 20_000  # objects in a value, or bits of an int, above which its repr is not called

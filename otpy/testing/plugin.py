@@ -53,6 +53,10 @@ if TYPE_CHECKING:
     from otpy.testing.cluster import Cluster
     from otpy.testing.drill import Drill
 
+# Relies on internals of pytest: a test's ``obj`` and a fixture's ``func`` can be replaced. If that
+# changes, async tests and fixtures run outside the test's process. Check with
+# tests/conformance/test_kit_async.py.
+
 CASE: "pytest.StashKey[Case]" = pytest.StashKey()
 WAITS = ("assert_receive", "refute_receive", "eventually")
 MARKER = "otpy_leaves_processes"

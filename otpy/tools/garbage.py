@@ -2,6 +2,9 @@
 
 import gc
 
+# Relies on internals of CPython: the garbage collector leaves frozen objects alone. If that
+# changes, collections take longer. Check with tests/tools/test_garbage.py.
+
 
 def freeze() -> int:
     """Exclude all present objects from later collections, and return their number.

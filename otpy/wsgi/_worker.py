@@ -31,6 +31,20 @@ from otpy.runtime.handlers import HANDLERS_TIMEOUT
 from otpy.runtime.logger import LOG_THREAD
 from otpy.wsgi._tree import LOG, Host, Plan, Tree
 
+# Relies on internals of CPython: ``threading._register_atexit``, and the order in which its
+# handlers run. If these change, a worker's tree does not start, or does not stop gracefully. Check
+# with tests/wsgi/test_flask.py.
+#
+# Relies on internals of gunicorn and Flask: the local variables of ``load_wsgi``, ``spawn_worker``
+# and ``run_command``, and the module names of servers and test clients. If these change, the tree
+# starts only with the first request, or starts in a test. A renamed variable raises KeyError. Check
+# with tests/wsgi/test_flask.py and tests/django/test_servers.py.
+#
+# Relies on internals of uvicorn and hypercorn: how they handle SIGTERM, the modules of their tasks,
+# and uvicorn's ``shutdown``. If these change, the tree is not stopped gracefully, or the program
+# exits with 0 after a failure. Check with tests/django/test_servers.py and
+# tests/asgi/test_web_server_exit.py.
+
 SERVERS = (
     *("gunicorn.workers.", "uvicorn.", "hypercorn.asyncio.", "hypercorn.trio.", "granian."),
     *("daphne.", "waitress.", "django.core.management.commands.runserver."),

@@ -226,15 +226,14 @@ def test_only_the_pages_on_callbacks_and_on_other_libraries_teach_handle_call() 
 
 
 def settings() -> list[tuple[str, str, str]]:
-    """The rows of the tables of settings: setting, default, file."""
+    """The rows of the table of settings: setting, default, file."""
     return re.findall(
         r"^\| [^|]+ \| `(.+?)` \| (.+?) \| `(.+?)\.py` \|$", settings_text(), re.MULTILINE
     )
 
 
 def settings_text() -> str:
-    pages = [(ROOT / "docs" / f"{name}.md").read_text() for name in ("architecture", "internals")]
-    return "\n".join(re.split(r"^## .*ettings\n", page, flags=re.MULTILINE)[1] for page in pages)
+    return (ROOT / "docs" / "architecture.md").read_text().partition("\n## Settings\n")[2]
 
 
 @pytest.mark.parametrize(("setting", "default", "file"), settings())
@@ -261,7 +260,7 @@ def default_of(setting: str, file: str) -> Any:
     return inspect.signature(found).parameters[option].default if option else found
 
 
-def test_each_row_of_the_tables_of_settings_is_tested() -> None:
+def test_each_row_of_the_table_of_settings_is_tested() -> None:
     rows = [row for row in settings_text().splitlines() if row.startswith("| ") and "`" in row]
     assert len(settings()) == len(rows) > 0
 

@@ -18,6 +18,10 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import LARGEST_FLOAT, is_tuple, type_of
 
+# Relies on internals of CPython and attrs: the names and file names of the methods that dataclasses
+# and attrs generate. If these change, a valid class is refused as an Elixir struct. Check with
+# tests/beam/test_values.py.
+
 T = TypeVar("T")
 STRUCT: Final = Atom("__struct__")  # the key of a struct's module
 _FORM: Final = "__beam_form__"  # the attribute of a class that has its ``Form``

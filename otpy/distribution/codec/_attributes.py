@@ -9,6 +9,10 @@ from otpy.runtime.logger import logger
 from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
+# Relies on internals of pydantic and attrs: the attributes that hold a pydantic model's state, and
+# attrs' ``_attrs_cached_hash``. If these change, values are refused or arrive incomplete. Check
+# with tests/distribution/test_kinds_of_values.py and tests/distribution/test_whole_values.py.
+
 LOG = logger("otpy.mesh")
 TYPES = ("__class__", "__orig_class__")  # these hold the arguments of a generic class
 _ITSELF = "$itself:"  # marks an attribute that is ``[self]``, as in Django's ``ValidationError``

@@ -10,6 +10,10 @@ from typing import Any
 from otpy.distribution.codec.naming import loaded, module_name
 from otpy.terms.values import is_tuple
 
+# Relies on internals of pydantic: the base classes of URLs, and ``__pydantic_generic_metadata__``.
+# If these change, values are refused or arrive incomplete. Check with
+# tests/distribution/test_kinds_of_values.py and tests/distribution/test_whole_values.py.
+
 Pair = tuple[Callable[[Any], Any], Callable[[Any], Any]]  # to a value that can be sent, and back
 # A reader loads these when it needs them, as it does ``zoneinfo``.
 STANDARD_MODULES = ("pathlib", "fractions", "ipaddress")

@@ -10,6 +10,10 @@ from typing import Any
 
 import msgspec
 
+# Relies on internals of CPython and attrs: the names and file names of the methods that dataclasses
+# and attrs generate. If these change, plain values are read more slowly, on another thread. Check
+# with tests/distribution/test_inbox.py.
+
 _BUILT_IN = (
     types.WrapperDescriptorType,
     types.MethodDescriptorType,

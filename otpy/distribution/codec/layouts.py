@@ -24,6 +24,24 @@ from otpy.distribution.codec.format import NEWER, Unfit
 from otpy.distribution.codec.naming import names_of
 from otpy.terms.errors import OtpyError, ProcessExit
 
+# Relies on internals of CPython: the names and constants in the code of a default factory. If these
+# change, a constant default counts as variable. A reader that lacks the field then cannot tell that
+# it loses nothing, and a key with an added field is encoded as different bytes. Check with
+# tests/distribution/test_changed_classes.py.
+#
+# Relies on internals of CPython: the attributes that describe a dataclass (``__dataclass_fields__``
+# and ``__dataclass_params__``). If these change, dataclasses cannot be sent. Check with
+# tests/runtime/test_data_class.py and tests/distribution/test_codec.py.
+#
+# Relies on internals of CPython: the private module that holds pathlib's classes in Python 3.13. If
+# those classes move again, nodes on two Pythons name the class of a path differently. The stored
+# sample tests/formats/otpy-values-2-attributes contains a path.
+#
+# Relies on internals of pydantic and attrs: the attributes that hold a pydantic model's state, its
+# core schema, and attrs' ``_frozen_setattrs`` and ``_attrs_cached_hash``. If these change, values
+# are refused or arrive incomplete. Check with tests/distribution/test_kinds_of_values.py and
+# tests/distribution/test_whole_values.py.
+
 CHANGES = "__otpy_changes__"  # the attribute that ``formerly`` sets
 # A pydantic model holds these beside its fields. They travel as further fields.
 UNSET, EXTRA, PRIVATE = "$unset", "$extra", "$private"

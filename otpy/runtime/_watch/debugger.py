@@ -15,6 +15,9 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.runtime.process_state import Process
 
+# Relies on internals of CPython: pdb waits for commands inside a function named ``interaction``. If
+# that changes, calls time out at a breakpoint. Check with tests/runtime/test_debugger.py.
+
 POLL_INTERVAL = 0.05  # seconds between two looks at the stacks of all threads
 
 

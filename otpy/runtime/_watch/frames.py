@@ -15,6 +15,15 @@ if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Future
 
+# Relies on internals of CPython: the frame of ``_WorkItem.run`` in a ``ThreadPoolExecutor``. If
+# that frame changes, a problem that reports code in ``asyncio.to_thread`` lacks the stack. Check
+# with tests/election/test_orphans_of_terms.py.
+#
+# Relies on internals of CPython: the frames of other threads, greenlets and coroutines can be read
+# without a garbage collection in between, and the frames of ``threading`` have known names. If that
+# changes, stacks are wrong, or reading them hangs or crashes. Check with
+# tests/runtime/test_stacks.py.
+
 
 def frames(proc: Process) -> Iterator[FrameType]:
     """Yield the frames of a process's code, the innermost first, as far as they are accessible."""

@@ -48,6 +48,16 @@ if TYPE_CHECKING:
     from otpy.runtime.scheduler import Scheduler
     from otpy.runtime.threads import ThreadProcess
 
+# Relies on internals of CPython: ``PyThreadState_SetAsyncExc``, the opcodes of loops, the order of
+# trace events, and the points at which a thread releases the GIL. If these change, killed code
+# keeps running, or is interrupted while it holds a lock. Check with tests/runtime/test_orphans.py,
+# tests/runtime/test_watchdog.py and tests/runtime/test_marks.py.
+#
+# Relies on internals of CPython: the frames of other threads, greenlets and coroutines can be read
+# without a garbage collection in between, and the frames of ``threading`` have known names. If that
+# changes, stacks are wrong, or reading them hangs or crashes. Check with
+# tests/runtime/test_stacks.py.
+
 
 # Reading the stack of a thread: does it run user code, and may the process be ended there?
 #

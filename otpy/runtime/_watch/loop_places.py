@@ -10,6 +10,10 @@ import sys
 from types import CodeType
 from typing import Any
 
+# Relies on internals of CPython: ``exception_entries`` in ``dis``, and which jumps the exception
+# table leaves out. If these change, an interruption skips a ``with`` or ``finally``. Check with
+# tests/runtime/test_loop_places.py.
+
 BACKWARD_JUMPS = frozenset(
     number
     for name, number in opcode.opmap.items()

@@ -24,7 +24,8 @@ from otpy.terms.pid import Pid
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
-SAMPLING_TIME = 15.0  # seconds for which sampling goes on after the last question
+# Seconds for which the node keeps measuring the activity of processes after it was last asked.
+SAMPLING_TIME = 15.0
 SHORTEST_INTERVAL = 0.9  # seconds of one interval
 PROCESSES_AT_ONCE = 2_000  # processes that are read in one go
 READ_PAUSE = 0.0005  # seconds for other threads after that

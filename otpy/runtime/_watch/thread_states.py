@@ -10,6 +10,10 @@ from functools import cache
 from types import FrameType
 from typing import Any
 
+# Relies on internals of CPython: ``_PyEval_SetTrace``, on Python 3.11 only. Without that function,
+# a sleeping orphan is reported but not interrupted. Check with
+# tests/election/test_orphans_of_terms.py.
+
 
 @cache
 def _state_getter() -> Callable[[], int | None]:

@@ -26,11 +26,14 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.node")
 CHECK_INTERVAL = 5.0  # seconds between two checks of all queues
-RECORD_INTERVAL = 10.0  # seconds between two records
+# Seconds between two records of the node's figures. The node keeps these for an hour.
+RECORD_INTERVAL = 10.0
 KEPT_RECORDS = 360  # records: those of an hour
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
 READ_PAUSE = 0.01  # seconds before the next ones
-LONG_QUEUE, SHORT_QUEUE = 1_000, 500  # messages at which a queue begins and ceases to be long
+# The numbers of messages at which a queue begins and ceases to be long. A long queue causes a
+# warning and the event ``queue_long``.
+LONG_QUEUE, SHORT_QUEUE = 1_000, 500
 WARNING_DELAY = 1.0  # seconds for which a queue stays long before the warning; a burst does not
 NOTICED_QUEUE = 100  # messages from which on a queue's length is remembered until the next check
 

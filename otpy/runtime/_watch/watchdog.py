@@ -49,7 +49,8 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.scheduler")
 CHECK_INTERVAL = 0.01  # seconds between checks
-HELD_REPORT_DELAY = 0.05  # seconds after which a held scheduler is reported
+# Seconds for which a green process may block its scheduler before it is reported.
+HELD_REPORT_DELAY = 0.05
 IDLE_INTERVAL = 1.0  # seconds between checks while all schedulers sleep, in case a wakeup is missed
 
 

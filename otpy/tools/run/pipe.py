@@ -15,6 +15,10 @@ from otpy._system.kernel import prctl
 from otpy._system.signals import existing
 from otpy.tools.run.systemd import Notifier
 
+# Relies on internals of Linux: ``prctl``, called through ctypes. If that call stops working, a
+# child may outlive its parent. Check with tests/tools/test_guardian.py and
+# tests/peer/test_programs.py.
+
 ENDED, MISUSED, NOT_STARTED, LATE, ORPHANED = 1, 2, 3, 4, 5  # exit codes; 0 is a graceful end
 STOPS = (signal.SIGTERM, signal.SIGINT)
 REPORTED = (*STOPS, *existing("SIGQUIT", "SIGUSR1"))  # signals that the program handles

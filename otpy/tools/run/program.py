@@ -58,6 +58,10 @@ from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, 
 from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, ORPHANED, Pipe
 from otpy.tools.run.target import NoTarget, checked, find, find_beam, start
 
+# Relies on internals of CPython: the garbage collector's third threshold prevents full collections.
+# If that changes, the last saves of a stop take longer. The benchmark remote_beside_rows shows
+# whether the threshold still works.
+
 OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the others to stop
 EXIT_TIME = 0.5  # seconds after --shutdown in which the interpreter must have ended
 # Seconds for which the main thread waits at once. A signal that reaches another thread, or comes

@@ -1,0 +1,18 @@
+"""The comments on other projects' internals are a checklist: see ``docs/internals.md``."""
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+COMMENT = re.compile(r"^ *# Relies on internals of .*\n(?: *# .*\n)*", re.MULTILINE)
+
+
+def test_the_tests_that_these_comments_name_exist():
+    named = [
+        (file.name, path)
+        for file in (ROOT / "otpy").rglob("*.py")
+        for comment in COMMENT.findall(file.read_text(encoding="utf-8"))
+        for path in re.findall(r"tests/[\w/.-]*\w", comment)
+    ]
+    assert named
+    assert [(name, path) for name, path in named if not (ROOT / path).exists()] == []
