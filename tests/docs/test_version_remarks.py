@@ -7,7 +7,13 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-ABOUT_VERSIONS = ("stability", "architecture", "contributing", "internals")
+ABOUT_VERSIONS = (
+    "stability",
+    "architecture",
+    "contributing",
+    "internals",
+    "upgrading-from-older-releases",
+)
 GUIDES = [page for page in sorted((ROOT / "docs").rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
 # "An older release" alone is allowed, because it usually means one of the user's own program.
 REMARK = re.compile(
