@@ -36,6 +36,9 @@ from otpy.terms.values import INFINITE
 
 # Relies on internals of psycopg: all waits go through ``Connection.wait``. If that changes,
 # requests silently lose their deadline. Check with tests/election/test_postgres.py.
+#
+# Relies on internals of psycopg: a connection's ``lock``. If that attribute changes, requests to
+# PostgreSQL fail. Check with tests/horde/test_own_checks.py.
 
 T = TypeVar("T")
 

@@ -15,9 +15,9 @@ from psycopg.pq.abc import PGconn, PGresult
 
 from otpy._system.polling import READABLE, WRITABLE, new_poll
 
-# Relies on internals of psycopg: ``error_from_result``, a connection's ``lock``, and
-# ``set_pgresult`` and ``load_rows`` of a ``Transformer``. If these change, requests to PostgreSQL
-# fail. Check with tests/horde/test_own_checks.py.
+# Relies on internals of psycopg: ``error_from_result``, and ``set_pgresult`` and ``load_rows`` of a
+# ``Transformer``. If these change, requests to PostgreSQL fail. Check with
+# tests/horde/test_own_checks.py.
 
 Row = tuple[Any, ...]
 LONGEST_POLL = 0.1  # seconds, as in psycopg; on Windows, Ctrl-C does not interrupt a poll

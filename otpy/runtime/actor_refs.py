@@ -37,9 +37,9 @@ if TYPE_CHECKING:
 
     from otpy.runtime.node import Node
 
-# Relies on internals of Pykka: its message classes (``Envelope`` and ``_ActorStop``) and the
-# private methods of an actor's loop. If these change, processes on threads or supervised actors do
-# not run. Check with tests/pykka_/test_pykka_child.py and tests/pykka_/test_actor_ref.py.
+# Relies on internals of Pykka: its message classes ``Envelope`` and ``_ActorStop``. If these
+# change, processes on threads or supervised actors do not run. Check with
+# tests/pykka_/test_pykka_child.py and tests/pykka_/test_actor_ref.py.
 
 Settle = Callable[[bool, Any], None]
 
