@@ -18,6 +18,11 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
 from otpy.terms.values import type_of
 
+# Relies on internals of Django and psycopg: a model's ``concrete_fields`` and ``pk_fields``,
+# ``has_native_uuid_field``, ``DatabaseDefault``, ``InsertQuery``, a field's placeholder, and
+# psycopg's ``BaseHstoreDumper``. If these change, a class with a ``horde.Row`` cannot be defined or
+# used. Check with tests/django/test_rows.py.
+
 PLAIN = (type(None), bool, int, float, str, bytes)
 Values = Mapping[str, Any]  # by column
 Ask = Callable[..., list[tuple[Any, ...]]]  # runs a query in the horde's store

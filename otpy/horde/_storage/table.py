@@ -2,6 +2,9 @@
 
 A row's ``id`` consists of the digests of the horde, the class and the identity. So no collation
 can confuse two keys, and the rows of a class are one range of the primary key.
+
+The ``id`` is made from the oldest name of the class, so a class that was renamed with ``@formerly``
+keeps its rows.
 """
 
 import os
