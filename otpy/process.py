@@ -26,7 +26,7 @@ other exception a ``Crash``. If the system has no thread left for a new process,
 ## Timers
 
 No timer fires early, and timers with different times fire in that order. Green processes do not
-delay them.
+delay timers. A timer that repeats at an interval does not drift.
 
 ## Your values and handlers
 
@@ -53,6 +53,15 @@ them harms at most their own process.
 - The end of a process is logged before its links and monitors fire. These wait for the handlers for
   at most a second, and not at all for one that hangs. Up to 10,000 records wait for such a handler,
   and the log says how many more were dropped. The program's exit waits two seconds for them.
+
+## Versions of Python
+
+On free-threaded builds, a destructor may run late. So do not rely on the end of a process to close
+a file or socket that the process refers to. Close the resource yourself, or pass it to ``own``.
+
+On Python 3.14, a ``KeyboardInterrupt`` can leave any lock held (CPython issue 148874). This
+concerns you if your main thread sends messages and carries on after Ctrl-C, for example at the
+interactive prompt. ``otpy run`` is not affected.
 """
 
 from collections.abc import Callable

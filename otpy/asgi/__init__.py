@@ -1,34 +1,17 @@
-"""A supervision tree that belongs to an ASGI application.
+"""Run your servers inside an ASGI application, or any other asyncio program.
 
-The tree starts before the first request. It stops after the last one, the latest child first,
-within a time limit. Starlette and FastAPI take it as their lifespan::
+You list the servers as *children*, and otpy starts them under a supervisor. The supervisor and its
+children are the *tree*. It starts before the first request, and stops gracefully after the last.
+FastAPI and Starlette take the tree as their lifespan::
 
-    app = FastAPI(lifespan=asgi.lifespan([(Counter, 0)], strategy="one_for_one"))
+    app = FastAPI(lifespan=asgi.lifespan([Counter], node="web"))
 
     @app.get("/next")
     async def next_number() -> int:
-        return await aio.call(Counter, "next")
+        return await aio.call(Global("counter"), Counter.next_number())
 
-Any other ASGI application is wrapped: ``app = asgi.Lifespan(app, [...])``. Servers end the
-lifespan on SIGTERM and SIGINT. A SIGHUP that would kill the server is turned into SIGTERM.
-
-``node="web"`` makes each worker process of the server a node of one cluster. There a child with a
-``Global`` name runs once, and not once in every worker::
-
-    app = FastAPI(lifespan=asgi.lifespan([(Job, 0)], strategy="one_for_one", node="web"))
-
-The node's async processes run on the server's event loop. It is the default node during the
-lifespan, so handlers find its names. If the task is a process already, as in a test with the
-``node`` fixture, the tree runs on the node of that process.
-
-The web server must run the lifespan, which Daphne and ``uvicorn --lifespan off`` do not.
-``Lifespan`` then logs an error at the first request, and repeats it at growing intervals.
-``lifespan`` sees no requests and cannot notice it. If the tree cannot start, the web server does
-not start either.
-
-When the whole server stops, no worker takes over a job. After ``kill -HUP`` on Linux, an old worker
-of gunicorn keeps its jobs until a new one has imported the application, for at most half of
-``shutdown``.
+For another ASGI framework, wrap the application in ``Lifespan``. Without a web server, use
+``running``. To give the workers' nodes an address, a port or other options, use ``worker_node``.
 """
 
 import asyncio
@@ -134,28 +117,39 @@ def running(
     on_end: Callable[[Any], None] = end_server,
     **flags: Unpack[Flags],
 ) -> AbstractAsyncContextManager[Node]:
-    """Run a tree for the length of an ``async with`` block, which gets the tree's node.
+    """Run ``children`` under a supervisor for the length of an ``async with`` block.
 
-    ``children``, ``arg`` and ``flags`` are those of ``supervisor.start_link``.
+    ::
 
-    ``node`` is one of these. The block runs as a process of that node; afterwards the task is what
-    it was before.
+        async with asgi.running([Fetcher]) as node:
+            await aio.call("fetcher", Fetcher.get(url))
 
-    - A str, such as "web": a new node in the cluster of all worker processes that this user runs on
-      this machine, or in the one that ``OTPY_CLUSTER`` names. ``worker_node("web")`` is the same,
-      and has options.
-    - A function that starts a node. It runs on a thread, and the node stops after the tree.
-    - A node of yours, which runs on afterwards. It may be in a cluster.
-    - None: the node of the process that the task is, or acts for, or else a new node of its own.
+    ``children``, ``arg`` and ``flags`` are passed to ``supervisor.start_link``. Async servers run
+    on your own event loop. While the block runs, your asyncio task is a process of the node. The
+    node is also the program's default node, so other tasks and threads find its servers by name.
 
-    ``shutdown`` is the time in seconds in which everything must stop: first the application that
-    ``Lifespan`` wraps, then the tree and the node. It is 10 by default, and the tree gets at least
-    0.1 s of it. A child that takes longer is killed, and code that still runs then is logged.
+    ``node`` says on which node the children run:
 
-    ``on_end(reason)`` is called when the tree ends by itself. By default the server stops and
-    exits with a failure, as an OTP node does when a permanent application ends.
+    - A name, such as "web", starts a node that joins a cluster. That is the cluster of
+      ``OTPY_CLUSTER`` if the variable is set, and otherwise your nodes on this machine. To pass
+      further options, write ``worker_node("web", ...)`` in place of the name.
+    - A function is called on another thread, and must return a started node. That node stops after
+      the children.
+    - A ``Node`` of yours, which may be in a cluster, keeps running after the block.
+    - None starts a node that belongs to no cluster. But if your asyncio task already is a process,
+      or was started by an async process, the children run on that process's node. For example, a
+      test with the ``node`` fixture uses the fixture's node.
 
-    Raises ``BadArgument``; entering the block raises what ``supervisor.start_link`` raises.
+    ``shutdown`` is the time in seconds for the whole stop, 10 by default. It covers the application
+    that ``Lifespan`` wraps, then the children, and then the node. The children get at least 0.1 s,
+    even if the application has used up the time. otpy kills a child that is late, and logs any code
+    that still runs afterwards.
+
+    ``on_end(reason)`` is called if the supervisor ends by itself, for example because a child keeps
+    crashing. The default, ``end_server``, stops the web server with a failure, so that your
+    platform can restart it.
+
+    Raises ``BadArgument``. Entering the block raises what ``supervisor.start_link`` raises.
     """
     tree = _Tree(children, arg, node=node, shutdown=shutdown, on_end=on_end, **flags)
     return tree.running(WebHost(tree.shutdown, LOG))
@@ -392,10 +386,36 @@ async def _keep(
 def lifespan(
     children: Children, arg: Any = None, **options: Unpack[Options]
 ) -> Callable[[Any], AbstractAsyncContextManager[dict[str, Any]]]:
-    """Return the ``lifespan=`` for a Starlette or FastAPI application, which runs a tree.
+    """Return a ``lifespan=`` that runs ``children`` in a FastAPI or Starlette application.
 
-    The options are those of ``running``. Request handlers find the node in
-    ``request.state.otpy_node``. Raises ``BadArgument``.
+    ::
+
+        app = FastAPI(lifespan=asgi.lifespan(children, node="web"))
+
+    Each worker of the web server starts the children under a supervisor before its first request.
+    If they cannot start, the worker does not start either. After the worker's last request, they
+    stop in reverse order. Your handlers can call the children by name, and find the node itself in
+    ``request.state.otpy_node``.
+
+    The options are those of ``running``. You will usually need only two:
+
+    - ``node="web"`` connects the workers into a cluster, in which a child with a ``Global`` name
+      runs only once. The cluster consists of your nodes on this machine, or of all the nodes that
+      share the database in ``OTPY_CLUSTER``. Without ``node``, each worker runs alone, even if that
+      variable is set.
+    - ``shutdown`` is the time in which all children must stop, 10 seconds by default.
+
+    The web server must run the lifespan. Daphne and ``uvicorn --lifespan off`` do not, so your
+    children would never start there. This function sees no requests and cannot warn you of that,
+    but ``Lifespan`` does.
+
+    Web servers end the lifespan on SIGTERM and SIGINT. If SIGHUP would kill the web server, otpy
+    turns it into SIGTERM, so that closing the terminal also stops the children gracefully. While
+    the whole web server stops, no worker takes over the jobs of another. When you reload gunicorn
+    with ``kill -HUP`` on Linux, an old worker keeps its jobs until a new worker has imported the
+    application. It waits for at most half of ``shutdown``.
+
+    Raises ``BadArgument`` for an unknown or invalid option.
     """
     tree = _Tree(children, arg, **options)
 
@@ -408,12 +428,24 @@ def lifespan(
 
 
 class Lifespan:
-    """An ASGI application that wraps another one and runs a tree during its lifespan.
+    """Wraps any ASGI application, and runs ``children`` during its lifespan.
 
-    The inner application's own lifespan starts after the tree and stops before it, within the
-    same ``shutdown`` seconds. If it takes longer or raises, that is logged, the tree stops, and
-    then the server is notified of the failure. The options are those of ``running``. Raises
-    ``BadArgument``.
+    ::
+
+        app = asgi.Lifespan(app, children, node="web")
+
+    This works like ``lifespan``, and takes the options of ``running``. Use it for a framework that
+    has no ``lifespan=``, or if your application already has a lifespan of its own.
+
+    The wrapped application's lifespan starts after the children and stops before them, so it can
+    call them. The application and the children share the ``shutdown`` seconds. If the application
+    takes longer or raises, otpy logs that, stops the children, and then reports the failure to the
+    web server.
+
+    If the web server runs no lifespan, the children do not start. The wrapper then logs an error at
+    the first request, and repeats it at growing intervals.
+
+    Raises ``BadArgument``.
     """
 
     def __init__(

@@ -35,31 +35,34 @@ def worker_node(
     directory: str | Path | None = None,
     **options: Any,
 ) -> Starter:
-    """Return a function that starts the node of one worker process.
+    """Return a function that starts the node of a web worker, with the given options.
 
-    It is a value for ``node=`` of ``asgi.lifespan``.
+    Pass the result as ``node=`` to ``asgi.lifespan`` or ``wsgi.Lifespan``::
 
-    With ``cluster=``, or the variable ``OTPY_CLUSTER``, the workers of all hosts meet through that
-    database, as ``start_node`` describes. ``cluster_name`` and ``host`` then default to
-    ``OTPY_CLUSTER_NAME`` and ``OTPY_HOST``. Each worker gets a unique name, and takes the first
-    free port from ``port`` on. Behind NAT, write ``worker_node("web@OUTER_ADDRESS",
-    host="0.0.0.0", port=9100)``, and map that range of ports to the same numbers.
+        asgi.lifespan(children, node=asgi.worker_node("web", cluster=url, port=9110))
 
-    Otherwise ``name`` is "web", or "web@ADDRESS" if other hosts must reach it. All workers of all
-    hosts may use the same name and port. The first worker of a host gets them, and the others get
-    names with their process ids. The workers of one host always find each other. ``discovery`` says
-    how to find other hosts: ``[Static(["web@10.0.0.5:9100", "web@10.0.0.6:9100"])]``. If another
-    program has the port, a warning is logged, because other hosts may not find the workers then.
+    All workers on all hosts may use the same name and port. Further options are passed to
+    ``start_node``, which also lists the errors.
 
-    Without ``cookie`` the node has the one that ``otpy run`` would take: from ``OTPY_COOKIE``, the
-    file ``OTPY_COOKIE_FILE``, or the user's file. The other options are those of ``start_node``,
-    which also says what is raised.
+    **With a database.** If you pass ``cluster=`` or set ``OTPY_CLUSTER``, the workers of all hosts
+    meet through that database. ``cluster_name`` then defaults to ``OTPY_CLUSTER_NAME``, and
+    ``host`` to ``OTPY_HOST``. Each worker gets a unique name, and takes the first free port from
+    ``port`` on. Behind NAT, write ``worker_node("web@OUTER_ADDRESS", host="0.0.0.0", port=9100)``,
+    and forward that range of ports under the same numbers.
 
-    Without ``directory`` the workers also find the nodes in ``OTPY_DIRECTORY``.
+    **Without a database.** The workers of one host always find each other. Unless you pass
+    ``directory``, they also find the nodes in ``OTPY_DIRECTORY``. To connect several hosts, put
+    this host's address into the name, as in "web@10.0.0.5", choose a ``port``, and pass a
+    ``discovery`` such as ``[Static(["web@10.0.0.5:9100", "web@10.0.0.6:9100"])]``. If the hosts
+    share a DNS name, use ``[Dns("web.default.svc.cluster.local", 9100)]`` instead.
 
-    A cookie of its own keeps an application out of the cluster of the user's other applications.
-    Where the hosts share a DNS name, ``[Dns("web.default.svc.cluster.local", 9100)]`` replaces the
-    list of hosts.
+    The first worker of each host then gets the name and the port. The other workers add their
+    process ids to the name, and take any free port. If another program has your port, otpy logs a
+    warning, because other hosts may not find these workers.
+
+    ``cookie`` has the same default as under ``otpy run``: ``OTPY_COOKIE``, the file
+    ``OTPY_COOKIE_FILE``, or, without a database, ``~/.otpy/cookie``. Give an application its own
+    cookie to keep it apart from your other applications on the same machine.
     """
     short, _, host = name.partition("@")
     host = host or "127.0.0.1"

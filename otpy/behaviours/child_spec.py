@@ -100,6 +100,29 @@ class ChildSpec(DataClass, frozen=True):
     ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts do not
     count towards ``max_restarts``. None leaves it to the supervisor, and False means no pause.
     With None, a singleton still pauses if it fails to start at a takeover.
+
+    **During a shutdown,** the child has ``shutdown`` seconds before the supervisor kills it.
+    Whether its code can use that time depends on what the code is doing:
+
+    - A callback finishes if it computes, or if it waits for a reply, a task, a lock or
+      ``process.blocking``.
+    - A callback also finishes if it waits outside otpy, for example in ``time.sleep``, in
+      ``asyncio.sleep`` or on a socket. An async callback is not cancelled.
+    - A callback that waits in ``process.sleep`` or ``process.receive`` ends there. But if a caller
+      with ``wait=True`` is waiting for its reply, the callback may finish, because that request
+      could not be sent to a successor any more.
+    - Suppose that a callback asks a queue server for its next job, in a call with ``timeout=None``.
+      If the queue server has left the call unanswered and is idle, otpy ends the callback after
+      half a second, so that idle workers do not delay the stop. ``gen_server.call`` has the
+      conditions.
+    - Some servers always finish their callback, wherever it waits: a server that traps exits or has
+      ``every=``, a ``Leader``, the server of a key in a horde, and a Pykka actor. They then handle
+      the messages that arrived before the shutdown, and run ``terminate`` or Pykka's ``on_stop``.
+    - A ``Task`` or a plain function ends as soon as it waits in any otpy function. If it is a
+      coroutine, it is cancelled.
+
+    A supervisor answers no calls while it stops a child. So a callback fails if it calls its own
+    supervisor at that moment.
     """
 
     id: Any

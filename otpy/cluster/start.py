@@ -129,81 +129,91 @@ def start_node(
     switch_interval: Seconds | None = None,
     beam: OtherNodes | None = None,
 ) -> Node:
-    """Start a node with its mesh and the cluster's names: ``elixir --name NAME --cookie COOKIE``.
+    """Start a node, connect it to the other nodes of its cluster, and return it.
 
-    The node connects to the nodes that it finds and that have the same cookie. Without ``cookie``,
-    ``directory`` and ``discovery`` these are all nodes of this user on this machine.
-    ``discovery=[Dns("app.default.svc", 9100)]`` finds nodes on other machines (``otpy.discovery``
-    has the strategies). ``with`` stops the node at the end::
+    Use this in a script that calls your running application. ``attached()`` makes your code use the
+    new node, and the ``with`` block stops the node at the end, with a deadline of 5 seconds::
 
-        with start_node("a@127.0.0.1") as node, node.attached():
-            supervisor.start_link(children, strategy="one_for_one")
+        with start_node("script@127.0.0.1") as node, node.attached():
+            gen_server.call(Global("stock"), Stock.count())
 
-    The function returns when the node has connected to the nodes that it finds at first, and knows
-    their names. So the children that are started next do not become second leaders. For a node that
-    does not answer it waits ``sync_nodes_timeout`` seconds at most (``kernel``'s
-    ``sync_nodes_optional``); 0 turns this off. Nodes that start at the same moment may still miss
-    each other; ``cluster_ready`` waits for them.
+    By default the node joins all your nodes on this machine. The function returns once the node has
+    connected to those that it finds, and has learned their global names. A child that you start
+    next therefore does not become a second leader. If a node does not answer, the start goes on
+    after ``sync_nodes_timeout`` seconds; with 0 it does not wait at all. Nodes that start at the
+    same moment may still miss each other, so use ``cluster_ready`` if you must wait for them.
 
-    ``cluster`` is the URL of a PostgreSQL or MySQL database, as a str, as SQLAlchemy's ``URL``, or
-    as a function that returns one. All nodes with this database and the same ``cluster_name`` form
-    one cluster through its table ``otpy_nodes``, and whoever can write to that table can join it::
+    **Several hosts, with a database.** Pass the URL of a PostgreSQL or MySQL database as
+    ``cluster``. It may be a str, SQLAlchemy's ``URL``, or a function that returns either::
 
         with start_node("script", cluster=os.environ["OTPY_CLUSTER"]) as node, node.attached():
-            gen_server.call(Global("stock"), "count")
+            gen_server.call(Global("stock"), Stock.count())
 
-    - This function never reads ``OTPY_CLUSTER`` or ``OTPY_CLUSTER_NAME`` itself. ``cluster``
-      replaces ``discovery``, ``directory`` and the user's cookie file. If you give a ``cookie``,
-      the nodes need that as well.
-    - A name without ``@`` gets a unique suffix and this host's address. That is ``host``, else
-      ``FLY_PRIVATE_IP``, else the local end of the connection to the database, or the address of
-      the default route if the database is reached through this host.
-    - The start waits 30 s for the database. For other nodes it waits 15 s, unless
-      ``sync_nodes_timeout`` differs from its default. Of two nodes that start at the same moment,
-      at least one finds the other.
-    - The node counts as a script until it competes for a global name, or runs a horde or a
-      presence. Other nodes do not report a script, and wait for it only if its host accepts
-      their connection within 0.3 s.
-    - A URL of SQLite means the nodes of this machine. So does "none", which also declares that
-      copies run on other hosts and cannot be reached.
+    All nodes with this database and the same ``cluster_name`` form one cluster through the table
+    ``otpy_nodes``. Anyone who can write to that table can join the cluster.
 
-    ``hidden`` (``-hidden``) makes all connections of the node hidden. It connects to a node only
-    when something is sent there or by ``node.connect``. Discovery makes another node connect to it
-    only once, when that node starts. Names, locks, leases and groups are not shared over hidden
-    connections.
+    - This function does not read ``OTPY_CLUSTER`` or ``OTPY_CLUSTER_NAME``, so pass their values.
+    - ``cluster`` replaces ``discovery``, ``directory`` and your cookie file. If you also pass a
+      ``cookie``, the other nodes need the same cookie.
+    - A name without ``@`` gets a unique suffix and this host's address. The address is ``host`` if
+      you pass it, or else ``FLY_PRIVATE_IP``, or else the address from which the node connects to
+      the database. If that connection stays on this host, the node uses the address of the default
+      route.
+    - The start waits up to 30 s for the database. It waits up to 15 s for other nodes, unless you
+      change ``sync_nodes_timeout``. If two nodes start at the same moment, at least one finds the
+      other.
+    - The other nodes treat this node as a script until it competes for a global name, or runs a
+      horde or a presence. They report no problem if they cannot reach a script. A starting node
+      waits for a script only if the script's host accepts the connection within 0.3 s.
+    - With a SQLite URL, the node joins your nodes on this machine. "none" does the same, and also
+      tells otpy that your program has copies on other hosts which it cannot reach.
 
-    ``prevent_overlapping_partitions`` (``kernel``'s): if two nodes cannot see each other for half
-    of ``net_ticktime``, the nodes that see both disconnect from the one that started later, until
-    the two see each other again. It must be the same on all nodes.
+    **Several hosts, without a database.** Give all nodes the same secret as ``cookie``, and a list
+    of strategies from ``otpy.discovery``, such as ``discovery=[Dns("app.default.svc", 9100)]``.
+    This corresponds to ``elixir --name NAME --cookie COOKIE``.
 
-    ``host`` and ``auto_connect`` are those of ``start_mesh``. With ``auto_connect="never"`` it does
-    not connect to other nodes here.
+    ``cookie`` defaults to the contents of ``~/.otpy/cookie``, which may be in UTF-8, or in UTF-16
+    with a byte-order mark. White space around a cookie does not matter, nor does the way in which
+    its accents are encoded. An empty cookie is refused.
 
-    ``refused`` is for tests that start a node on one side of a netsplit: the nodes on the other.
+    **Options for connections:**
 
-    ``lease_time`` and ``state_dir`` are for names with a quorum. More than ``names_per_minute``
-    registrations cause a warning. See ``global_.start`` for all three.
+    - ``host`` and ``port`` say where the node listens. The defaults are the host in the node's
+      name, and any free port. A host name is looked up for IPv4 first, and then for IPv6.
+    - ``directory`` is the folder through which the nodes on one machine find each other.
+    - ``net_ticktime`` is the time in seconds for which a silent node still counts as alive.
+    - ``auto_connect="never"`` keeps the node from connecting by itself, even at its start.
+      ``start_mesh`` describes the other values, and the option ``network``.
+    - ``hidden=True`` makes a node that shares no names, locks, leases or groups with the others. It
+      connects to a node only when you send something there or call ``node.connect``. A node that
+      discovers a hidden node connects to it only once, while starting.
+    - ``prevent_overlapping_partitions`` repairs a cluster in which two nodes cannot see each other.
+      After half of ``net_ticktime``, the nodes that see both disconnect from the one that started
+      later, until the two see each other again. Use the same value on all nodes.
+    - ``refused`` lets a test start a node on one side of a network split. List the nodes of the
+      other side.
+    - ``beam`` also connects the node to Erlang and Elixir nodes; see ``otpy.beam``.
 
-    ``orphan_grace`` is the time in seconds for which a killed process keeps its global names while
-    its code, or that of tasks which end with it, still runs.
+    **Options for names and processes:**
 
-    A green process that blocks its scheduler for ``green_limit`` seconds is ended; use
-    ``float("inf")`` in a debugger. Without ``watchdog`` it is neither ended nor reported.
+    - ``lease_time`` and ``state_dir`` apply to global names with a quorum; see ``global_.start``.
+    - ``names_per_minute`` is how many global names you can register in a minute before otpy warns.
+    - ``orphan_grace`` is the time in seconds for which a killed process keeps its global names
+      while its code still runs. The code of tasks that end with the process counts too.
+    - ``green_limit`` is the time in seconds for which a green process may block before otpy ends
+      it. In a debugger, use ``float("inf")``. With ``watchdog=False``, otpy neither ends nor
+      reports a blocking process.
+    - ``switch_interval`` is passed to ``sys.setswitchinterval``, and stays in effect for the rest
+      of the program. With 0.0005, the value of ``otpy run``, threads that compute hardly delay
+      calls, leases and other nodes.
 
-    ``switch_interval`` calls ``sys.setswitchinterval``, for the rest of the program. With 0.0005,
-    which ``otpy run`` sets, threads that compute hardly delay calls, leases and peers.
+    The program must be able to open 24 more files. If it runs out of files later, the node logs
+    that, and connects to other nodes as soon as it can open files again.
 
-    ``beam`` connects the node with Erlang and Elixir nodes, too (``otpy.beam``).
-
-    Raises ``NodeError`` for a bad name or a database that cannot be used, ``BadArgument``, and what
-    ``start_mesh`` raises: ``AddressInUse``, ``NodeNameTaken``, ``WeakCookie``. The options are
-    checked before anything is opened, and after an error nothing stays open.
-
-    ``cookie`` defaults to the file ``~/.otpy/cookie``, in UTF-8 or in UTF-16 with a byte-order
-    mark. White space around a cookie, and the encoding of its accents, do not matter. An empty one
-    is refused. A host name is looked up for IPv4 first, and then for IPv6. The program must be able
-    to open 24 more files; a running node that can open no more logs that, and connects when it can
-    again.
+    Raises ``NodeError`` for a bad name or a database that cannot be used, and ``BadArgument`` for a
+    bad option. Like ``start_mesh``, it also raises ``AddressInUse``, ``NodeNameTaken`` and
+    ``WeakCookie``. The options are checked before anything is opened, and nothing stays open after
+    an error.
     """
     return start_with(name, NodeOptions.among(locals()))
 

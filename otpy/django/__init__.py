@@ -16,11 +16,12 @@
 - ``SHUTDOWN``: the seconds in which the tree must stop. It is 25 by default, a little less than
   gunicorn and Kubernetes wait.
 
-A server on a thread follows ``CONN_MAX_AGE``, and keeps a connection that is in a transaction.
+otpy releases Django's connections after each callback. A server with its own thread follows
+``CONN_MAX_AGE`` in this, and keeps a connection that is still in a transaction.
 
-Without the app, ``Cron`` returns the connections of plain jobs only. If you add the app to such a
-project, a ``Cron`` that names no ledger moves from its file to the database, and starts without its
-history.
+If ``otpy.django`` is not in ``INSTALLED_APPS``, ``Cron`` releases the connections of plain jobs
+only. When you add the app to such a project, a ``Cron`` that names no ledger switches from its
+default file to Django's database, and starts there without its history.
 """
 
 from typing import Any

@@ -8,6 +8,10 @@ function in an OS process of its own, use ``isolated=True`` instead.
 
 ## Details of ``isolated=True``
 
+Here the *child* is the OS process that runs the isolated code, and the *parent* is your program.
+
+- Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child.
+- In a simulation, ``isolated=True`` has no effect, and the code runs in your program.
 - A child inherits the program's current environment, user, umask, time zone, priority, affinity and
   limits. Symbolic links on ``sys.path`` keep their first target.
 - It inherits Django's test databases, test mail backend and ``override_settings``. Without a

@@ -64,49 +64,61 @@ Listing = Callable[[bool], Iterable[dict[str, Any]]]  # True: only what its own 
 
 
 class Node:
-    """A node. ``with Node("a@127.0.0.1") as node: node.run(main)``.
+    """A node, which runs processes and knows their names.
 
-    ``clock`` and ``entropy`` are a node's only sources of time and randomness. A green process
-    that occupies its scheduler for ``green_limit`` seconds is terminated (``float("inf")``:
-    never). Without ``watchdog`` it is neither terminated nor reported. A killed process keeps its
-    names in the cluster for ``orphan_grace`` seconds while its code still runs.
+    You usually get a node from ``start_node``, ``otpy run`` or your web framework. A node that you
+    create yourself belongs to no cluster::
+
+        with Node("a@127.0.0.1") as node:
+            node.run(main)
+
+    ``clock`` and ``entropy`` are the node's only sources of time and randomness.
     ``switch_interval`` is explained at ``start_node``. Raises ``NodeError`` for a bad name and
     ``BadArgument`` for a bad time.
 
-    **The watchdog** times each callback of a green process, or the code between two calls of
-    ``receive``. After 50 ms it logs a warning on ``otpy.scheduler`` and emits ``scheduler_held``.
-    After ``green_limit`` it interrupts the process, again if that is caught. The process then exits
-    with ``("green_limit", seconds)``, and ``terminate`` runs. Until then it receives no signal, not
-    even "kill". On a suspended or very busy machine both times are longer.
+    **The watchdog** finds green processes that block the thread which they all share. It times each
+    callback, or the code between two calls of ``receive``. After 50 ms it logs a warning on
+    ``otpy.scheduler`` and emits the event ``scheduler_held``. After ``green_limit`` seconds it
+    interrupts the process, and does so again if your code catches the exception. The process then
+    exits with ``("green_limit", seconds)``, and ``terminate`` runs. Until then the process receives
+    no signal, not even "kill". On a suspended or very busy machine both times are longer. With
+    ``green_limit=float("inf")`` a blocking process is never ended, and with ``watchdog=False`` it
+    is not reported either.
 
-    **Orphans**, which ``node.orphans`` lists, are threads that run on after their process has
-    ended. One that still computes after ``orphan_grace`` is interrupted once, unless its class has
-    ``interrupt="never"`` or the thread is borrowed: the main thread, an event loop's, or one in
-    ``attached`` or ``process.blocking``. The orphan of a lost term is interrupted even if it mostly
-    sleeps, and is the problem ``orphan_running`` until it has ended. Without ``watchdog`` no orphan
-    is interrupted. A node that stops waits for all its orphans together, for ``orphan_grace`` at
-    most.
+    **Orphans** are threads that run on after their process has ended; ``node.orphans`` lists them.
+    If an orphan still computes after ``orphan_grace`` seconds, otpy raises ``ProcessExit`` in it,
+    once. otpy never interrupts a thread that the process has only borrowed: the main thread, an
+    event loop's thread, or a thread in ``attached`` or ``process.blocking``. You can turn
+    interruptions off for a class with ``interrupt="never"``, or for the node with
+    ``watchdog=False``. A stopping node waits at most ``orphan_grace`` for all its orphans together.
 
-    A term counts as lost unless its holder ends with "normal", or is a key that is idle or deleted.
-    After such an end the problem is only a warning, which ``--exit-on-orphan`` ignores. Threads and
-    asyncio tasks that your code starts itself are no orphans; after a lost lease, they get only a
-    warning in the log. The orphan of a task on another node belongs to no term.
+    A *term* is the time in which a process is the only one of its kind in the cluster, for example
+    as a leader. An orphan whose term is lost may work beside a successor, so otpy interrupts it
+    even if it mostly sleeps. The node reports this as ``orphan_running`` until the orphan has
+    ended.
 
-    A killed process keeps its names in the cluster, and its links and monitors wait, while these
-    still work for it: linked processes that end with it, the children of its tree, and threads that
-    it waits for in ``process.blocking``, ``aio.blocking`` or ``asyncio.to_thread`` (also within
+    A term does not count as lost if the process ends with "normal", or if the server of a key stops
+    because it is idle or deleted. ``orphan_running`` is then only a warning, which
+    ``--exit-on-orphan`` ignores. Threads and asyncio tasks that you start yourself are not orphans;
+    after a lost lease, they only cause a warning in the log. The orphan of a task on another node
+    belongs to no term.
+
+    A killed process keeps its names in the cluster while code still runs for it, but for at most
+    ``orphan_grace``. Its links and monitors wait equally long. Besides the process's own code, this
+    covers linked processes that end with it, the children of its tree, and threads that it waits
+    for in ``process.blocking``, ``aio.blocking`` or ``asyncio.to_thread`` (also within
     ``wait_for``, ``gather``, ``shield`` or a ``TaskGroup``).
 
-    **An interruption** is raised where a function of yours or a loop's next iteration begins, and
-    never in otpy, the standard library or another package. So it leaves none of their locks held.
-    Yours are released if you use ``with``, or acquire them directly before a ``try``. This code is
-    reported but cannot be ended:
+    **An interruption** is raised only in your own code, where a function or the next iteration of a
+    loop begins. It is never raised in otpy, the standard library or another package, so it leaves
+    none of their locks held. Your own locks are released if you use ``with``, or acquire them
+    directly before a ``try``. otpy reports the following code, but cannot end it:
 
     - a call into C that does not return;
-    - on Python 3.11, a loop that is inside such a call whenever otpy checks, as one that sleeps,
-      unless its term is lost;
+    - on Python 3.11, a loop that is inside a call into C whenever otpy checks, for example in
+      ``time.sleep``, unless the process has lost its term;
     - code that otpy calls outside a process's own work: a log or telemetry handler, the ``close``
-      of a resource, the ``__eq__`` or ``__repr__`` of a value.
+      of a resource, or the ``__eq__`` or ``__repr__`` of a value.
     """
 
     def __init__(

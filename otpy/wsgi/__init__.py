@@ -4,8 +4,8 @@
 
     app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [Cache, Mailer])
 
-The worker serves whatever happens to its tree. If that cannot start, or ends, the worker reports
-the problem ``worker_tree`` and starts it again after a pause. Commands and tests start no tree.
+If the tree cannot start, or ends, the worker keeps serving your views. It reports the failure as
+``worker_tree``, and starts the tree again after a pause. Commands and tests start no tree.
 """
 
 from collections.abc import Callable, Iterable
@@ -24,27 +24,46 @@ from otpy.wsgi._worker import WORKER
 
 
 class Lifespan:
-    """A WSGI application that wraps another one, and runs a tree in each worker that serves it.
+    """Wraps a WSGI application, and runs ``children`` in each worker that serves it.
 
-    ``children``, ``arg`` and ``flags`` are those of ``supervisor.start_link``. ``children`` may be
-    a function that returns them. With an empty list, the node starts when a view first needs it.
+    ::
 
-    ``node`` is a name or a function, as in ``asgi.running``, or None for workers without a cluster.
-    A new worker serves after ``start_wait`` seconds even if its tree is still starting.
-    ``shutdown`` is the time in which the tree must stop. Raises ``BadArgument``.
+        app.wsgi_app = wsgi.Lifespan(app.wsgi_app, children)
 
-    Under gunicorn, ``flask run``, ``runserver``, uvicorn, hypercorn, granian and daphne the tree
-    starts with the worker, and elsewhere with the first request. otpy detects these servers from
-    the call stack. To start the tree explicitly, import ``post_worker_init`` from this module in
-    ``gunicorn.conf.py``.
+    ``children``, ``arg`` and ``flags`` are passed to ``supervisor.start_link``. The supervisor and
+    its children are the worker's *tree*. ``children`` may also be a function that returns the
+    children. With an empty list there is no tree, and the node starts when a view first needs it.
 
-    A view that uses processes waits up to 15 s for a tree that is starting, and an async view holds
-    up its event loop meanwhile. A failed tree is tried again after pauses of up to 10 s. Each
-    attempt starts all children, including an ``election.once``. A tree that had to start on a local
-    node restarts when the worker can join the cluster.
+    ``node`` is a name or a function, as in ``asgi.running``. With None, each worker gets a *local
+    node*, which belongs to no cluster and needs no home directory or port. Cron and elections in a
+    database work on a local node, but ``Global`` names, hordes, process groups and Raft do not.
 
-    After ``kill -HUP``, old workers wait up to half of ``shutdown`` for a new one to take over
-    their hordes. Under gevent and eventlet, each call of a ``cron`` function opens a connection.
+    **Starting.** Under gunicorn, waitress, uvicorn, hypercorn, granian, Daphne, ``flask run`` and
+    ``runserver``, the tree starts with the worker. otpy recognises these web servers from the call
+    stack. Under any other, such as uWSGI, the tree starts with the first request. To start it
+    explicitly under gunicorn, import ``post_worker_init`` from this module in ``gunicorn.conf.py``.
+
+    A new worker begins to serve after ``start_wait`` seconds, 3 by default, even if its tree is
+    still starting. A view that uses otpy's processes then waits up to 15 s for the tree, and an
+    async view holds up its event loop meanwhile. otpy does not interrupt a child whose ``init``
+    hangs, so give the connections that you open there a timeout.
+
+    **Failures.** If the tree fails, the worker keeps serving, and tries again after pauses of up to
+    10 s. Each attempt starts all children, including an ``election.once``. Use ``tree_runs`` in
+    your readiness check to notice this. If the tree had to start on a local node, it restarts once
+    the worker can join the cluster.
+
+    **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. The worker serves
+    no requests in that time, which matters if gunicorn recycles it because of ``--max-requests``.
+    After ``kill -HUP``, an old worker waits up to half of ``shutdown`` for a new worker to take
+    over the servers in its hordes.
+
+    **gevent and eventlet.** otpy's processes cannot start in these workers, so run your children
+    with ``otpy run``. Your views can still use the functions of ``cron``, such as ``cron.add``,
+    though each call opens a connection. Outside Django, pass these functions ``ledger=``.
+
+    Raises ``BadArgument`` for an invalid option. An empty or malformed ``OTPY_CLUSTER`` also fails
+    here, while the web server loads your application, because no retry could repair it.
     """
 
     def __init__(
