@@ -1,4 +1,8 @@
-"""The values of keys that travel between nodes: the identity of a key, and its casts."""
+"""The keys of a horde's servers: their validation and encoding, and the messages about them.
+
+A *key* is the id of a server, such as ``"A-1"``. The server's *identity* is the pair
+``(class, key)`` encoded as bytes, which are the same on every node.
+"""
 
 from contextlib import suppress
 from typing import Any, TypeGuard
@@ -17,21 +21,29 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
 KeyedChild = tuple[type[GenServer[Any]], Any]
-# Two values of these types are equal exactly if their bytes are, in every release of a program.
+# The types that a key may have. Two such values are equal exactly if their encodings are equal, in
+# every release of a program.
 KEY_TYPES = (str, int, bytes, UUID, type(None))
 CALLBACKS = ("load_state", "save_state")
-HAND_OFF = "otpy key 1"  # begins a hand-off; then come the state, and what is known of its store
-LOAD_FAILED = "load_failed"  # begins the reason of a start that is worth repeating
-UNREADABLE = "unreadable_row"  # begins the reason of a start that is not
-IGNORED = "ignore"  # the reason of a start whose ``init`` has returned ``IGNORE``
+# The first element of a server's hand-off. The state and the result of ``Store.knowledge`` follow.
+HAND_OFF = "otpy key 1"
+# Begins the exit reason if loading the state failed, but may work later.
+LOAD_FAILED = "load_failed"
+UNREADABLE = "unreadable_row"  # begins the exit reason if the saved row cannot be read at all
+IGNORED = "ignore"  # the exit reason if ``init`` has returned ``IGNORE``
 DELETED = (SHUTDOWN, "deleted")  # the reason with which ``horde.delete`` stops a process
-NO_ROW = (SHUTDOWN, "no_row")  # the reason of a start that may not create its key
-TAKEN = "$horde_taken"  # begins the acknowledgement of a ``Posted``
-MAX_TEXT = 200  # characters of a key in messages
+# The exit reason if a server has no saved row, and the request must not create the server.
+NO_ROW = (SHUTDOWN, "no_row")
+TAKEN = "$horde_taken"  # begins the message with which a server acknowledges a ``Posted``
+MAX_TEXT = 200  # the most characters of a key that a message shows
 
 
 class Posted(DataClass, Notice, frozen=True):
-    """A router's encoded cast, its reminder, or without a ``body`` its greeting."""
+    """A message from a router to a server, usually an encoded cast.
+
+    If ``body`` is None, it is the router's handshake. If ``previous`` is ``REMINDER``, it says that
+    callers are waiting. See ``_routing/_machines/routes.py``.
+    """
 
     router: Pid
     target: int
@@ -41,10 +53,10 @@ class Posted(DataClass, Notice, frozen=True):
 
 
 class Displaced(DataClass, Notice, frozen=True):
-    """The last message of a process that has lost to another one of its key, after a long split.
+    """Sent from the losing to the surviving process when a server ran twice in a network split.
 
-    It has the ``version`` that the loser has saved, or its ``state`` if its class does not save.
-    A process that saves in the table compares its tag with that of the row.
+    The message has the ``version`` that the loser saved, or the loser's ``state`` if the server is
+    not durable. A survivor that is saved in the horde's table checks its row's tag instead.
     """
 
     version: int
@@ -58,7 +70,7 @@ def identity(child: object) -> bytes:
     cls, key = child
     if getattr(cls, "_otpy_isolation", None) is not None:
         raise BadArgument(
-            f"the process of a key cannot be isolated; let {class_name(cls)} call a pool of "
+            f"a server with a key cannot be isolated; let {class_name(cls)} call a pool of "
             "isolated servers instead"
         )
     if getattr(cls, "_otpy_loop", None) is not Loop:
@@ -73,28 +85,28 @@ def identity(child: object) -> bytes:
 
 
 def is_identity(key: object) -> TypeGuard[bytes]:
-    """Return whether the id of an entry in a horde's map is that of a key.
+    """Return whether an entry of a horde's map is a server with a key, given the entry's id.
 
-    An entry has no other mark that a node without the class could read.
+    Only the type of the id can show this to a node that has not loaded the server's class.
     """
     return isinstance(key, bytes)
 
 
 def has_callbacks(cls: type) -> bool:
-    """Return whether a class saves its states itself."""
+    """Return whether a class saves its state with its own ``save_state`` callback."""
     return hasattr(cls, "save_state")
 
 
 def plain_child(child: KeyedChild) -> KeyedChild:
-    """Return a checked ``(class, key)`` as every node decodes it from its identity."""
+    """Return ``(class, key)`` with the key normalized to the value that other nodes decode."""
     return child[0], _plain_key(child[1])
 
 
 def _plain_key(key: Any) -> Any:
-    """Return the plain value that equals a key. Raises ``BadArgument``.
+    """Normalize a key, such as an enum member, to an equal plain value. Raises ``BadArgument``.
 
-    A node finds its known processes by equality. So whatever equals a key must be that key, or it
-    would be valid only while the process is known.
+    A node looks up cached pids by equality. Any value that equals a valid key must therefore be
+    accepted as that key, or the value would work only while the server's pid is cached.
     """
     kind = type_of(key)
     if kind in KEY_TYPES:
@@ -102,7 +114,7 @@ def _plain_key(key: Any) -> Any:
     if issubclass(kind, tuple):
         return tuple(map(_plain_key, key))
     if issubclass(kind, str):
-        return str.__str__(key)  # ``str`` may give the name of an enum's member
+        return str.__str__(key)  # ``str(key)`` could return an enum member's name, not its value
     if issubclass(kind, (bytes, memoryview)):
         return bytes(key)
     if isinstance(key, UUID):
@@ -119,10 +131,10 @@ def _plain_key(key: Any) -> Any:
 
 
 def key_text(key: Any) -> str:
-    """Return a key as the tools show it."""
+    """Return a key in the form in which the command-line tools show it."""
     return key if type(key) is str and key else str(key) if type(key) is UUID else shown(key)
 
 
 def described(horde: str, child: KeyedChild) -> str:
-    """Return a key as messages name it: ``shop.Cart 'ann' of the horde carts``."""
+    """Return how messages name a server: ``shop.Cart 'ann' of the horde carts``."""
     return f"{class_name(child[0])} {shown(child[1], MAX_TEXT)} of the horde {horde}"

@@ -1,8 +1,9 @@
-"""The end of a program that has not stopped its nodes: stored keys finish their casts, and save.
+"""Lets durable servers finish their casts and save when a program exits with running nodes.
 
-No process is stopped, so no ``terminate`` runs. The program waits twice. When its main thread ends,
-executors still take work, which ``asyncio.to_thread`` in a callback needs. The second wait is for
-the requests of other threads and of exit functions, and reports what is left.
+No process is stopped, so no ``terminate`` runs. The program waits twice. The first wait comes when
+the main thread ends, while executors still accept work, which ``asyncio.to_thread`` in a callback
+needs. The second wait covers the requests of other threads and of exit functions, and reports what
+remains unfinished.
 """
 
 import atexit
@@ -33,20 +34,23 @@ QUESTION_TIMEOUT = 1.0  # seconds in which another node must say whether its hor
 
 
 def register() -> None:
-    """Have the end of this program wait for its stored keys."""
+    """Install the hooks that make this program wait for its durable servers before it exits."""
     atexit.register(_finish, is_last=True)
-    with suppress(RuntimeError):  # the main thread has already ended
-        import_module("concurrent.futures.thread")  # first, so that its own hook runs later
+    with suppress(RuntimeError):  # raised if the main thread has already ended
+        # Exit hooks run in reverse order, so importing this first keeps executors open for our
+        # hook.
+        import_module("concurrent.futures.thread")
         threading._register_atexit(_after_main_thread)  # type: ignore[attr-defined]
 
 
 def _after_main_thread() -> None:
-    multiprocessing = sys.modules.get("multiprocessing")  # its children may skip ``atexit``
+    # A child of ``multiprocessing`` may skip ``atexit``, so there this wait is the last one.
+    multiprocessing = sys.modules.get("multiprocessing")
     _finish(is_last=multiprocessing is not None and multiprocessing.parent_process() is not None)
 
 
 class _Progress:
-    """What the second wait of a node knows of the first."""
+    """What a node remembers between the two waits at the program's exit."""
 
     timed_out_at = -inf
     is_reported = False
@@ -62,7 +66,7 @@ def _finish(is_last: bool) -> None:
         is_done = False
         try:
             is_done = work.wait(began + min(EXIT_TIME, began - progress.timed_out_at))
-        finally:  # also after Ctrl-C
+        finally:  # report the losses even if Ctrl-C interrupts the wait
             if not is_done:
                 progress.timed_out_at = time.monotonic()
             if is_last and node.state == "running":
@@ -71,22 +75,23 @@ def _finish(is_last: bool) -> None:
 
 
 class _LastWork:
-    """The casts and the changes for which one node waits."""
+    """The unfinished casts and unsaved changes for which a node waits at the program's exit."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
         self.has_table = node.own(Hordes).has_table.copy()
         self.asked: set[SavedKeyLoop] = set()
-        # How many casts each key had taken at its save. Later ticks must not prolong the wait.
+        # How many casts each server had received when it saved. Only a further cast makes the
+        # program wait for that server again, so that periodic ticks cannot prolong the wait.
         self.saved: dict[SavedKeyLoop, int] = {}
         self.unsaved: dict[Key, SavedKeyLoop] = {}
         self.casts: UnfinishedCasts | None = None
 
     def wait(self, until: float) -> bool:
-        """Wait until nothing more can be finished; return False if the time is over first."""
+        """Wait for the casts and saves that can still finish. Return False if ``until`` passes."""
         pause = POLL_INTERVAL
         while self.node.state == "running":
-            time.sleep(pause)  # first, so that the last messages reach their mailboxes
+            time.sleep(pause)  # sleep first, so that the last messages reach their mailboxes
             began = time.monotonic()
             self.casts = UnfinishedCasts(self.node, self._may_arrive)
             self._save_changes()
@@ -94,14 +99,16 @@ class _LastWork:
                 break
             if began >= until:
                 return False
-            pause = max(POLL_INTERVAL, time.monotonic() - began)  # the keys need the processor
+            # Sleep at least as long as the poll took, to leave CPU time for the servers.
+            pause = max(POLL_INTERVAL, time.monotonic() - began)
         return True
 
     def _is_stored(self, horde: str, child: KeyedChild) -> bool:
         if has_callbacks(child[0]):
             return True
         if horde not in self.has_table:
-            self.has_table[horde] = True  # unless a node that runs the horde denies it
+            # Assume that the horde has a store, unless a node that runs it says otherwise.
+            self.has_table[horde] = True
             with suppress(OtpyError), self.node.attached():
                 try:
                     stored_keys(horde, child[0], limit=1, timeout=QUESTION_TIMEOUT)
@@ -117,8 +124,9 @@ class _LastWork:
         return self._is_stored(horde, child)
 
     def _save_changes(self) -> None:
-        """Find the keys with unsaved changes, and ask them to save."""
-        # The changes of an ended process go to a successor, or its horde reports them as it stops.
+        """Find the servers with unsaved changes, and ask them to save."""
+        # Keep waiting for the unsaved changes of an ended process while its horde runs, because a
+        # successor will inherit them. A horde that stops reports such changes itself.
         loops = {
             key: loop
             for key, loop in self.unsaved.items()
@@ -141,7 +149,7 @@ class _LastWork:
         self.asked.discard(loop)
 
     def report(self) -> None:
-        """Log what the end of the program loses."""
+        """Log the changes and casts that are lost because the program exits."""
         losses = [f"the unsaved changes of {loop.local.title}" for loop in self.unsaved.values()]
         for loop in () if self.casts is None else self.casts.busy:
             losses.append(f"a cast that {loop.local.title} has not finished")
@@ -150,19 +158,23 @@ class _LastWork:
             why = cause(self.node, backlog.key, None)
             losses.append(f"{count} to {described(backlog.key[0], backlog.child)} ({why})")
         if self.casts and not losses:
-            losses.append("the casts that stored keys are still sending to each other")
+            losses.append("the casts that durable servers are still sending to each other")
         if len(losses) > NAMED_KEYS:
             losses[NAMED_KEYS:] = [f"and {len(losses) - NAMED_KEYS} more"]
         if losses:
             LOG.error(
-                "The program has ended, and has lost %s. It waits for stored keys for at most "
-                "%g s; to wait longer, call horde.stop for each key while its horde runs",
+                "The program has ended, and has lost %s. At its exit it waits for durable "
+                "servers for at most %g s; to wait longer, call horde.stop for each server while "
+                "its horde runs",
                 "; ".join(losses),
                 EXIT_TIME,
             )
 
     def _is_lost(self, horde: str, child: KeyedChild) -> bool:
-        """Return whether casts count as lost. Those that were sent after the wait do not."""
+        """Return whether to report the undelivered casts to a server as lost.
+
+        Casts that were sent after a successful wait are not reported.
+        """
         has_finished = self.casts is not None and not self.casts
         if has_finished and self._may_arrive(horde, child):
             return False
@@ -171,7 +183,8 @@ class _LastWork:
 
 def _may_have_changes(loop: SavedKeyLoop) -> bool:
     life = loop.life
-    if life.phase == "starting" and loop.local.data is not None:  # those of its predecessor
+    if life.phase == "starting" and loop.local.data is not None:
+        # The starting process has inherited unsaved changes from its predecessor.
         return True
     lacks_snapshots = life.has_had_request and not loop.saving.records_each_message
     if lacks_snapshots and not life.has_ended and (loop.proc.is_busy or loop.save_timer):

@@ -87,7 +87,7 @@ def test_the_advice_to_remove_a_field_says_that_its_data_is_lost(add):
 
 def test_the_advice_to_rename_a_horde_says_that_its_keys_begin_again(add):
     _, log = add("milk", file="other.py")
-    assert "the keys of the horde that you rename begin again with new states" in log
+    assert "the servers of the horde that you rename begin again with new states" in log
     assert add("jam", SHOP.replace('"carts"', '"others"'), "other.py") == ("['jam']", "")
 
 

@@ -195,7 +195,7 @@ def test_a_table_by_name_takes_plain_values(empty_shop, db):
     assert empty_shop.run(things.select()) == [(1, TEXT, True, 0.5, b"\0\xff", None)]
     assert "convert the value in the function" in refusal(2, Thing, c=Decimal(1))
     assert "misspelt" in refusal(3, Thing, misspelt=1)
-    assert "is no name" in refusal(4, Thing, **{'a"b': 1})
+    assert "is not a valid name" in refusal(4, Thing, **{'a"b': 1})
     assert "does not fit its columns (id: int)" in refusal("1", Thing, e=1)
 
 

@@ -23,12 +23,12 @@ class NewChild(NamedTuple):
 
 
 class Callers:
-    """The callers of one server, whose process calls all methods."""
+    """The callers that wait for one supervisor. Only the supervisor's process uses this object."""
 
     def __init__(self, member: Member) -> None:
         self.member = member
         self.children = member.children
-        self.new: dict[Key, NewChild] = {}  # children that have no entry yet
+        self.new: dict[Key, NewChild] = {}  # requested children that are not in the map yet
         self.starts: dict[Key, From] = {}
         self.ends: dict[Key, From] = {}
 
@@ -52,13 +52,16 @@ class Callers:
             reply(caller, (False, _why_not_restarted(self.children.entry(key))))
 
     def abandon(self, key: Key) -> None:
-        """End a child whose caller no longer waits."""
+        """End a child because the caller of ``start_child`` has stopped waiting for it."""
         self.starts.pop(key, None)
         if self.new.pop(key, None) is None:
             self.children.terminate(key)
 
     def add_new(self, objection: Callable[[Key], Any]) -> list[Key]:
-        """Add the requested children once this node knows which ones exist, and return them."""
+        """Add the requested children, and return their keys.
+
+        Nothing is added until this node has received the existing children from its peers.
+        """
         member = self.member
         if not member.replica.exchange.is_synced():
             return []
@@ -81,16 +84,19 @@ class Callers:
         return [key for key in requests if key in self.starts]
 
     def refuse_new(self) -> None:
-        """Refuse the children that have no entry yet, because the server stops."""
+        """Refuse the pending ``start_child`` requests, because the supervisor is stopping."""
         for request in self.new.values():
             reply(request.caller, (False, "shutting_down"))
         self.new.clear()
 
     def answer(self) -> None:
-        """Answer the callers whose result a second node knows, because this one may end next."""
+        """Answer the callers whose result has been replicated to a second node.
+
+        An earlier answer could confirm a change that is then lost with this node.
+        """
         for key in list(self.starts):
             entry = self.children.entry(key)
-            if entry is None:  # it was terminated meanwhile
+            if entry is None:  # the child was terminated while the caller waited
                 reply(self.starts.pop(key), (False, "not_found"))
             elif self._has_result(key, entry) and self._is_known_elsewhere(key):
                 reply(self.starts.pop(key), self._result(key, entry))
@@ -105,7 +111,7 @@ class Callers:
         return version.replica != exchange.me or exchange.seen_by_one(version.number)
 
     def _has_result(self, key: Key, entry: Entry) -> bool:
-        """Return whether a child has started, even if it has crashed since, or has failed to."""
+        """Return whether a child's start has succeeded or failed. A later crash does not matter."""
         is_paused = key in self.children.failing and key in self.children.last_pid
         return is_paused or entry.state in ("running", "given_up", "ended")
 
@@ -120,7 +126,7 @@ class Callers:
 
 
 def encoded_failure(reason: Any) -> bytes:
-    """Return the data of an entry whose caller gets this reason."""
+    """Encode why a start failed, as the ``Entry.data`` from which the caller is answered."""
     try:
         return encode(("failed", reason), "reason")
     except NotSendable:

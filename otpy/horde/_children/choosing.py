@@ -1,4 +1,4 @@
-"""Asks the user's ``distribution`` function for a horde's server, which must not wait for it."""
+"""Runs the user's ``distribution`` function in a process, so that the supervisor never blocks."""
 
 from collections.abc import Callable
 from typing import Any
@@ -12,21 +12,27 @@ from otpy.terms.pid import Ref
 from otpy.terms.plain import reason_text
 from otpy.terms.texts import shown
 
-CHOICE_TIMEOUT = 5.0  # seconds that the function may take for one batch of children
-Function = Callable[[Any, list[str]], str]  # a child's specification, node names; returns one
+# Seconds that the ``distribution`` function may take for one batch of children.
+CHOICE_TIMEOUT = 5.0
+# Takes a child's specification and the names of the candidate nodes, and returns one of the names.
+Function = Callable[[Any, list[str]], str]
 Question = tuple[Key, ChildSpec, list[str]]
-Answer = tuple[Key, str | None, str]  # the node, or else why there is none
+Answer = tuple[Key, str | None, str]  # the child, its chosen node or None, and the cause of a None
 
 
 class Choosing:
-    """The questions of one server that have no answer yet."""
+    """The calls of the ``distribution`` function for which one supervisor is waiting."""
 
     def __init__(self) -> None:
-        self.batches: dict[Ref, list[Key]] = {}  # by the monitor of the process that answers
+        # The children in each batch, by the monitor of the process that chooses their nodes.
+        self.batches: dict[Ref, list[Key]] = {}
         self.keys: dict[Key, None] = {}
 
     def ask(self, function: Function, questions: list[Question]) -> None:
-        """Call the function in a process of its own. The server gets ``("$kill", pid)`` later."""
+        """Call ``function`` for each question, in a new process.
+
+        After ``CHOICE_TIMEOUT``, the supervisor gets ``("$kill", pid)`` and ends that process.
+        """
         keys = [key for key, _, _ in questions]
         pid, ref = process.spawn_monitor(_choose, function, questions)
         self.batches[ref] = keys
@@ -34,7 +40,7 @@ class Choosing:
         process.send_after(process.self_pid(), ("$kill", pid), CHOICE_TIMEOUT)
 
     def answers(self, down: Down) -> list[Answer]:
-        """Return the answers with which such a process has ended."""
+        """Return the answers in the exit reason of a process that ``ask`` has started."""
         keys = self.batches.pop(down.ref)
         for key in keys:
             self.keys.pop(key, None)
@@ -42,7 +48,7 @@ class Choosing:
             case (str("chosen"), answers):
                 return list(answers)
             case _:
-                why = f"the distribution gave no answer within {CHOICE_TIMEOUT:g} s"
+                why = f"the distribution function gave no answer within {CHOICE_TIMEOUT:g} s"
                 return [(key, None, why) for key in keys]
 
 
@@ -51,11 +57,16 @@ def _choose(function: Function, questions: list[Question]) -> None:
     for key, spec, nodes in questions:
         try:
             node: Any = function(spec, list(nodes))
-        except Exception as error:  # noqa: BLE001 - the child waits, and a problem names the error
-            answers.append((key, None, f"the distribution failed: {reason_text(reason_of(error))}"))
+        except Exception as error:  # noqa: BLE001
+            # The child stays without a node, and the error is reported as the cause.
+            answers.append(
+                (key, None, f"the distribution function failed: {reason_text(reason_of(error))}")
+            )
             continue
         if node in nodes:
             answers.append((key, str(node), ""))
         else:
-            answers.append((key, None, f"the distribution chose {shown(node)}, not one of {nodes}"))
+            answers.append(
+                (key, None, f"the distribution function chose {shown(node)}, not one of {nodes}")
+            )
     process.exit(("chosen", answers))

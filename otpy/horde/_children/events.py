@@ -20,7 +20,7 @@ def taken_over(horde: Member, spec: ChildSpec, node: str, reason: str) -> None:
 
 
 def given_up_for(horde: Member, spec: ChildSpec, node: str) -> None:
-    """Emit ``child_moved``: this node stops its copy of a child, because another one runs it."""
+    """Emit ``child_moved``: this node stops its copy of a child, because ``node`` also runs it."""
     _emit(
         "child_moved", horde, _child_class_text(spec), current().node.name, node, "conflict", None
     )

@@ -1,7 +1,8 @@
-"""The data that the server, the runner and the processes of a child share on one node.
+"""The data that the supervisor, the runner and the processes of a child share on one node.
 
-The runner keeps its ``LocalChild`` in its process dictionary, where the child and its descendants
-find it: for the hand-off, and because the names that they take during a start are the child's.
+The runner, which is the child's parent, keeps a ``LocalChild`` in its process dictionary. The child
+and its descendants look it up there to get the hand-off, and to record the names that they register
+during the child's start.
 """
 
 import threading
@@ -21,12 +22,18 @@ from otpy.runtime._ending.term import Term
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 
-LOCAL_CHILD = "$horde.local_child"  # the key in the runner's process dictionary
-AfterFailure = Literal["report", "retry", "finish"]  # "report" retries, too
+# The key of the ``LocalChild`` in the runner's process dictionary.
+LOCAL_CHILD = "$horde.local_child"
+# What to do after a failed restart: log it and retry, retry silently, or end the child.
+AfterFailure = Literal["report", "retry", "finish"]
 
 
 class ChildName(NamedTuple):
-    """A key of a registry, in its stored form. ``via`` is True for the name of a process."""
+    """A name that a child has registered.
+
+    ``key`` is in the form in which the registry stores it. ``via`` is True if the process was
+    started under this name.
+    """
 
     registry: str
     key: Key
@@ -36,26 +43,30 @@ class ChildName(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class LocalChild:
-    """A child on this node. The runner and the child's processes write it; the server reads it."""
+    """The record of a child on this node.
+
+    The runner and the child's processes write the record, and the supervisor reads it.
+    """
 
     key: Key
     spec: ChildSpec
     table: Table = field(repr=False)
     name_epoch: int
-    data: bytes | None = field(repr=False)  # the hand-off, until the child has started with it
-    handed_over: Any = field(repr=False)  # its value
-    runner: Pid | None = None  # None if the server itself is the child's parent
-    pid: Pid | None = None  # the pid of the child, while the runner is idle
-    starting: bool = True  # until the start function returns
+    data: bytes | None = field(repr=False)  # the encoded hand-off, until the child has started
+    handed_over: Any = field(repr=False)  # the decoded form of ``data``
+    runner: Pid | None = None  # None if the supervisor itself is the child's parent
+    pid: Pid | None = None  # the child's pid; up to date only while the runner is idle
+    starting: bool = True  # True until the child's start function returns
     names: tuple[ChildName, ...] = ()
-    refused: ChildName | None = None  # the name that the latest start did not get
-    is_dismissed: bool = False  # True once the server has asked it to stop for good
+    refused: ChildName | None = None  # the name that the latest start failed to register
+    is_dismissed: bool = False  # True once the supervisor has asked the child to stop for good
     born: float = 0.0  # when a child without a runner started, by the wall clock
-    started_as: Pid | None = None  # the process of such a child, once it has started
-    _user: str | None = "runner"  # who acts on the child: "runner", "server", or nobody
+    started_as: Pid | None = None  # the pid of a child without a runner, once it has started
+    # Which process controls the child now: "runner", "server" (the supervisor), or None.
+    _user: str | None = "runner"
     _lock: threading.Lock = field(default_factory=threading.Lock, repr=False)
 
-    # What a subclass may decide differently.
+    # Behaviour that subclasses may override.
 
     @property
     def may_block(self) -> bool:
@@ -68,7 +79,7 @@ class LocalChild:
         return any(hasattr(cls, "hand_off") for cls in self.spec.code)
 
     def left_behind(self) -> bytes | None:
-        """Return the hand-off of a process that has ended by itself."""
+        """Return the state that a process left for its successor when it exited unasked, if any."""
         return None
 
     def wants_restart(self, reason: Any) -> bool:
@@ -77,7 +88,7 @@ class LocalChild:
 
     @property
     def has_asked_for_restart(self) -> bool:
-        """True if the end of the latest process is no failure, so that the next starts at once."""
+        """True if the latest process exited in order to be restarted, which then needs no pause."""
         return False
 
     def after_failed_restart(self, reason: Any) -> AfterFailure:
@@ -85,24 +96,30 @@ class LocalChild:
         return "report"
 
     def report_left_behind(self) -> None:
-        """Log what is lost, because the runner has ended the child for good."""
+        """Log any state that is lost now that the runner has ended the child for good."""
 
-    # Who acts on the child.
+    # Passing control of the child between the runner and the supervisor.
 
     def enter(self) -> bool:
-        """Let the runner act on the child until ``leave``, unless the server has taken it."""
+        """Give the runner control of the child until ``leave``.
+
+        Return False if the supervisor has taken control.
+        """
         with self._lock:
             if self._user is None:
                 self._user = "runner"
             return self._user == "runner"
 
     def leave(self, pid: Pid | None) -> None:
-        """Note that the runner is idle, with a child that runs as ``pid`` or not at all."""
+        """Record that the runner is idle. ``pid`` is None if the child is not running."""
         self.pid = pid
         self._user = None
 
     def take(self, pid: Pid | None) -> bool:
-        """Take the child permanently, if the runner is idle and ``pid`` is still the child's."""
+        """Give the supervisor control of the child for good, and return whether that succeeded.
+
+        The runner must be idle, and ``pid`` must still be the child's pid.
+        """
         with self._lock:
             if self._user is None and self.pid == pid:
                 self._user = "server"
@@ -110,20 +127,23 @@ class LocalChild:
 
 
 Outcome = Literal[
-    "started",  # the pid, and the names
-    "waits",  # the cause, as text
-    "paused",  # the reason; the child has exceeded ``max_restarts``
-    "contests",  # the key of the child that holds the name
+    "started",  # ``Report.value`` is the child's pid and its registered names
+    "waits",  # the value is a text that says why the child is not running
+    "paused",  # the child has exceeded ``max_restarts``; the value is its exit reason
+    "contests",  # the value is the key of another child, which holds this child's name
     "finished",
-    "failed",  # the reason
-    "gave_up",  # the reason
-    "may_move",  # the child's answer to an offer
+    "failed",  # the value is the reason why the first start failed
+    "gave_up",  # the value is the reason of the child's last failure
+    "may_move",  # the value is True if the child agrees to move
 ]
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A message to the server from a runner, or from a child that has none."""
+    """Tells the supervisor what has happened to a child.
+
+    The sender is the child's runner, or the child itself if it has no runner.
+    """
 
     local: LocalChild
     outcome: Outcome
@@ -131,7 +151,7 @@ class Report:
 
 
 class TermPerChild(Term):
-    """The place of a supervisor whose children each hold a term of their own."""
+    """Gives each child of a process its own ``Term``, which tracks the processes it links to."""
 
     __slots__ = ()
 
@@ -142,7 +162,11 @@ class TermPerChild(Term):
 
 
 class ChildTerm(Term):
-    """The term of such a child. They end by the thousand, so they leave no cycle to collect."""
+    """The ``Term`` of one child of a horde.
+
+    Thousands of children may end at once, so ``remove`` breaks the reference cycle to spare the
+    garbage collector.
+    """
 
     __slots__ = ()
 
@@ -153,16 +177,19 @@ class ChildTerm(Term):
 
 
 class ChildLoop(Loop):
-    """The loop of a server that has its record itself, because it may lack a runner."""
+    """The loop of a child that holds its own ``LocalChild``, because it may have no runner."""
 
     __slots__ = ()
 
     def local_child(self) -> LocalChild:
-        """Return that record."""
+        """Return the ``LocalChild`` of this process."""
         raise NotImplementedError
 
     def handed_over(self, default: Any) -> Any:
-        """Return the state to begin with. What ``init`` returns then counts."""
+        """Return the moved or saved state, or ``default``.
+
+        After this call, the server starts with whatever its ``init`` returns.
+        """
         raise NotImplementedError
 
 
@@ -180,10 +207,10 @@ def local_child_of(proc: Process) -> LocalChild | None:
 
 
 def callback(loop: Any, name: str) -> Callable[[Any], Any] | None:
-    """Return an optional callback of the behaviour whose loop this is."""
+    """Return the callback ``name`` of the server that ``loop`` runs, or None if it is undefined."""
     return None if loop is None else getattr(loop.module, name, None)
 
 
 def is_standby(loop: Any) -> bool:
-    """Return whether a behaviour waits for its name, and has not run its ``init`` yet."""
+    """Return whether a server is waiting for its name to become free, and has not run ``init``."""
     return isinstance(loop, BehaviourLoop) and loop.standby is not None

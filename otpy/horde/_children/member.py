@@ -13,7 +13,8 @@ from otpy.runtime.process_state import Process
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 
-NOT_READABLE = "not_readable"  # begins the reason if a node has not loaded a child's module
+# The first element of the reason if a start fails because the node lacks the child's module.
+NOT_READABLE = "not_readable"
 Name = str | type
 
 
@@ -37,7 +38,7 @@ class Options:
 
 
 class Member:
-    """The shared data of one server. ``is_on_demand`` is as for ``Children``."""
+    """The data that a supervisor shares with its node. ``Children`` explains ``is_on_demand``."""
 
     def __init__(self, options: Options, me: Process, is_on_demand: Callable[[Key], bool]) -> None:
         self.options = options
@@ -55,17 +56,17 @@ class Member:
 
     @property
     def is_leaving(self) -> bool:
-        """True once the server has begun to stop."""
+        """True once the supervisor has begun to stop."""
         return self.pid in self.children.leaving
 
     def members(self) -> list[Pid]:
-        """Return the servers within reach, this one included."""
+        """Return the reachable supervisors, including this one."""
         return self.liveness.members()
 
     def able(self) -> list[Pid]:
-        """Return the servers that take children."""
+        """Return the reachable supervisors that accept children."""
         return self.children.able(self.members())
 
     def first_owner(self, spec: bytes, able: list[Pid]) -> Pid | None:
-        """Return the server that a built-in distribution chooses for a new child."""
+        """Return the supervisor that a built-in distribution chooses for a new child."""
         return self.children.best(spec, able, self.options.distribution == "least_loaded")

@@ -1,6 +1,6 @@
-"""One child that stops and hands its state off. ``moves.py`` takes it through its phases.
+"""The record of one child that stops and hands its state off. ``moves.py`` drives the phases.
 
-A subclass can stand for a child that hands off by itself, and needs time for that.
+Subclasses represent children that produce their own hand-off while they stop, which may take time.
 """
 
 from collections.abc import Callable
@@ -11,34 +11,34 @@ from otpy.behaviours._machines.supervision import is_demotion
 from otpy.horde._children.local_child import LocalChild
 from otpy.terms.pid import Pid
 
-Why = Literal["move", "offer", "no_quorum"]  # a child may refuse an "offer"
+Why = Literal["move", "offer", "no_quorum"]  # why a child moves; it may refuse only an "offer"
 Phase = Literal["waiting", "offered", "blocked", "asked", "stopping", "over"]
 
 
 @dataclass(slots=True, eq=False)
 class Move:
-    """A child that is to stop."""
+    """The progress of stopping one child, so that it can start again with its state."""
 
     local: LocalChild
     why: Why
     phase: Phase = "waiting"
-    began: float = 0.0  # when it got its turn
-    since: float = 0.0  # when its present phase began
+    began: float = 0.0  # when the move left the phase "waiting"
+    since: float = 0.0  # when the current phase began
     loop: Any = None
     collected: bytes | None = None
-    collector: Pid | None = None  # while that calls ``hand_off``
-    secured: bool = False  # True if the entry has the hand-off already
+    collector: Pid | None = None  # the process that is calling the child's ``hand_off``, if any
+    secured: bool = False  # True if the hand-off is already in the replicated map
     killed: bool = False
     finished: bool = False  # True if the child has ended by itself, and is not restarted
 
     @property
     def data(self) -> bytes | None:
-        """The hand-off of the child, or else the one that it has not started with."""
+        """The state to pass on: the child's hand-off, or an inherited hand-off it never used."""
         return self.collected
 
     @property
     def is_saved(self) -> bool:
-        """True if the horde's table has all changes of the child."""
+        """True if all changes of the child's state are saved in the database."""
         return False
 
     @property
@@ -52,7 +52,11 @@ class Move:
         return False
 
     def prepare(self) -> bool:
-        """Tell the child that it is about to stop; return whether it hands off by itself."""
+        """Notify the child that it is about to stop.
+
+        Return True if the child produces its own hand-off, so that ``hand_off`` need not be called
+        for it.
+        """
         return False
 
     def is_queued(self, now: float) -> bool:
@@ -60,11 +64,14 @@ class Move:
         return False
 
     def check(self, now: float, limit: float, deadline: float, has_successor: bool) -> bytes | None:
-        """Watch a child that has ``limit`` seconds to stop; return a hand-off to send ahead."""
+        """Poll a child that has ``limit`` seconds to stop.
+
+        Return a hand-off to publish before the child has ended, or None.
+        """
         return None
 
     def last_work(self) -> Callable[[], None] | None:
-        """Return what another process must do now that the child has ended, if anything."""
+        """Return a function that a helper process must run after the child has ended, or None."""
         return None
 
     def is_finished_by(self, reason: Any) -> bool:

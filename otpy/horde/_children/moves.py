@@ -1,25 +1,27 @@
-"""The children that a horde's server is stopping, so that they start again with their hand-offs.
+"""Stops a supervisor's children, so that they can start again with their handed-off states.
 
-The server takes each child from its runner and moves it itself, in batches, because waking a thread
-for each of thousands of runners takes too long. A move has these phases:
+The supervisor takes each child from its runner and moves the children itself, in batches, because
+waking a thread for each of thousands of runners takes too long. A *collector* is a helper process
+that calls the children's ``hand_off`` methods. A move has these phases:
 
-| phase | until | time limit |
+| phase | lasts until | time limit |
 |---|---|---|
 | waiting | it is the child's turn | |
-| blocked | its runner is idle; the child may be starting | ``INIT_TIMEOUT`` |
-| asked | it is suspended, and a *collector* has called its ``hand_off`` | ``shutdown`` |
-| stopping | it has ended. If that is slow, its hand-off is sent ahead | ``shutdown`` |
+| blocked | the runner is idle; the child may be starting | ``INIT_TIMEOUT`` |
+| asked | the child is suspended, and a collector has called ``hand_off`` | ``shutdown`` |
+| stopping | the child has ended; a slow child's hand-off is published early | ``shutdown`` |
 
-A child that exceeds a limit is killed. The horde's ``hand_off_timeout`` replaces the limit of
-"asked", and a child that exceeds that one goes on to "stopping". When the program stops, its
-deadline ends every phase, and replaces the default ``shutdown``.
+A child that exceeds a limit is killed. If the horde has a ``hand_off_timeout``, that is the limit
+of "asked", and a child that exceeds it goes on to "stopping" instead. When the program stops, the
+program's deadline ends every phase, and replaces the default ``shutdown``.
 
-Only ``AT_ONCE`` children move at a time, so that the first ones are done early and keep their state
-if the node runs out of time. Slow ones do not count, and get more collectors. Two kinds of slow
-children do count, because more of them would slow each other down:
+Only ``AT_ONCE`` children move at a time, so that the first children finish early and keep their
+state even if the node runs out of time. Slow children do not count toward that limit, and more
+collectors are started for them. Two kinds of slow children do count, because more of them would
+slow each other down:
 
-- Those that have ended, until their exit signals arrive. Their threads compete for locks.
-- On the last node, those that wait in line behind others.
+- Children that have ended, until their exit signals arrive. Their threads compete for locks.
+- On the horde's last node, children that are queued behind other stopping children.
 """
 
 from collections import deque
@@ -44,19 +46,20 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import KILL, SHUTDOWN
 
 AT_ONCE = 200  # children that move at a time
-BATCH = 50  # stopped children that are passed on together while more wait for their turn
-SLOW = 0.1  # seconds after which a child counts as slow
-CHECK_INTERVAL = 0.02  # seconds between two checks while children wait for their turn
-MAX_COLLECTORS = 256  # threads that call ``hand_off``
+BATCH = 50  # stopped children that are passed to other nodes together, if more are waiting to move
+SLOW = 0.1  # seconds after which a moving child no longer counts toward ``AT_ONCE``
+CHECK_INTERVAL = 0.02  # seconds between two checks of the moves in progress
+MAX_COLLECTORS = 256  # the most threads that call ``hand_off`` at a time
 HAND_OFF_TIMEOUT = 5.0  # seconds for a hand-off, unless the child's ``shutdown`` is longer
-INIT_TIMEOUT = 2.0  # seconds for an ``init`` to end; the hand-off then moves on without it
+# Seconds to wait for a child's ``init``. The child is then killed, and its hand-off is passed on.
+INIT_TIMEOUT = 2.0
 CHECK = ("$moves",)
 FOREVER = float("inf")
 BUSY = "it was still busy at the end of its shutdown time"
 
 
 class Moves:
-    """The moves of one server, whose process calls all methods."""
+    """The moves in progress on one node. Only the supervisor's process uses this object."""
 
     def __init__(
         self,
@@ -64,24 +67,29 @@ class Moves:
         hand_off_timeout: float | None,
         secure: Callable[[LocalChild, bytes], None],
     ) -> None:
-        self.secure = secure  # sends a hand-off ahead
+        self.secure = secure  # publishes a child's hand-off before the child has ended
         self.node = current().node
         self.reports = reports
         self.hand_off_timeout = hand_off_timeout
         self.all: dict[Key, Move] = {}
         self.waiting: dict[Key, Move] = {}
         self.begun: dict[Move, None] = {}
-        self.by_ref: dict[Ref, Move] = {}  # by the monitor of the child, or the request to it
-        self.suspended: deque[Move] = deque()  # the collectors take them
+        # The moves, by the reference of the child's monitor or of the request to suspend the child.
+        self.by_ref: dict[Ref, Move] = {}
+        # Children that wait for the call of their ``hand_off``.
+        self.suspended: deque[Move] = deque()
         self.collectors: dict[Ref, Pid] = {}
         self.over: list[Move] = []
         self.spent: list[Pid] = []
         self.armed = False
-        self.queued = 0  # the slow children that count for ``AT_ONCE``
-        self.until = FOREVER  # when children are killed, because the program stops
+        self.queued = 0  # the number of slow children that still count toward ``AT_ONCE``
+        self.until = FOREVER  # the time at which a stopping program kills the remaining children
 
     def add(self, new: Move) -> None:
-        """Let a child move. If it only had an offer so far, it can no longer refuse."""
+        """Queue a move.
+
+        A mandatory move replaces an earlier offer, which the child could refuse.
+        """
         key = new.local.key
         move = self.all.get(key)
         if move is None:
@@ -98,7 +106,7 @@ class Moves:
         return move
 
     def answered(self, key: Key, may_move: bool) -> bool:
-        """Handle a child's answer to an offer; return whether it moves."""
+        """Handle a child's answer to whether it may move. Return whether the move goes ahead."""
         move = self.all.get(key)
         if move is None or (move.why == "offer" and not may_move):
             self.pop(key)
@@ -109,7 +117,7 @@ class Moves:
         return True
 
     def runner_ended(self, key: Key) -> bool:
-        """Handle the end of a runner that has not reported; return whether its child moves."""
+        """Handle the unannounced exit of a child's runner. Return whether the child is moving."""
         move = self.all.get(key)
         if move is not None and move.phase in ("waiting", "offered", "blocked"):
             move.collected = move.local.data
@@ -117,7 +125,7 @@ class Moves:
         return move is not None
 
     def handle(self, message: Down | Response) -> bool:
-        """Handle a message to the server; return False if it is not about a move."""
+        """Handle a message to the supervisor. Return False if the message is not about a move."""
         if self.collectors.pop(message.ref, None) is not None:
             return True
         move = self.by_ref.pop(message.ref, None)
@@ -126,14 +134,15 @@ class Moves:
         if isinstance(message, Response):
             if message.ok and move.phase == "asked":
                 if self.hand_off_timeout is not None:
-                    move.since = self.node.clock.now()  # ``hand_off`` has that time again
+                    # Restart the clock, so that ``hand_off`` gets the full ``hand_off_timeout``.
+                    move.since = self.node.clock.now()
                 self.suspended.append(move)
         else:
             self._child_ended(move, message.reason)
         return True
 
     def ended_without_runner(self, key: Key, reason: Any) -> bool:
-        """Handle the end of a child without a runner; return whether its move has caused that."""
+        """Handle the exit of a child without a runner. Return whether a move caused the exit."""
         move = self.all.get(key)
         if move is not None and move.phase == "stopping":
             self._child_ended(move, reason)
@@ -151,7 +160,7 @@ class Moves:
 
     @property
     def is_filling_batch(self) -> bool:
-        """True while stopped children may wait for a full batch, until the next check."""
+        """True if passing on the stopped children can wait for a full batch or the next check."""
         return self.armed and bool(self.waiting) and 0 < len(self.over) < BATCH
 
     def take_over(self) -> list[Move]:
@@ -187,7 +196,7 @@ class Moves:
             process.send_after(process.self_pid(), CHECK, CHECK_INTERVAL)
 
     def check(self, has_successor: bool) -> None:
-        """Kill the children whose time is over, and send the hand-offs of slow ones ahead."""
+        """Kill the children that are out of time, and publish the hand-offs of slow children."""
         self.armed = False
         now = self.node.clock.now()
         collecting = 0
@@ -258,10 +267,10 @@ class Moves:
                 process.exit(pid, KILL)
 
     def _take(self, move: Move) -> None:
-        """Take a child from its runner if that is idle, and ask it for its state."""
+        """Take control of a child if its runner is idle, and begin to collect the child's state."""
         local = move.local
         node = self.node
-        if local.runner is None:  # a child whose parent is the server
+        if local.runner is None:  # the supervisor itself is this child's parent
             proc = None if local.started_as is None else node.procs.get(local.started_as)
             if proc is not None and (loop := proc.server) is not None:
                 move.loop = loop
@@ -273,7 +282,8 @@ class Moves:
         ref = None if pid is None else process.monitor(pid)
         proc = None if pid is None else node.procs.get(pid)
         dead = pid is not None and proc is None and node.is_here(pid)
-        if runner is None or dead or not local.take(pid):  # the runner has something to handle
+        if runner is None or dead or not local.take(pid):
+            # The runner is busy, or an exit has yet to be handled. ``check`` will try again.
             if ref is not None:
                 process.demonitor(ref, flush=True)
             return
@@ -281,7 +291,8 @@ class Moves:
             move.collected = local.data
             self._end(move)
             return
-        with runner.owned:  # so that the child's end does not wake it
+        # Unlink the child, so that its exit does not wake the runner.
+        with runner.owned:
             (runner.links or {}).pop(pid, None)
         self.by_ref[ref] = move
         move.loop = proc and proc.server
@@ -304,7 +315,7 @@ class Moves:
             self.spent.append(move.local.runner)
 
     def end_runners(self) -> None:
-        """End the runners whose children have moved. A server that stops does this last."""
+        """End the runners whose children have moved. A stopping supervisor does this last."""
         while self.spent:
             runner = self.spent.pop()
             process.unlink(runner)
@@ -317,7 +328,10 @@ class Moves:
 
 
 def _collect(suspended: deque[Move]) -> None:
-    """Call ``hand_off`` for suspended children, and ask them to stop. It may block or hang."""
+    """Call ``hand_off`` for each suspended child, and then ask the child to stop.
+
+    This runs in its own process, because ``hand_off`` may block or hang.
+    """
     while True:
         try:
             move = suspended.popleft()
@@ -328,10 +342,13 @@ def _collect(suspended: deque[Move]) -> None:
         try:
             value = _hand_off(move)
             move.collected = None if value is None else encode_stored(value, "hand-off")
-        except BaseException as error:  # the child must move all the same
+        except BaseException as error:  # the child must move even if its ``hand_off`` fails
             if ends_caller(error):
                 raise
-            text = f"the hand-off of {move.local.pid!r} is lost, and its successor starts anew"
+            text = (
+                f"the hand-off of {move.local.pid!r} is lost, and its successor starts without "
+                "that state"
+            )
             if isinstance(error, NotSendable):
                 why = explained(error)
             else:
@@ -350,7 +367,7 @@ def _hand_off(move: Move) -> Any:
 
 
 def _stop(move: Move) -> None:
-    """Ask a child to shut down, in the name of its parent."""
+    """Ask a child to shut down, with a signal that appears to come from its parent."""
     local = move.local
     node = current().node
     if move.phase == "over" or local.pid is None:
@@ -368,7 +385,7 @@ def _stop(move: Move) -> None:
 
 
 def kill(local: LocalChild) -> None:
-    """Kill a child and its runner. The child may trap exits, or be in its ``init``."""
+    """Kill a child and its runner, even if the child traps exits or is still in ``init``."""
     node = current().node
     if local.runner is None and local.pid is not None:
         process.exit(local.pid, KILL)

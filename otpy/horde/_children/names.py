@@ -1,8 +1,8 @@
-"""Keeps the names in the entries of running children equal to those in the registries.
+"""Keeps the names in the entries of running children in step with the registries.
 
-An entry has the names that its child took when it started, and they stay reserved while the child
-is away. A running child may give one up. An entry that remains from otpy 0.2 has no names, so each
-node looks them up for itself.
+An entry lists the names that its child registered during its start, and these stay reserved while
+the child moves or restarts. If a running child unregisters a name, the entry must be updated. An
+entry that remains from otpy 0.2 lists no names, so each node looks them up in its own registries.
 """
 
 from collections.abc import Iterable
@@ -17,17 +17,20 @@ from otpy.terms.pid import Pid
 
 
 class ChildNames:
-    """The names of the children of one server, whose process calls all methods."""
+    """The registered names of one supervisor's children.
+
+    Only the supervisor's process uses this.
+    """
 
     def __init__(self, node: Node, children: Children) -> None:
         self.node = node
         self.children = children
         self.registries = node.own(Registries)
-        self.unregistered = 0  # the count of the registries at the last check
-        self.suspects: dict[Key, None] = {}  # children that lacked a name at the last check
+        self.unregistered = 0  # how many names had been unregistered at the last check
+        self.suspects: dict[Key, None] = {}  # children that were missing a name at the last check
 
     def learn(self, keys: Iterable[Key]) -> None:
-        """Look up the names of those of the children whose entries come from otpy 0.2."""
+        """Look up the registered names of any of these children whose entry is from otpy 0.2."""
         children = self.children
         for key in keys:
             pid = children.last_pid.get(key)
@@ -43,7 +46,10 @@ class ChildNames:
         return tuple(names)
 
     def check(self, local_children: dict[Key, LocalChild]) -> None:
-        """Update the names, once per second. A name counts as given up at the second check."""
+        """Remove from the entries any name that was missing at two consecutive checks.
+
+        Called once per second.
+        """
         tables = list(self.registries.table.values())
         unregistered = sum(one.names.unregistered for one in tables)
         before, self.suspects = self.suspects, {}

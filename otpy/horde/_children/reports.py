@@ -1,7 +1,7 @@
-"""The reports of a horde's server about children that wait or fail, and about lost state.
+"""A supervisor's reports about children that wait or fail, and about lost state.
 
-Thousands of children may share a fate. So the log gets one line for each cause and second, with
-their number and an example.
+The same thing may happen to thousands of children at once. The log therefore gets at most one line
+per second for each cause, with the number of children and one example.
 """
 
 import logging
@@ -18,10 +18,10 @@ from otpy.runtime.unreadable import Unread
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.supervisor")
-PROBLEM_DELAY = 2.0  # seconds for which children may fail or wait before that is a problem
-RECOVERY_TIME = 3.0  # seconds without a failing child after which that problem ends
-QUORUM_DELAY = 10.0  # seconds without a quorum before that is a problem
-NO_PLACE = "no member within reach has room for it"
+PROBLEM_DELAY = 2.0  # seconds for which children may fail or wait before a problem is reported
+RECOVERY_TIME = 3.0  # seconds without a failing child until ``horde_children_fail`` is cleared
+QUORUM_DELAY = 10.0  # seconds without a quorum before ``horde_no_quorum`` is reported
+NO_PLACE = "no reachable node can take the child; add a node, or check max_children and set_members"
 
 
 def counted(number: int) -> str:
@@ -30,7 +30,7 @@ def counted(number: int) -> str:
 
 
 class Reports:
-    """The reports of one server, whose process calls all methods."""
+    """The log lines and problems of one supervisor. Only the supervisor's process uses this."""
 
     def __init__(self, name: str, children: Children) -> None:
         node = current().node
@@ -45,25 +45,30 @@ class Reports:
         self.failing = Problem(node, LOG, "horde_children_fail", name)
         self.unplaced = Problem(node, LOG, "horde_children_unplaced", name)
         self.no_quorum = Problem(node, LOG, "horde_no_quorum", name)
-        self.not_chosen: dict[Key, str] = {}  # why the user's distribution has named no node
+        # For each child, why the user's distribution function has not chosen a node.
+        self.not_chosen: dict[Key, str] = {}
         self.failing_since = self.failed_at = float("-inf")
-        self.lines: dict[tuple[int, str], tuple[int, str]] = {}  # the count and an example
+        # The pending log lines by level and text, each with its number of children and an example.
+        self.lines: dict[tuple[int, str], tuple[int, str]] = {}
 
     def lost(self, key: Key, why: str, level: int = logging.ERROR) -> None:
-        """Count a child whose state is lost."""
+        """Add a child to the pending log line about lost state."""
         self.count(key, "has lost the state of %s, such as %s: " + why.replace("%", "%%"), level)
 
     def killed(self, key: Key) -> None:
-        """Count a child that did not stop in time."""
+        """Add a child to the pending log line about children that did not stop in time."""
         self.count(key, "has killed %s, such as %s: it did not stop in time", logging.ERROR)
 
     def count(self, key: Key, text: str, level: int = logging.WARNING) -> None:
-        """Count a child for a line of the log, whose text takes the number and an example."""
+        """Count a child toward a log line.
+
+        ``text`` has one ``%s`` for the number of children and one for an example.
+        """
         number, example = self.lines.get((level, text)) or (0, self._name(key))
         self.lines[level, text] = number + 1, example
 
     def flush(self) -> None:
-        """Log what was counted. Each error is a loss."""
+        """Write the pending log lines. Errors are also recorded as lost work of the node."""
         lines, self.lines = self.lines, {}
         for (level, text), (number, example) in lines.items():
             line = f"{self.title} {text % (counted(number), example)}"
@@ -75,13 +80,21 @@ class Reports:
     def _name(self, key: Key) -> str:
         entry = self.children.entry(key)
         known = entry is not None and entry.spec
-        return child_text(self.children.spec(key, entry)) if entry and known else "an ended one"
+        return (
+            child_text(self.children.spec(key, entry))
+            if entry and known
+            else "a child that has since ended"
+        )
 
     def check(self, members: list[Pid], now: float, cause: Callable[[Key], str | None]) -> None:
-        """Update the problems, once per second. ``cause`` returns why a child cannot be read."""
+        """Report or clear the horde's problems. Called once per second.
+
+        ``cause`` returns why a child cannot be decoded, or None if it can.
+        """
         self.flush()
         self._check_unread(cause)
-        if self.children.me not in self.children.leaving:  # its end reports what is lost
+        # A stopping supervisor skips this check, because ``Shutdown.report`` logs its losses.
+        if self.children.me not in self.children.leaving:
             self._check_unplaced(members)
         self._check_failing(members, now)
 
@@ -94,14 +107,15 @@ class Reports:
         missing = [one for one in liveness.quorum if one not in present]
         self.no_quorum.report(
             f"{self.title} can run no children here: it needs more than half of the "
-            f"{len(liveness.quorum)} nodes of its quorum (missing: {', '.join(missing)}). A quorum "
-            "is for a fixed set of nodes, which keep their names",
+            f"{len(liveness.quorum)} nodes of its quorum (missing: {', '.join(missing)}). Start "
+            "or reconnect the missing nodes under these names, because a quorum is for a fixed "
+            "set of nodes",
             logging.ERROR,
             after=QUORUM_DELAY,
         )
 
     def _check_unread(self, cause: Callable[[Key], str | None]) -> None:
-        """Report the children that this node has declined, and accept those it can read by now."""
+        """Report the children that this node cannot decode, and accept any that it now can."""
         children = self.children
         unread = self.unread
         free = children.owned.get(None, ())

@@ -1,18 +1,17 @@
-"""The supervisor of one child of a horde.
+"""The *runner*: the process that starts and restarts one child of a horde.
 
-Each child has a runner of its own. So a slow or hanging start delays no other child, and a child
-that keeps failing pauses alone. The runner reports to the horde's server, its parent, what becomes
-of the child.
+Each child has its own runner, so a slow start or a pause between restarts delays no other child.
+The runner reports what happens to the child to its own parent, the horde's supervisor.
 
-| the child | the runner |
+| if the child | then the runner |
 |---|---|
-| fails in its first start | reports that, for the caller of ``start_child`` |
+| fails in its first start | reports the failure, for the caller of ``start_child`` |
 | fails in a later start | tries again after a pause, with the same hand-off |
-| crashes | restarts it; after ``max_restarts`` only with pauses |
-| ends and leaves a hand-off behind | restarts it with that |
-| needs a name that is kept for a child that is away | waits |
-| needs a name that another child holds | lets the server end one of the two, and waits |
-| is to move | asks it whether it may, if it has a choice; ``moves.py`` does the rest |
+| crashes | restarts the child; after ``max_restarts`` only with pauses |
+| ends and leaves a hand-off behind | restarts the child with that hand-off |
+| needs a name that is reserved for an absent child | waits |
+| needs a name that another child holds | lets the supervisor end one of the two, and waits |
+| is offered a move | calls the child's ``may_move``; ``moves.py`` does the rest |
 """
 
 from collections import deque
@@ -63,23 +62,26 @@ from otpy.terms.values import is_hashable, is_tuple
 
 LOG = logger("otpy.supervisor")
 DEFAULT_BACKOFF = Backoff(0.25, 5.0, reset_after=10.0)
-NAME_PAUSES = Backoff(0.01, 0.5)  # seconds between the checks of a child that waits for its name
-MAX_QUIET_CHECKS = 7  # checks of a name, in about a second; then the wait counts as a failure
-VERDICT_TIMEOUT = 5.0  # seconds in which the horde stops a temporary child's copy that has lost
+NAME_PAUSES = Backoff(0.01, 0.5)  # seconds between checks of whether a child's name is free
+# After this many checks, about a second, a child that waits for its name is reported as failing.
+MAX_QUIET_CHECKS = 7
+# Seconds that the supervisor gets to resolve a name conflict that a temporary child has lost,
+# before the runner reports the child as finished.
+VERDICT_TIMEOUT = 5.0
 ANSWER_TIMEOUT = 5.0  # seconds in which a child must answer whether it may move
 AGAIN = ("$again",)
-HURRY = ("$hurry",)  # ends the pause after a failure
+HURRY = ("$hurry",)  # tells a runner to cut short its pause before a restart
 
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """The rules by which the runners of a horde restart. ``backoff`` is the horde's option."""
+    """The options of a horde that decide how its children are restarted and stopped."""
 
     max_restarts: int
     max_seconds: float
     backoff: Any
-    longest_stop: float | None  # seconds for a child to stop when the server has been killed
-    horde: str  # its name
+    longest_stop: float | None  # seconds for a child to stop after the supervisor was killed
+    horde: str  # the name of the horde
 
 
 @dataclass(slots=True)
@@ -92,9 +94,9 @@ class Running:
     has_run: bool
     rules: Rules
     pauses_at_once: bool  # False if the first ``max_restarts`` restarts need no pause
-    checks: int = 0  # checks of a name that it waits for
-    watched: Pid | None = None  # the holder of that name
-    pause_timer: Ref | None = None  # of the pause after the latest failure
+    checks: int = 0  # how often the runner has found the child's name taken
+    watched: Pid | None = None  # the monitored process that holds the child's name
+    pause_timer: Ref | None = None  # the timer that ends the pause before the next restart
     recent: deque[float] = field(default_factory=deque[float])
 
     @property
@@ -108,7 +110,7 @@ class Running:
 
 
 class Runner(InternalServer[Running]):
-    """A runner. Its name in reports is that of the horde."""
+    """The parent process of one child. Log reports show it under the horde's name."""
 
     _otpy_kind = "pooled"
     supervises = True
@@ -136,7 +138,8 @@ class Runner(InternalServer[Running]):
         if not continue_arg:
             return self._idle(state, self._start(state))
         clock = current().node.clock
-        child = state.child  # it has ended without a runner
+        # The child has run without a runner until it exited, so fill in its history.
+        child = state.child
         child.pid = state.local.pid
         child.starts = 1
         child.since = clock.now() - (clock.wall() - state.local.born)
@@ -188,7 +191,7 @@ class Runner(InternalServer[Running]):
         state.report(outcome, value)
         return Stop(NORMAL)
 
-    # Starting.
+    # Starting the child.
 
     def _start(self, state: Running) -> Any:
         local = state.local
@@ -205,7 +208,8 @@ class Runner(InternalServer[Running]):
         if state.has_run and (name is not None or taken):
             return self._wait_for_name(state)
         if name is not None and (holder := _holder(name)) is None:
-            return self._wait_for_name(state)  # the child that has the name is away
+            # The name is reserved for a child that is not running.
+            return self._wait_for_name(state)
         if ok:
             return self._end(state, "finished")
         if not state.has_run:
@@ -225,7 +229,8 @@ class Runner(InternalServer[Running]):
         state.has_run = True
         state.checks = 0
         local.refused = None
-        if not is_standby(_loop(pid)):  # a standby runs its ``init`` later
+        # A standby has not run its ``init`` yet, so it still needs the hand-off.
+        if not is_standby(_loop(pid)):
             local.data = local.handed_over = None
         state.report("started", (pid, local.names))
 
@@ -238,7 +243,8 @@ class Runner(InternalServer[Running]):
             elif state.has_run:
                 return self._wait_for_name(state)
         if local.data is not None:
-            local.handed_over = decode_exact(local.data)  # the failed start may have changed it
+            # Decode the hand-off again, because the failed start may have mutated the value.
+            local.handed_over = decode_exact(local.data)
         return self._start(state)
 
     def _wait_for_name(self, state: Running, holder: Pid | None = None) -> None:
@@ -246,7 +252,9 @@ class Runner(InternalServer[Running]):
         name = state.local.refused
         state.checks += 1
         if state.has_run and name is not None and (holder := holder or _holder(name)) is not None:
-            if holder != state.watched:  # its registry may have stopped, and not report its end
+            # Monitor the holder, because its registry may have stopped and would not report its
+            # exit.
+            if holder != state.watched:
                 state.watched = holder
                 process.monitor(holder)
             other = local.table.holder_of(name.claim, holder)
@@ -258,7 +266,7 @@ class Runner(InternalServer[Running]):
         pause = NAME_PAUSES.pause(state.checks, current().node.entropy.random())
         process.send_after(process.self_pid(), AGAIN, pause)
 
-    # Failing.
+    # Handling the child's exits and failed starts.
 
     def _exited(self, state: Running, reason: Any) -> Any:
         child = state.child
@@ -275,7 +283,8 @@ class Runner(InternalServer[Running]):
             return self._failed(state, reason, current().node.clock.now() - child.since)
         local.refused = _lost_name(local, reason)
         if child.restart == "temporary":
-            # If the winner is a copy of this child, an end in the entry would end that, too.
+            # Do not report the child as finished yet. If the name went to another copy of this same
+            # child, marking the shared entry as ended would stop that copy too.
             process.send_after(process.self_pid(), ("$finish",), VERDICT_TIMEOUT)
             if local.refused is not None:
                 other = local.table.holder_of(local.refused.claim, reason[3])
@@ -293,7 +302,10 @@ class Runner(InternalServer[Running]):
         state.child.pid = None
 
     def _failed(self, state: Running, reason: Any, ran: float | None) -> Any:
-        """Start again after a failed start, or a crash that ended a run of ``ran`` seconds."""
+        """Schedule a restart, or give the child up.
+
+        ``ran`` is how many seconds the child ran before it crashed, or None if it failed to start.
+        """
         child = state.child
         rules = state.rules
         node = current().node
@@ -312,15 +324,15 @@ class Runner(InternalServer[Running]):
             state.report("paused", reason)
             child.failures = len(state.recent) - 1
         until = child.pause(now, ran or 0.0, node.entropy.random()).until
-        child.restarting = False  # only supervisors with a strategy need it
+        child.restarting = False  # only ordinary supervisors use this flag, which ``pause`` sets
         state.report("waits", reason_text(reason))
         state.pause_timer = process.send_after(process.self_pid(), AGAIN, until, abs=True)
         return None
 
-    # Moving.
+    # Asking whether the child may move.
 
     def _may_move(self, state: Running) -> bool:
-        """Return whether the child agrees to a redistribution. One that is busy for long stays."""
+        """Return whether the child agrees to move. A child that does not answer in time stays."""
         pid = state.child.pid
         function = None if pid is None else callback(_loop(pid), "may_move")
         if pid is None or function is None:
@@ -329,7 +341,7 @@ class Runner(InternalServer[Running]):
             sys.suspend(pid, ANSWER_TIMEOUT)
             answer = _within(ANSWER_TIMEOUT, function, sys.get_state(pid, ANSWER_TIMEOUT))
         except (CallExit, CallTimeout):
-            return False  # it has ended, or hangs
+            return False  # the child has ended or hangs
         finally:
             try:
                 sys.resume(pid, ANSWER_TIMEOUT)
@@ -339,7 +351,11 @@ class Runner(InternalServer[Running]):
             case (str("returned"), value):
                 return bool(value)
             case _:
-                LOG.error("%r.may_move failed: %s", pid, shown_reason(answer))
+                LOG.error(
+                    "%r.may_move failed, so the child stays on this node: %s",
+                    pid,
+                    shown_reason(answer),
+                )
                 return False
 
 
@@ -362,7 +378,7 @@ def _holder(name: ChildName) -> Pid | None:
 
 
 def _lost_name(local: LocalChild, reason: Any) -> ChildName | None:
-    """Return the name under which the child was started, if it has lost that in a conflict."""
+    """Return the name under which the child was started, if ``reason`` is a conflict over it."""
     match reason:
         case (_, (key, _), str() | type() as registry, Pid()):
             for name in local.names:
@@ -383,9 +399,9 @@ def _kill_after(pid: Pid, seconds: float) -> None:
 
 
 def _within(seconds: float, function: Callable[[Any], Any], state: Any) -> Any:
-    """Call a user's function in a process of its own; return the exit reason of that process.
+    """Call a user's function in a new process, and return the exit reason of that process.
 
-    That is ``("returned", value)`` if the function returned in time.
+    The reason is ``("returned", value)`` if the function returned within ``seconds``.
     """
     pid, ref = process.spawn_monitor(_return, function, state)
     try:
@@ -401,10 +417,11 @@ def _return(function: Callable[[Any], Any], state: Any) -> None:
 
 
 def handed_over(default: Any = None) -> Any:
-    """Return what the predecessor of the current process handed over, or ``default``.
+    """Return the state that the predecessor of the current process handed over, or ``default``.
 
-    In the ``init`` of a key, that is its moved or saved state. After this call, the key begins with
-    whatever ``init`` returns, so return this state or one that is made from it.
+    In the ``init`` of a server that has a key, this is the state that was moved from another node
+    or loaded from the database. Once you have called ``handed_over``, the server starts with
+    whatever ``init`` returns. So return this state, or a state that you build from it.
     """
     me = current()
     if isinstance(me.server, ChildLoop):

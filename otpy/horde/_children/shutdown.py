@@ -1,4 +1,4 @@
-"""The end of a horde's server: it waits until another node has its children, and logs any loss."""
+"""The last steps of a stopping supervisor: wait until a peer has its children, and log losses."""
 
 from collections.abc import Iterable
 from logging import WARNING
@@ -7,13 +7,13 @@ from otpy.horde._children.member import Member
 from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, counted
 
-CONFIRM_TIMEOUT = 1.0  # seconds to wait for another node, if no state is at stake
-STATE_TIMEOUT = 5.0  # seconds to wait for it otherwise
-RETURN_TIMEOUT = 3.0  # seconds to wait for a node that was just lost, if there is no other
+CONFIRM_TIMEOUT = 1.0  # seconds to wait for a peer to confirm the moves, if no state is at stake
+STATE_TIMEOUT = 5.0  # seconds to wait for a peer to confirm the moves, if state could be lost
+RETURN_TIMEOUT = 3.0  # seconds to wait for a just-lost node to return, if no other peer is left
 
 
 class Shutdown:
-    """The last steps of a server that stops."""
+    """Decides how long a stopping supervisor waits for its peers, and reports what is lost."""
 
     def __init__(self, member: Member) -> None:
         self.member = member
@@ -21,7 +21,8 @@ class Shutdown:
         self.exchange = member.replica.exchange
         self.stopped_at: float | None = None  # when the last child had stopped
         self.has_hand_offs = False
-        self.awaits_proof = False  # True if a successor has had to prove its database first
+        # True if a possible successor first had to prove that it uses the same database.
+        self.awaits_proof = False
 
     def _hand_offs(self) -> int:
         return sum(entry.hand_off is not None for _, entry in self.children.entries.values())
@@ -30,7 +31,10 @@ class Shutdown:
         return bool(self.children.owned)
 
     def _is_known(self, to_leaving: bool) -> bool:
-        """Return whether a peer has seen all own changes; one that stops counts only on request."""
+        """Return whether any peer has received all of this supervisor's changes.
+
+        A peer that is itself stopping counts only if ``to_leaving`` is True.
+        """
         exchange = self.exchange
         latest = exchange.map.seen(exchange.me)
         return any(
@@ -40,7 +44,7 @@ class Shutdown:
         )
 
     def time_left(self, now: float) -> float:
-        """Return for how long the server must go on, now that its children have stopped."""
+        """Return how many more seconds to wait for a peer, now that all children have stopped."""
         if self.stopped_at is None:
             self.stopped_at = now
             self.has_hand_offs = self._hand_offs() > 0
@@ -60,7 +64,10 @@ class Shutdown:
         return RETURN_TIMEOUT - waited if just_lost and self.has_hand_offs else 0.0
 
     def report(self, unfinished: Iterable[Move], total: int) -> None:
-        """Log what is lost with a server that had ``total`` children. It may have been killed."""
+        """Log the state that is lost as the supervisor stops or is killed.
+
+        ``total`` is the number of children that it had when the stop began.
+        """
         if lost := [move for move in unfinished if not move.secured and move.local.data is None]:
             text = (
                 f"the horde {self.member.name} ran out of time while it stopped: "
@@ -79,5 +86,6 @@ class Shutdown:
         if self.children.able(peer.pid for peer in self.exchange.peers.values()):
             text = f"{stopped} before another node confirmed {hand_offs}"
             self.member.node.deadline.report_loss(LOG, text, WARNING)
-        else:  # a state that is only in memory is expected to end with the last node
+        else:
+            # This is only a warning, because in-memory state is expected to end with the last node.
             LOG.warning("%s with %s, and no other node goes on with them", stopped, hand_offs)

@@ -1,7 +1,8 @@
-"""The two forms in which a child specification stands in a horde's map.
+"""The two encodings of a child specification in a horde's replicated map.
 
-The first has its fields by position. Its hash places the child, so all versions must compute the
-same bytes. The second has the names of the fields, and is left out if it adds nothing.
+The first encoding stores fields by position. Its hash decides the child's node, so all releases
+must produce the same bytes. The second includes the field names, and is left out if it adds
+nothing.
 """
 
 from otpy.behaviours.child_spec import ChildSpec
@@ -10,7 +11,7 @@ from otpy.terms.errors import NotSendable
 
 
 def stored_spec(spec: ChildSpec) -> bytes:
-    """Return the bytes that place a child. Raises ``NotSendable``."""
+    """Return the encoding whose hash decides a child's node. Raises ``NotSendable``."""
     try:
         return encode_released(spec, "child specification")
     except NotSendable:
@@ -18,11 +19,11 @@ def stored_spec(spec: ChildSpec) -> bytes:
 
 
 def named_spec(spec: ChildSpec) -> bytes | None:
-    """Return a specification with the names of fields; None if ``stored_spec`` says as much."""
+    """Return the encoding with field names, or None if it adds nothing to ``stored_spec``."""
     own = (spec.id, spec.start)
     try:
         if spec.backoff is None and encode_stored(own) == encode_released(own):
             return None
     except NotSendable:
-        return None  # ``stored_spec`` has the names, or raises
+        return None  # in this case ``stored_spec`` includes the field names itself, or raises
     return encode_stored(spec, "child specification")

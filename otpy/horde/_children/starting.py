@@ -22,7 +22,10 @@ def add_child(
     timeout: float | None,
     key: bytes | None = None,
 ) -> Pid | None:
-    """Do as ``start_child``. A child without a ``key`` gets one that no other has ever had."""
+    """Add a child and wait for its start, as ``start_child`` does.
+
+    If ``key`` is None, the child gets a new unique key.
+    """
     me = current()
     check_not_elected(spec, "a horde runs each child on one node already")
     encoded = stored_spec(spec)
@@ -43,12 +46,12 @@ def add_child(
 
 
 def add_encoded(found: Member, key: bytes, spec: bytes) -> Pid | None:
-    """Do as ``add_child`` for a child that this node cannot read, and so will decline."""
+    """Like ``add_child``, for a child that this node cannot decode and leaves to other nodes."""
     return started(current().node, *_start(found, key, spec, None, found.pid.node, None))
 
 
 def started(node: Node, ok: bool, value: Any) -> Pid | None:
-    """Return the pid in a server's answer, or raise its error."""
+    """Return the pid in the supervisor's answer to a start, or raise the error in the answer."""
     if not ok:
         if isinstance(value, tuple) and value[1] != "max_children":
             raise start_error(value[1])
@@ -81,7 +84,7 @@ def _is_unreadable(value: Any) -> bool:
 
 
 def _chosen(found: Member, spec: ChildSpec, encoded: bytes, unable: list[str]) -> str | None:
-    """Return the node that the distribution chooses, or None to leave it to the server."""
+    """Return the node that the distribution chooses, or None to let the supervisor choose."""
     distribution = found.options.distribution
     able = [one for one in found.able() if one.node not in unable]
     if isinstance(distribution, str):

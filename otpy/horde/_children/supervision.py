@@ -1,11 +1,12 @@
-"""The work of a horde's server for the children on its node.
+"""The work that a horde's supervisor does for the children on its node.
 
-``_machines/supervisor.py`` decides which children run here. Each of them has a runner
-(``runner.py``), so the server itself never waits for a child.
+``_machines/supervisor.py`` decides which children run here. Each child has a runner
+(``runner.py``), so the supervisor itself never waits for a child.
 
-A message only marks children as changed. When the server has caught up with its mailbox, it
-reconciles a batch of them: it compares, starts and stops, and sends all changes in one message. A
-server that stops goes on in the same way until its children have moved.
+Handling a message only marks children as changed. When the supervisor has caught up with its
+mailbox, it *reconciles* a batch of them: it compares their entries with what is running, starts and
+stops children, and sends all changes to its peers in one message. A stopping supervisor continues
+in the same way until its children have moved.
 
 A subclass may add children that have neither an entry nor a runner.
 """
@@ -52,19 +53,19 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import reason_text
 from otpy.terms.reasons import KILL
 
-RECONCILED_AT_ONCE = 500  # children that are compared before the server reads its mailbox again
-STARTED_AT_ONCE = 50  # children of such a batch that are started
-LARGE_HAND_OFF = 2**20  # bytes: such a hand-off gets a message of its own
+RECONCILED_AT_ONCE = 500  # children that the supervisor reconciles between reads of its mailbox
+STARTED_AT_ONCE = 50  # the most children that are started in one batch
+LARGE_HAND_OFF = 2**20  # a hand-off of this many bytes is sent at once, not with its batch
 MOVES_AT_ONCE = 10  # children that are moved at a time by an active redistribution
 MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked again
-TIMER_SLACK = 0.01  # seconds, so that a time has surely passed when its timer fires
+TIMER_SLACK = 0.01  # seconds added to a timer, so that its deadline has surely passed when it fires
 COMPARE = ("$compare",)
 RECONCILE = ("$reconcile",)
 STOPPED_COPY = "has stopped its copy of %s, such as %s, because another node runs it, too"
 
 
 class Supervision:
-    """The state of one server, whose process calls all methods."""
+    """The state of one supervisor. Only the supervisor's process uses this object."""
 
     refused_in_stop: ClassVar[tuple[str, ...]] = (
         "start_child",
@@ -96,11 +97,12 @@ class Supervision:
         self.is_reconcile_queued = False
         self.has_unsent_names = False
         self.quorum_waiters: list[From] = []
-        self.stays_until: dict[Key, float] = {}  # children that did not want to move
+        # For each child that has refused to move, when it may be asked again.
+        self.stays_until: dict[Key, float] = {}
         self.redistributed_among: list[Pid] = []
 
     def begin(self) -> None:
-        """Join the other members."""
+        """Announce this supervisor to the horde's other nodes, and start replicating the map."""
         self.children.join()
         self.member.liveness.announce((), self.node.clock.now())
         self.member.replica.start(expects=True)
@@ -114,7 +116,7 @@ class Supervision:
             if loop is not None and loop.state is not None:
                 yield loop.state.child
 
-    # Requests.
+    # Calls to the supervisor.
 
     def handle_call(self, request: tuple[Any, ...], from_: From) -> bool:
         """Answer a call now or later; return False if it is unknown."""
@@ -147,18 +149,19 @@ class Supervision:
         return True
 
     def abandon(self, key: Key) -> None:
-        """End a child whose start nobody wants any more."""
+        """End a child because the caller that asked for its start has stopped waiting."""
         self.callers.abandon(key)
         self.changed[key] = None
         self._reconcile_soon()
 
     def _objection(self, key: Key) -> Any:
         """Return why a child must not be added, or None."""
-        # An empty horde stands by beside an outdated one, which may run the same child.
+        # While an outdated node runs this horde, a supervisor that knows no children adds none,
+        # because the outdated node may already run the same child.
         refusal = None if self.children.owned else self.member.replica.refusal()
         return None if refusal is None else ("start", ("outdated_node", refusal))
 
-    # Events.
+    # Messages from runners, timers and other nodes.
 
     def handle_info(self, message: Any) -> bool:
         """Handle a message; return False if it is unknown."""
@@ -220,12 +223,13 @@ class Supervision:
             self._redistribute(MOVES_AT_ONCE)
         self.must_compare_all = True
         self._reconcile()
-        # This follows the batch, so that the others see first which children this node accepts.
+        # The check may accept children that this node had declined. It runs after reconciling, so
+        # that the other nodes learn of the acceptance before the children are placed.
         self.reports.check(members, now, self._why_unreadable)
         self.reports.check_quorum(self.member.liveness)
 
     def _forget_ended(self, members: list[Pid], now: float) -> None:
-        """Remove the supervisors and children from the map that ended long enough ago."""
+        """Remove from the map the supervisors and children that ended long enough ago."""
         children = self.children
         exchange = self.member.replica.exchange
         losses: list[float] = []
@@ -250,7 +254,9 @@ class Supervision:
                 self._started(key, *value)
             case "waits":
                 if entry is not None and entry.state == "running":
-                    self._flush()  # the caller of ``start_child`` needs the pid
+                    # Send the pid before ``waits`` erases it, because the caller of ``start_child``
+                    # needs it.
+                    self._flush()
                 children.waits(key, value)
             case "contests":
                 self._contest(key, value)
@@ -279,7 +285,11 @@ class Supervision:
         children.started(key, pid, tuple(name.claim for name in names))
         for other in children.replaced(key, [name.claim for name in names if name.via]):
             if children.entries[other][1].hand_off is not None:
-                self.reports.lost(other, "it was given up, and a new child has taken its name")
+                self.reports.lost(
+                    other,
+                    "the child was given up after repeated failures, and a new child has taken "
+                    "its name",
+                )
             children.terminate(other)
             self.changed[other] = None
 
@@ -294,14 +304,14 @@ class Supervision:
             self.changed[loser] = None
 
     def _runner_lost(self, local: LocalChild) -> None:
-        """Let a child start again whose runner was killed."""
+        """Forget a child whose runner was killed, so that the next reconciliation restarts it."""
         self.forget(local.key)
         self.children.stopped(local.key)
 
-    # Comparing what is wanted with what runs.
+    # Reconciling the entries with the children that are running.
 
     def _reconcile_soon(self) -> None:
-        """Reconcile the changed children now, or after the messages that wait."""
+        """Reconcile the changed children now, or after the messages that are in the mailbox."""
         if self.is_reconcile_queued or queue_length(current()):
             self._reconcile_later()
         else:
@@ -313,7 +323,7 @@ class Supervision:
             process.send(self.member.pid, RECONCILE)
 
     def _reconcile(self) -> None:
-        """Do what the entries of some changed children ask for, send changes, answer callers."""
+        """Start or stop a batch of changed children, notify the peers, and answer the callers."""
         now = self.node.clock.now()
         members = self.member.members()
         gone = cache(partial(self.member.liveness.gone, now=now))
@@ -327,7 +337,7 @@ class Supervision:
             self._reconcile_later()
 
     def _follow_members(self, members: list[Pid], gone: Gone, now: float) -> None:
-        """Pass on the children that have stopped, and find those that the members affect."""
+        """Pass stopped children to other nodes, and mark those affected by membership changes."""
         self._follow_quorum(now)
         self.moves.advance()
         for move in self.moves.take_over():
@@ -347,7 +357,8 @@ class Supervision:
             if starts == STARTED_AT_ONCE:
                 break
         if len(keys) == len(self.changed):
-            self.changed = {}  # a dict that was large stays slow
+            # Use a new dict, because iterating over a dict that was once large stays slow.
+            self.changed = {}
         for key in keys:
             self.changed.pop(key, None)
         return keys
@@ -370,7 +381,7 @@ class Supervision:
         self._flush(ask=self.callers.await_results or is_done or bool(self.children.unconfirmed))
 
     def _flush(self, ask: bool = False) -> None:
-        """Send the changes, after the names of the children that have started."""
+        """Send the peers the names that new children registered, and then the map's changes."""
         if self.has_unsent_names:
             self.has_unsent_names = False
             self.node.own(Registries).flush()
@@ -438,7 +449,8 @@ class Supervision:
                 self._decline(key, error)
             return
         if not entry.facts.born and (named := named_spec(local.spec)) is not None:
-            children.named.setdefault(key, named)  # otpy 0.2 has added the child
+            # A node of otpy 0.2 added this child, so its entry lacks the field names.
+            children.named.setdefault(key, named)
         if entry.facts.moved is not None:
             events.taken_over(self.member, local.spec, *entry.facts.moved)
             if local.hands_off and entry.data is None and entry.was_lost:
@@ -466,18 +478,26 @@ class Supervision:
         return None
 
     def _decline(self, key: Key, error: Exception) -> None:
-        LOG.info("%r leaves a child to other nodes: %s", self.member.name, error)
+        LOG.info(
+            "the horde %r leaves a child to other nodes, because this node cannot load or start "
+            "it: %s",
+            self.member.name,
+            error,
+        )
         self.children.decline(key, self.member.members())
 
     def start_runner(self, local: LocalChild, has_run: bool, ended: tuple[Any, ...] = ()) -> None:
-        """Give a child its runner. ``ended`` has the exit reason of a child that has had none."""
+        """Start the runner of a child.
+
+        If the child has already run without a runner and exited, ``ended`` holds its exit reason.
+        """
         argument = self.member.pid, local, has_run, self.rules, ended
         local.runner = gen_server.start_link(Runner if local.may_block else GreenRunner, argument)
         self.by_runner[local.runner] = local
         self.local_children[local.key] = local
 
     def _stop(self, key: Key, why: str) -> None:
-        """Stop a child that is not to run here, for a reason of the machine's ``Stop``."""
+        """Stop a child that must no longer run on this node. ``why`` is a value of ``Stop.why``."""
         if why == "no_quorum":
             self._move([key], "no_quorum")
             return
@@ -499,7 +519,7 @@ class Supervision:
         local.is_dismissed = True
         seconds = local.spec.shutdown_timeout
         if local.starting:
-            kill(local)  # its ``init`` may never end
+            kill(local)  # do not wait for the child's ``init``, which may never return
         elif local.runner is not None:
             process._shut_down(local.runner)
         elif local.pid is not None:
@@ -516,7 +536,7 @@ class Supervision:
         if key in self.children.entries:
             self.changed[key] = None
 
-    # Moving.
+    # Moving children to other nodes.
 
     def _move(self, keys: Iterable[Key], why: Why) -> None:
         for key in keys:
@@ -537,11 +557,11 @@ class Supervision:
         self.moves.check(has_successor=any(one != self.member.pid for one in self.member.able()))
 
     def _secure(self, local: LocalChild, data: bytes) -> None:
-        """Send the hand-off of a slow child ahead."""
+        """Publish the hand-off of a child that is slow to stop, before the child has ended."""
         self.children.secure(local.key, data)
 
     def _moved(self, move: Move) -> None:
-        """Pass on a child that has stopped for a move."""
+        """Give a child to its next owner, now that it has stopped for a move."""
         key = move.local.key
         data = move.data
         self.forget(key)
@@ -553,19 +573,21 @@ class Supervision:
         else:
             is_kept = self.children.release(key, data, self.member.members())
         if data is not None and not is_kept:
-            self.reports.lost(key, "another node had taken it over", logging.WARNING)
+            self.reports.lost(key, "another node had already taken the child over", logging.WARNING)
         if data is not None and len(data) >= LARGE_HAND_OFF:
             self._flush()
 
     def _redistribute(self, most: int | None) -> None:
-        """Offer children the nodes on which they belong; to at most so many at a time."""
+        """Offer a move to the children that belong on other nodes, up to ``most`` at a time."""
         children = self.children
         now = self.node.clock.now()
         able = sorted(self.member.able())
         if children.distribution != "function":
             keys = children.misplaced(self.member.members())
         else:
-            if most is None or able != self.redistributed_among:  # it may choose at random
+            # The user's function may choose at random, so ask it again only on an explicit request
+            # or when the members have changed. Otherwise children would never stop moving.
+            if most is None or able != self.redistributed_among:
                 self.redistributed_among = able
                 self._ask_again(able)
             keys = [key for key in children.wanted_on if children.local.get(key) is False]
@@ -615,10 +637,10 @@ class Supervision:
             elif self.children.chosen(key, node, members, gone):
                 self.changed[key] = None
 
-    # The end of the server.
+    # Stopping the supervisor.
 
     def stop(self, shutdown: Shutdown) -> None:
-        """Stop the children, and give each of them to the others as soon as it has stopped."""
+        """Stop the children, and give each child to another node as soon as it has stopped."""
         me = self.member.pid
         now = self.node.clock.now
         deadline = self.node.deadline
@@ -642,7 +664,8 @@ class Supervision:
         finally:
             self.reports.flush()
             shutdown.report(self.moves.all.values(), total)
-        for move in self.moves.all.values():  # the deadline has left no time for them
+        # Kill the children that have not stopped by the deadline.
+        for move in self.moves.all.values():
             self.moves.kill(move)
         self.moves.end_runners()
 
@@ -651,7 +674,7 @@ class Supervision:
         return is_reconciling or bool(self.local_children or self.choosing.keys)
 
     def _serve(self, timeout: float | None) -> None:
-        """Handle one message while the server stops."""
+        """Handle one message while the supervisor is stopping."""
         try:
             message = process.receive(where=self._is_served, timeout=timeout)
         except ReceiveTimeout:

@@ -1,7 +1,7 @@
 """The registries of a node, and the server process of each registry.
 
-A registry's table belongs to its server and ends with it. Processes read the table, and write it
-under its lock, themselves. The server sends the changes to the other nodes, removes the keys of
+A registry's table lives as long as its server. Other processes read the table directly, and write
+it directly under a lock. The server sends the changes to the other nodes, removes the keys of
 processes that have ended, and notifies the listeners.
 """
 
@@ -49,12 +49,14 @@ LOG = logger("otpy.horde")
 Name = str | type
 Resolve = Callable[[Any, tuple[Pid, Any], tuple[Pid, Any]], Pid]
 TABLE = "$horde.registry"  # the key of the registry in its server's process dictionary
-ELECTION = "$election"  # begins the key of an election, whose loser follows and need not end
-CHANGED = ("$changed",)  # a message to the server: processes have written the table, or ended
-ENDED_AT_ONCE = 200  # ended processes whose keys are removed before other processes run
-DECISION_TIMEOUT = 5.0  # seconds that the user's rule for conflicts may take
+# The first element of an election's key. A process that loses such a key in a conflict becomes a
+# follower, and gets no exit signal.
+ELECTION = "$election"
+CHANGED = ("$changed",)  # tells the server that processes have changed the table or have ended
+ENDED_AT_ONCE = 200  # ended processes whose keys the server removes before it yields
+DECISION_TIMEOUT = 5.0  # seconds that the user's ``resolve`` function may take
 ABSENCE_TIMEOUT = 600.0  # seconds after which the names of a node that is out of reach are removed
-ABSENCE_CHECK_INTERVAL = 60.0  # seconds between two searches for such names
+ABSENCE_CHECK_INTERVAL = 60.0  # seconds between two searches for the names of unreachable nodes
 
 
 class Registry:
@@ -71,7 +73,8 @@ class Registry:
         self.names = Names(self.replica.map, me.node.is_here, reports, asks)
         self.ended = Ended(me.pid, CHANGED)
         problem = Problem(me.node, LOG, "unreadable_values", title)
-        # The keys of entries that a reader has left out, or that the listeners do not know yet.
+        # The keys of entries that could not be decoded, so that a reader or the listeners missed
+        # them.
         self.unread: Unread[Key] = Unread(problem, f"{title} has entries that cannot be read")
 
     def changed(self, node: Node) -> None:
@@ -87,9 +90,10 @@ class Registries:
         self.deaths = DeadPids(self._holds)
 
     def sync(self) -> None:
-        """Wait until all registries know the names that have arrived, and have sent their own.
+        """Wait until every registry has applied the changes it received, and has sent its own.
 
-        One that hangs costs a few seconds, and one that has just ended none.
+        A registry that hangs delays the caller by a few seconds. A registry that has ended is
+        skipped.
         """
         for registry in list(self.table.values()):
             with suppress(CallExit):
@@ -99,12 +103,16 @@ class Registries:
         """Send the names of this node, so that they arrive before what the caller sends next."""
         for registry in list(self.table.values()):
             registry.replica.flush()
-            if registry.replica.flushing:  # its server has taken some of them, and not sent them
+            if registry.replica.flushing:
+                # The registry's server is in the middle of sending some changes, so wait for it.
                 with suppress(CallExit):
                     gen_server.call(registry.pid, "sync")
 
     def whereis(self, node: Node, registry: str, key: Key) -> Pid | None:
-        """Return the process within reach that has a key, which is in its stored form."""
+        """Return the reachable process that is registered under ``key``, or None.
+
+        ``key`` must be in the form in which the registry stores it.
+        """
         found = self.table.get(registry)
         row = None if found is None else found.names.rows.get(key)
         return row[0] if row is not None and self.deaths.reaches(node, row[0]) else None
@@ -130,7 +138,7 @@ def find(node: Node, name: Name) -> tuple[Registries, Registry]:
 
 
 class State:
-    """The state of a server."""
+    """The state of a registry's server."""
 
     def __init__(
         self, registry: Registry, listeners: tuple[Name, ...], resolve: Resolve | None
@@ -138,10 +146,13 @@ class State:
         self.registry = registry
         self.listeners = listeners
         self.resolve = resolve
-        self.deciding: dict[Ref, Undecided] = {}  # by the monitor of the process that decides
-        self.unannounced: dict[Key, None] = {}  # keys whose process the listeners do not know
-        self.gone: dict[str, float] = {}  # lost nodes, and since when
-        self.returned = False  # True if a node came up that may have ended before
+        # The open conflicts, by the monitor of the process that runs ``resolve`` for each.
+        self.deciding: dict[Ref, Undecided] = {}
+        # The keys whose registration could not be decoded, and so was not sent to the listeners.
+        self.unannounced: dict[Key, None] = {}
+        self.gone: dict[str, float] = {}  # when each unreachable node was lost
+        # True if a node has connected. It may have restarted, which makes its old names stale.
+        self.returned = False
         self.searched_at = float("-inf")
 
 
@@ -162,7 +173,8 @@ class RegistryServer(InternalServer[State]):
         me.node.end_listeners["horde"] = registries.ended
         state = State(registry, listeners, resolve)
         for key, value in arg["meta"]:
-            registry.names.put_meta(key, value, 0.0)  # older than what was put since
+            # The time 0.0 lets any concurrent ``put_meta`` win over these initial values.
+            registry.names.put_meta(key, value, 0.0)
         registries.table[local_key(arg["name"])] = registry
         me.node.listings["registry"] = partial(_list_registries, me.node, registries)
         process.put(TABLE, registry)
@@ -171,7 +183,8 @@ class RegistryServer(InternalServer[State]):
         return Ok(state)
 
     def handle_call(self, request: Any, from_: From, state: State) -> Any:
-        if request == "sync":  # all that has arrived is handled, and all changes are sent
+        if request == "sync":
+            # The reply confirms that earlier messages are handled and all changes are sent.
             self._settle(state)
             return Reply(None)
         return super().handle_call(request, from_, state)
@@ -201,8 +214,8 @@ class RegistryServer(InternalServer[State]):
         return None
 
     def _read_again(self, state: State) -> None:
-        """Notify the listeners of the entries that can be read by now."""
-        self._settle(state)  # earlier events come first
+        """Notify the listeners of the entries that could not be decoded before, but now can."""
+        self._settle(state)  # deliver the pending events first, to keep the order
         registry = state.registry
         names = registry.names
 
@@ -217,7 +230,10 @@ class RegistryServer(InternalServer[State]):
                     names.events.append(Registered(key, row[0], row[1], update=True))
 
     def _clean(self, message: Any, state: State) -> None:
-        """Remove the names of nodes that have ended; the node that started first does it."""
+        """Track lost nodes, and remove the names of ended nodes.
+
+        Only the oldest member removes them.
+        """
         now = current().node.clock.now()
         match message:
             case NodeUp(node):
@@ -250,7 +266,7 @@ class RegistryServer(InternalServer[State]):
                 state.registry.names.remove(gone)
 
     def _find_absent(self, state: State, now: float) -> None:
-        """Note the nodes that have names and are out of reach, also if this one never met them."""
+        """Record the unreachable nodes that hold names, even if they never connected here."""
         here = current().node
         state.searched_at = now
         for node in {pid.node for pid in list(state.registry.names.held)}:
@@ -271,7 +287,7 @@ class RegistryServer(InternalServer[State]):
         with registry.replica.lock:
             for pid in names.new:
                 if pid not in procs:
-                    names.pid_down(pid)  # it had ended before it had a key
+                    names.pid_down(pid)  # the process ended before its registration was recorded
             names.new.clear()
             for pid in registry.ended.take(ENDED_AT_ONCE):
                 names.pid_down(pid)
@@ -288,19 +304,26 @@ class RegistryServer(InternalServer[State]):
                 self._notify_listeners(state, event)
 
     def _ask(self, state: State, event: Undecided) -> None:
-        """Ask the user's rule in a process of its own, which may take its time or crash."""
+        """Call the user's ``resolve`` function in a new process, since it may hang or crash."""
         pid, ref = process.spawn_monitor(_decide, state.resolve, event)
         state.deciding[ref] = event
         process.send_after(process.self_pid(), ("$too_late", pid), DECISION_TIMEOUT)
 
     def _decided(self, state: State, event: Undecided, reason: Any) -> None:
-        """Apply the choice of the user's rule; the first process keeps the key if it failed."""
+        """Apply the choice of ``resolve``.
+
+        If that function failed, the first process keeps the key.
+        """
         first = event.first[0]
         second = event.second[0]
         winner = reason[1] if is_tuple(reason) and reason[:1] == ("decided",) else None
         if winner not in (first, second):
             about = loaded_or_cause(event.key), state.registry.name, reason, first
-            LOG.error("no decision about the key %r of %r (%r); %r keeps it", *about)
+            LOG.error(
+                "the resolve function made no decision about the key %r of the registry %r (%r), "
+                "so %r keeps it. The function must return one of the two pids",
+                *about,
+            )
         with state.registry.replica.lock:
             state.registry.names.decided(event.key, first if winner == second else second)
 
@@ -330,7 +353,7 @@ class RegistryServer(InternalServer[State]):
 
 
 def is_election(key: Any) -> bool:
-    """Return whether a key is that of an election."""
+    """Return whether a key belongs to an election."""
     return is_tuple(key) and key[:1] == (ELECTION,)
 
 
@@ -344,8 +367,9 @@ def _decide(resolve: Resolve, event: Undecided) -> None:
 def _end(pid: Pid, reason: Any) -> None:
     """Send an exit signal to a process that has lost its key.
 
-    A behaviour that was started with the key as its name must end, even if it traps exits, because
-    it is nothing without the name. So its signal comes from its parent, as a supervisor's does.
+    A server that was started with the key as its name must end even if it traps exits, because
+    callers can no longer find it. The signal is therefore sent in the name of the server's parent,
+    which a server always obeys.
     """
     node = current().node
     loop = behaviour_of(node.procs.get(pid))
@@ -356,7 +380,11 @@ def _end(pid: Pid, reason: Any) -> None:
 
 
 def _list_registries(node: Node, found: Registries, own: bool) -> Iterator[dict[str, Any]]:
-    """Yield the registries with their members; with ``own`` none: nobody leads one."""
+    """Yield a description of each registry with its members, for inspection.
+
+    ``own`` asks only for what this node leads, and yields nothing because registries have no
+    leader.
+    """
     for name, registry in [] if own else list(found.table.items()):
         peers = [peer.pid for peer in list(registry.replica.exchange.peers.values())]
         members = sorted(pid.node for pid in [registry.pid, *peers])

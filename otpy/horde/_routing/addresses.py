@@ -1,4 +1,4 @@
-"""The two servers that a node starts on demand for keys, and the nodes that may have them."""
+"""The registered names of a node's router and gateway, which are both started on demand."""
 
 from contextlib import suppress
 from typing import Any
@@ -10,19 +10,21 @@ from otpy.runtime.node import Node
 from otpy.terms.errors import NameTaken
 from otpy.terms.pid import Pid
 
-ROUTER = "otpy_horde_router"  # on each node that sends requests
-GATEWAY = "otpy_horde_locator"  # on each node that runs a horde
+ROUTER = "otpy_horde_router"  # runs on each node that sends requests to a horde
+GATEWAY = "otpy_horde_locator"  # runs on each node that hosts a horde
 
 
 def start_on_demand(node: Node, name: str, server: type[InternalServer[Any]]) -> Pid:
-    """Return a server that lives as long as its node, and start it if it is missing."""
+    """Return the pid of an internal server, starting it if needed. It lives as long as its node."""
     pid = node.names.table.get(name)
     if pid is None:
         node.on_demand[name] = node.clock.now()
         loop = Loop(server(), None, None, None, None)
-        proc = node.unlisted("kernel", None, (), loop)  # no caller waits, and none is its ancestor
+        # The process belongs to the node: the caller is not its parent and does not wait for
+        # ``init``.
+        proc = node.unlisted("kernel", None, (), loop)
         loop.attach(proc)
-        with suppress(NameTaken):  # another process was faster
+        with suppress(NameTaken):  # another caller may have started the server first
             node.names.enter(name, proc, node.procs)
             proc.start()
         pid = node.names.table[name]
@@ -30,6 +32,6 @@ def start_on_demand(node: Node, name: str, server: type[InternalServer[Any]]) ->
 
 
 def possible_hosts(node: Node) -> list[str]:
-    """Return the connected nodes that can have a gateway: no outdated ones, and none of Erlang."""
+    """Return the connected nodes that may run a horde, leaving out outdated and Erlang nodes."""
     peers = () if node.router is None else node.router.nodes("all")
     return [peer for peer in peers if is_recent(node, peer)]

@@ -1,7 +1,7 @@
-"""Requests that a key handles once however often they are sent, and the sender's repeats.
+"""Requests with an id, which a durable server handles only once, and the sender's retries.
 
-They travel as requests for a method that no class has. So a key without the table, or one on a
-node of otpy 0.4, refuses them with a proof.
+Such a request is sent as a call of a method that no class has. A server that is not saved in the
+horde's table, or that runs on otpy 0.4, therefore refuses it with ``NotHandled``.
 """
 
 from collections.abc import Callable
@@ -13,55 +13,62 @@ from otpy.terms.errors import CallTimeout, ChildError, MaybeHandled, NotHandled,
 from otpy.terms.reasons import is_shutdown, is_word
 from otpy.terms.values import is_tuple, same
 
-OWNER = "$horde"  # marks the requests that the loop of a stored key handles itself
+OWNER = "$horde"  # marks requests that otpy's loop handles, rather than the user's class
 ONCE_ONLY = "$once"
 TASK_COMMAND = "$task"
-FAIL_TASK = "$fail_task"  # otpy 0.5 would take an unknown ``TASK_COMMAND`` for a retry
-TOLD = "$told"  # begins the answer to a saved request; the reply of its receipt follows
-ID_REUSED = "id_reused"  # the reason if another request has had the same id
-DELETING = "deleting"  # the reason if a key takes no saved requests before its deletion
-OUT_OF_ORDER = "out_of_order"  # the reason if the saved request before it has not been handled
+# A separate request, because otpy 0.5 would treat an unknown ``TASK_COMMAND`` as a retry.
+FAIL_TASK = "$fail_task"
+TOLD = "$told"  # the first element of the answer to ``horde.tell``; the saved reply follows
+ID_REUSED = "id_reused"  # the reason for a refusal if a different request has used the same id
+DELETING = "deleting"  # the reason for refusing a saved request while the server awaits deletion
+# The reason for refusing a saved request whose predecessor has not been handled yet.
+OUT_OF_ORDER = "out_of_order"
 REPLY_LOST = ("reply_lost", "the request with this id was handled, but its reply was not saved")
 SUPERSEDED = ("shutdown", "superseded")
-MAX_REPEATS = 3  # after a lost process; the request itself may be what kills it
+# Retries after the server's process has died. They are limited, because the request may be the
+# cause.
+MAX_REPEATS = 3
 
 
 class Once(NamedTuple):
-    """A request with an id. The fields from ``sender`` on are those of a saved request."""
+    """A request with an id. Only ``horde.tell`` uses the fields from ``sender`` on."""
 
     request: Any
     id: str
     fingerprint: bytes = b""
     sender: tuple[str, bytes] | None = None
-    sent_at: float = 0.0  # when its attempt was saved
+    sent_at: float = 0.0  # when the sender saved this attempt to deliver the request
     previous: str | None = None  # the id of a request that must have been handled before
     wants_reply: bool = True
-    given_up: bytes | None = None  # the reply to save instead of handling it, if it has none yet
+    # If set, the sender has given up. Unless the request was handled already, the receiver saves
+    # this value as the reply and does not handle the request.
+    given_up: bytes | None = None
 
     def sent(self) -> MethodCall:
-        """Return the form that travels."""
+        """Return the ``MethodCall`` as which this request is sent."""
         return MethodCall(OWNER, ONCE_ONLY, self._asdict(), [])
 
     @staticmethod
     def received(call: MethodCall) -> "Once":
-        """Read that form, to which a later release may have added."""
+        """Decode the result of ``sent``, ignoring any fields that a later release has added."""
         return Once._make(map(call.arguments.get, Once._fields))
 
 
 def is_refused_kind(error: NotHandled) -> bool:
-    """Return whether a key has refused a request because it knows no ids."""
+    """Return whether a server has refused a request because it does not support request ids."""
     return is_word(word_of(error.reason), "unknown_request") and ONCE_ONLY in error.reason[1]
 
 
 def word_of(reason: Any) -> Any:
-    """Return the word with which a reason begins."""
+    """Return the first element of an exit reason that is a tuple, or else the whole reason."""
     return reason[0] if is_tuple(reason) and reason else reason
 
 
 def repeating(call: Callable[[float | None], Any], timeout: float | None, nodes: int) -> Any:
-    """Call with the time that is left, again if the key's process or its save was lost.
+    """Run ``call(seconds_left)``, and retry if the server's process or its save was lost.
 
-    The call is also repeated after the loss of so many ``nodes``, which it may have killed.
+    ``nodes`` limits the retries after the loss of a whole node, because the request itself may be
+    what kills the nodes.
     """
     now = current().node.clock.now
     began = now()
@@ -84,11 +91,11 @@ def repeating(call: Callable[[float | None], Any], timeout: float | None, nodes:
 
 
 def is_node_lost(reason: Any) -> bool:
-    """Return whether a call has failed because the node of its key was lost."""
+    """Return whether a call has failed because the server's node was lost."""
     return is_word(word_of(reason), "nodedown", "noconnection")
 
 
 def is_passing(reason: Any) -> bool:
-    """Return whether a failure is one of the key's surroundings, not of its code."""
+    """Return whether a failure is worth a retry, because the server's own code did not cause it."""
     words = "noproc", "killed", "not_saved"
     return is_shutdown(reason) or is_node_lost(reason) or is_word(word_of(reason), *words)

@@ -1,4 +1,7 @@
-"""A call, stop or deletion whose key has no known process: it searches, or waits at the router."""
+"""Finds a server's process for a call, stop or deletion when this node does not know the pid.
+
+The caller first asks the horde's supervisors directly, and otherwise waits at the node's router.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -28,20 +31,24 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOPROC, is_shutdown, is_word
 from otpy.terms.values import is_tuple
 
-DIRECT_ATTEMPTS = 3  # later ones use the router, which pauses for a key that keeps ending
+# Further attempts go through the router, which pauses between them if a server keeps exiting.
+DIRECT_ATTEMPTS = 3
 ONCE: Any = Proof.ANY
 
 
 class KeyCrashed(Exception):
-    """The process of a key has ended before it could delete the key."""
+    """A server's process has ended before it could carry out the server's deletion."""
 
 
 class _NoProcess(Exception):
-    """Ends the attempts to stop a key that does not run."""
+    """Raised to leave the retry loop of ``stop`` when the server is not running."""
 
 
 class KeyRequest:
-    """One request. ``called`` is the user's call, for errors."""
+    """One request to a server whose pid must be found.
+
+    ``called`` describes the user's call in error messages.
+    """
 
     def __init__(
         self,
@@ -59,17 +66,19 @@ class KeyRequest:
         self.called = called
         self.began = began
         self.timeout = timeout
-        self.ask = ask  # makes the calls of the search
+        self.ask = ask  # the function with which supervisors and the router are called
         self.targets = node.own(Targets)
-        self.attempts = 0  # processes that were found, and did not handle it
-        router(node)  # a stopping node waits only for the casts of a router that ran before
+        self.attempts = 0  # how often ``find`` has looked for a process for this request
+        # Start the router now, because a stopping node waits for casts only if its router was
+        # running before the stop began.
+        router(node)
 
     def left(self) -> float | None:
         """Return the seconds until the timeout."""
         return None if self.timeout is None else seconds_left(self.node, self.began, self.timeout)
 
     def stop(self, reason: Any, start: Start) -> None:
-        """Stop the process, or its successor if it moves meanwhile."""
+        """Stop the server. If it moves to another node meanwhile, stop it there."""
 
         def find() -> Pid:
             if (pid := self.find(start)) is None:
@@ -80,9 +89,11 @@ class KeyRequest:
             try:
                 gen_server.stop(pid, reason, timeout)
             except CallExit as error:
-                if is_shutdown(error.reason) or is_word(error.reason, NOPROC):  # it has moved
+                if is_shutdown(error.reason) or is_word(error.reason, NOPROC):
+                    # The process ended before the request arrived, probably because it has moved.
                     if start == "deletion" and self.attempts > DIRECT_ATTEMPTS:
-                        raise KeyCrashed from None  # or it stops by itself each time
+                        # The server is not moving, but stops by itself after every start.
+                        raise KeyCrashed from None
                     raise NotHandled(error.reason) from None
                 if reason is DELETED and _is_crash(error):
                     raise KeyCrashed from None
@@ -93,7 +104,10 @@ class KeyRequest:
         self.targets.forget(self.key, self.child)
 
     def find(self, start: Start = True) -> Pid | None:
-        """Wait for the process of the key. Return None if it has none, and none is to start."""
+        """Wait for the server's pid.
+
+        Return None if the server is not running, and ``start`` does not let it start.
+        """
         is_repeated = self.attempts > 0
         self.attempts += 1
         if is_repeated:
@@ -112,12 +126,15 @@ class KeyRequest:
         return self._ask_router(start, is_repeated, why)
 
     def search(self, start: Start) -> Search:
-        """Begin a search. It is over at once if the request must wait at the router."""
+        """Begin a search for the server's process.
+
+        If the request must go through the router instead, the returned search is already over.
+        """
         name, identity = self.key
         targets = self.targets
         host = targets.host(name)
         first = targets.owner(self.key) if host is None else host.server_for(identity)
-        # Only the router knows when the earlier casts have arrived.
+        # A call must not overtake earlier casts, and only the router knows when they have arrived.
         follows_casts = self.key in targets.backlogs or self.key in targets.routes
         if follows_casts or self.attempts > DIRECT_ATTEMPTS:
             first = None
@@ -152,7 +169,7 @@ class KeyRequest:
                 raise self._error(answer)
         error = NotHandledTimeout("timeout", self.called)
         error.add_note(f"{described(self.key[0], self.child)} was not reached: {why}")
-        error.final = True  # this ends the attempts
+        error.final = True  # keeps ``call_waiting`` from trying again
         raise error
 
     def _error(self, failure: Any) -> Exception:
@@ -173,12 +190,13 @@ class KeyRequest:
         return StartError(
             reason,
             f"{described(self.key[0], self.child)} did not start, because {error.pid!r} has its "
-            "name; the process of a key needs no name, or one of its own: name=lambda key: ...",
+            "name; a server in a horde needs no name, so remove it or give each key its own: "
+            "name=lambda key: ...",
         )
 
 
 def _is_crash(error: CallExit) -> bool:
-    """Return whether a request to stop has failed because of the key's code."""
+    """Return whether a request to stop has failed because the server's own code crashed."""
     word = error.reason[0] if is_tuple(error.reason) and error.reason else error.reason
     is_unreached = isinstance(error, CallTimeout) or is_word(word, "nodedown", "calling_self")
     return not (is_unreached or is_word(word, "not_saved"))

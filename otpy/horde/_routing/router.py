@@ -1,7 +1,7 @@
-"""The router of a node: it keeps the requests that must wait for a key, and delivers casts.
+"""A node's router, which delivers casts to the servers in hordes and queues waiting callers.
 
-``_machines/routes.py`` has the rules. A caller uses the router only if its own search has failed,
-or if the key has a route, so that no call overtakes a cast.
+``_machines/routes.py`` has the rules. A caller goes through the router only if its own search has
+failed, or if the router already has a route to the server, so that no call overtakes a cast.
 """
 
 import threading
@@ -46,34 +46,42 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import MAILBOX_FULL, NOCONNECTION
 
 LOG = logger("otpy.horde")
-AT_ONCE = 100  # casts that are handled before other processes may run
-STALL_TIME = 10.0  # seconds that requests wait for a process before that is a problem
+AT_ONCE = 100  # casts that the router handles before it yields to other processes
+STALL_TIME = 10.0  # seconds that requests may wait before ``horde_requests_wait`` is reported
 DRAIN_SHARE = 0.25  # the share of its remaining time for which a stopping node waits for casts
 TICK = ("$tick",)
 
 
 def router(node: Node) -> Pid:
-    """Return the router of a node, which starts at its first use."""
+    """Return the pid of a node's router, starting the router on first use."""
     if ROUTER not in node.names.table:
-        node.own(Drains).hook(node)  # not in ``init``, which a stop right after a cast may precede
+        # The hooks cannot wait for the router's ``init``, because a node that stops right after a
+        # cast may stop before ``init`` has run.
+        node.own(Drains).hook(node)
     return start_on_demand(node, ROUTER, Router)
 
 
 class Drains:
-    """The hooks through which a stopping node waits for its casts."""
+    """The hooks that make a stopping node wait until its casts are delivered."""
 
     def __init__(self) -> None:
         self._hooked = threading.Lock()
 
     def hook(self, node: Node) -> None:
-        """Wait before the trees stop, since this node may be a horde's last one, and after them."""
+        """Make the node wait for its casts both before and after its supervision trees stop.
+
+        The first wait is needed because this may be the last node that runs the horde.
+        """
         if self._hooked.acquire(blocking=False):
             node.before_stop(partial(_drain, False))
             node.stopping.before.insert(0, partial(_drain, True))
 
 
 def cause(node: Node, key: Key, earlier: str | None) -> str:
-    """Return why the callers of a key wait; ``earlier`` is what a server has told one of them."""
+    """Return why callers are waiting for a server, for use in a message.
+
+    ``earlier`` is the explanation that a supervisor gave during the caller's own search, if any.
+    """
     route = node.own(Targets).routes.get(key)
     if route is None or (earlier and not (route.target or route.cause or route.no_host)):
         return earlier or "its process is busy"
@@ -82,7 +90,7 @@ def cause(node: Node, key: Key, earlier: str | None) -> str:
 
 @dataclass(slots=True)
 class Losses:
-    """The requests that the limits in one horde have refused or dropped lately."""
+    """The requests to one horde that were recently refused or dropped because of ``max_queue``."""
 
     problem: Problem
     route: Route  # the route with the latest loss
@@ -96,11 +104,13 @@ class State:
 
     targets: Targets
     machine: Routes
-    hosts: dict[str, str]  # the node that has answered for a horde last
+    hosts: dict[str, str]  # for each horde, the node that last answered a search
     locating: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
     watched: dict[Ref, Route] = field(default_factory=dict[Ref, Route])
-    monitors: dict[int, Ref] = field(default_factory=dict[int, Ref])  # by the number of the target
-    stalled: dict[Route, float] = field(default_factory=dict[Route, float])  # since when
+    # The monitor of each server's process, by ``Target.number``.
+    monitors: dict[int, Ref] = field(default_factory=dict[int, Ref])
+    # The time since which each busy route has been without a process.
+    stalled: dict[Route, float] = field(default_factory=dict[Route, float])
     problems: dict[str, Problem] = field(default_factory=dict[str, Problem])
     losses: dict[str, Losses] = field(default_factory=dict[str, Losses])
     drains: list[From] = field(default_factory=list[From])
@@ -108,7 +118,7 @@ class State:
 
 
 class Router(InternalServer[State]):
-    """The router."""
+    """The process that feeds events to ``Routes`` and carries out the resulting effects."""
 
     log = LOG
     title = "Horde.Router"
@@ -138,7 +148,7 @@ class Router(InternalServer[State]):
             case (str("give_up"),):
                 for route in state.machine.busy:
                     if route.has_casts:
-                        why = f"this node stops, and {_cause(route)}"
+                        why = f"this node stops, and the server was not reached: {_cause(route)}"
                         _report(Dropped(route, route.length, why))
                 return Reply(None)
             case _:
@@ -152,7 +162,9 @@ class Router(InternalServer[State]):
                     route = state.watched[state.monitors[number]]
                     limit = limit or NO_LIMIT
                     effects = machine.acknowledged(route, taken, greeting, limit, _now())
-                    _update_backlog(state, route.key)  # first, so that a caller finds the room
+                    # Update the backlog before answering, so that a woken caller sees the free
+                    # room.
+                    _update_backlog(state, route.key)
                     self._do(state, effects)
             case (str("$casts"),):
                 self._take_casts(state)
@@ -166,7 +178,7 @@ class Router(InternalServer[State]):
                         process.demonitor(ref)
                         self._lose_target(state, ref, NOCONNECTION)
             case Down():
-                pass  # its route has been dropped
+                pass  # the route to this process has already been dropped
             case (str("$tick"),):
                 state.ticks = False
                 self._do(state, machine.tick(_still_waits, _now()))
@@ -209,7 +221,9 @@ class Router(InternalServer[State]):
             state.hosts[route.key[0]] = route.asked
         match word, rest:
             case "found", [Pid() as pid, *_] if state.targets.is_barred(route.key[0], pid):
-                return machine.elsewhere(route, f"{pid.node} may have another database", now)
+                return machine.elsewhere(
+                    route, f"the node {pid.node} may use a different database", now
+                )
             case "found", [Pid() as pid, *servers]:
                 state.targets.learn(route.key[0], servers[0] if servers else [])
                 return machine.located(route, pid, now)
@@ -230,7 +244,8 @@ class Router(InternalServer[State]):
                 case Post(target, number, previous, body):
                     process.send(target.pid, Posted(me.pid, target.number, number, previous, body))
                 case Remind(route, target):
-                    if has_callbacks(route.child[0]):  # no other key has a use for it
+                    # Only servers with a ``save_state`` callback act on reminders.
+                    if has_callbacks(route.child[0]):
                         process.send(target.pid, Posted(me.pid, target.number, 0, REMINDER, b""))
                 case Answer(route, caller, value):
                     if value is route.target and value is not None:
@@ -261,7 +276,7 @@ class Router(InternalServer[State]):
             process.send_after(me.pid, TICK, tick_interval(len(state.machine.busy)))
 
     def _report_stalls(self, state: State) -> None:
-        """Report each horde in which requests have waited for a process for long."""
+        """Report each horde in which requests have waited ``STALL_TIME`` for a server to start."""
         now = _now()
         before = state.stalled
         state.stalled = {x: before.get(x, now) for x in state.machine.busy if x.target is None}
@@ -292,7 +307,7 @@ def _count_losses(state: State, route: Route, count: int) -> None:
     losses.route = route
     losses.count = losses.count + count
     losses.at = _now()
-    if losses.count == count:  # later ones are reported at the next tick
+    if losses.count == count:  # report the first loss at once, and later losses at the next tick
         _report_losses(state, name)
 
 
@@ -339,7 +354,7 @@ def _report(dropped: Dropped) -> None:
 
 
 def _drain(is_last: bool, _reason: Any, seconds: float) -> None:
-    """Let a stopping node wait for the delivery of its casts, and report those that are left."""
+    """Wait until a stopping node's casts are delivered. The last wait reports undelivered casts."""
     try:
         gen_server.call(ROUTER, ("drain",), timeout=seconds * DRAIN_SHARE)
     except CallExit:

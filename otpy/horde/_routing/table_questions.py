@@ -15,7 +15,7 @@ from otpy.terms.names import At, local_key
 from otpy.terms.reasons import NOPROC, is_word
 
 HOST_PAUSE = 0.2  # seconds between two searches for a node that has the store
-QUERIES_OF_04 = ("keys", "remove")  # a node of that release logs any other as an error
+QUERIES_OF_04 = ("keys", "remove")  # the queries that otpy 0.4 knows; it logs others as errors
 REFRESH_ROWS = "refresh_rows"
 
 
@@ -48,6 +48,8 @@ def ask_table(me: Process, horde: Name, timeout: float | None, *query: Any) -> A
                 raise StoreError(value)
             words.append(word)
         if "no_store" in words:
-            raise BadArgument(f"the horde {name} has no store=")
+            raise BadArgument(
+                f"the horde {name} has no store=, so it has no table of saved states to query"
+            )
         wait_until(me, lambda _: None, min(until, now() + HOST_PAUSE))
     raise StoreError(f"the store of the horde {name} was not reached: {why}")

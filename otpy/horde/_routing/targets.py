@@ -1,8 +1,8 @@
-"""The data that the router of a node shares with the processes that send requests to keys.
+"""The data that a node's router shares with the processes that send requests to a horde.
 
-A cast stays on its sender's node until the key's process takes it. So the limit of that process's
-mailbox applies here, to the *backlog* of each key. The sender's thread decides about a cast, so
-that the limit also holds while the router is busy.
+A cast stays on its sender's node, in the server's *backlog*, until the server acknowledges it. The
+server's ``max_queue`` is therefore applied to the backlog. The sender's own thread checks the
+limit, so that the limit also holds while the router is busy.
 """
 
 import threading
@@ -22,12 +22,12 @@ from otpy.runtime.process_state import Process
 from otpy.terms._overflow import admission
 from otpy.terms.pid import Pid
 
-MAX_KNOWN = 20_000  # processes that a node remembers; a call to another one must locate it first
+MAX_KNOWN = 20_000  # the most pids that a node caches; any other server must be located first
 CASTS = ("$casts",)  # notifies the router that ``Targets.changed`` is no longer empty
 
 
 def limit_of_class(child: KeyedChild) -> QueueLimit:
-    """Return the limit that applies until the process of a key has stated its own."""
+    """Return the class's mailbox limit, which applies until the server reports its own limit."""
     return child[0]._otpy_limit or NO_LIMIT
 
 
@@ -40,7 +40,7 @@ class Host(Protocol):
 
 
 class WaitingCast(NamedTuple):
-    """A cast whose sender waits for room."""
+    """A cast whose sender is blocked until the server's backlog has room."""
 
     sender: Pid
     body: bytes
@@ -48,19 +48,19 @@ class WaitingCast(NamedTuple):
 
 
 class Backlog:
-    """The casts of this node that the process of one key has not taken."""
+    """The casts from this node that one server has not acknowledged yet."""
 
     __slots__ = ("added", "child", "key", "lost", "routed", "senders", "unseen", "waiters")
 
     def __init__(self, key: Key, child: KeyedChild) -> None:
         self.key = key
         self.child = child
-        self.unseen: deque[bytes] = deque()  # by the router
-        self.routed = 0  # casts that the router has
+        self.unseen: deque[bytes] = deque()  # casts that the router has not collected yet
+        self.routed = 0  # the number of unacknowledged casts that the router has collected
         self.lost = 0  # casts that were refused or dropped, and that the router has yet to report
         self.waiters: OrderedDict[object, WaitingCast] = OrderedDict()
         self.added = 0
-        self.senders: deque[Pid] = deque()  # one for each cast
+        self.senders: deque[Pid] = deque()  # the sender of each cast, the oldest first
 
     @property
     def length(self) -> int:
@@ -68,7 +68,7 @@ class Backlog:
         return len(self.unseen) + self.routed
 
     def trim_senders(self) -> None:
-        """Forget the senders of the casts that have left."""
+        """Forget the senders of the casts that have been acknowledged or dropped."""
         for _ in range(len(self.senders) - self.length):
             self.senders.popleft()
 
@@ -81,25 +81,29 @@ class Place(NamedTuple):
 
 
 class Targets:
-    """The known processes and the backlogs of a node."""
+    """A node's cache of the pids of servers, and its backlogs of casts to those servers."""
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
-        # By the horde's name and the child, the oldest first. A process may have ended since.
+        # The cached pids by ``(horde, (class, key))``, the oldest first. A pid may be dead by now.
         self.known: OrderedDict[tuple[Any, Any], Pid] = OrderedDict()
-        # For each horde that this node does not run: its servers, and the owner of each shard.
+        # For each horde that this node does not run: its supervisors, and the owner of each shard.
         self.shards: dict[str, tuple[list[Pid], list[Pid]]] = {}
         self.hosts: WeakValueDictionary[str, Host] = WeakValueDictionary()
-        # For each horde, by node: the servers that have, or may have, another database than here.
+        # By horde and node: the supervisors that use, or may use, a different database than this
+        # node.
         self.barred: dict[str, dict[str, Pid]] = {}
         self.routes: dict[Key, Route] = {}
         self.backlogs: dict[Key, Backlog] = {}
-        self.changed: dict[Backlog, None] = {}  # since the router has seen them
+        self.changed: dict[Backlog, None] = {}  # backlogs with changes that the router has not seen
 
-    # A sender's side.
+    # Methods that senders call.
 
     def cast(self, me: Process, key: Key, child: KeyedChild, body: bytes, is_own: bool) -> bool:
-        """Add or drop a cast, or return False if it must wait. A key does not wait for itself."""
+        """Queue a cast, or drop it if the backlog is full. Return False if the sender must wait.
+
+        A server that casts to itself (``is_own``) never waits, because it would deadlock.
+        """
         with self.lock:
             was_quiet = not self.changed
             backlog = self._backlog(key, child)
@@ -112,7 +116,8 @@ class Targets:
             elif not waits:
                 self._add(backlog, me.pid, body)
                 if verdict == "evict" and len(backlog.unseen) > size:
-                    backlog.unseen.popleft()  # the router drops those that it has
+                    # Drop the oldest cast here. The router trims the casts that it has collected.
+                    backlog.unseen.popleft()
                     backlog.trim_senders()
                     backlog.lost += 1
         if was_quiet and not waits:
@@ -120,7 +125,7 @@ class Targets:
         return not waits
 
     def cast_when_room(self, me: Process, key: Key, child: KeyedChild, body: bytes) -> None:
-        """Wait until the cast is in the backlog."""
+        """Wait until the server's backlog has room, and add the cast."""
         check_can_wait(described(key[0], child), "await aio.sending(horde.cast, ...)")
         token = object()
 
@@ -131,13 +136,14 @@ class Targets:
 
         try:
             wait_until(me, ask)
-        finally:  # the sender may have been ended or cancelled
+        finally:
+            # Withdraw the cast if the sender was killed or cancelled while it waited.
             with self.lock:
                 if key in self.backlogs:
                     self.backlogs[key].waiters.pop(token, None)
 
     def last_cast(self, key: Key, senders: Container[Pid]) -> Place | None:
-        """Return the latest cast of some senders that a key has not taken, if there is one."""
+        """Return the place of the latest unacknowledged cast from any of ``senders``, or None."""
         with self.lock:
             if (backlog := self.backlogs.get(key)) is not None:
                 for later, sender in enumerate(reversed(backlog.senders)):
@@ -146,11 +152,11 @@ class Targets:
         return None
 
     def has_left(self, place: Place) -> bool:
-        """Return whether a cast was taken or dropped."""
+        """Return whether the cast at ``place`` has been acknowledged or dropped."""
         with self.lock:
             return place.number <= place.backlog.added - place.backlog.length
 
-    # The router's side.
+    # Methods that the router calls.
 
     def take_changed(self) -> dict[Backlog, None]:
         """Return the backlogs that have new casts or losses."""
@@ -159,7 +165,7 @@ class Targets:
         return changed
 
     def take(self, backlog: Backlog) -> tuple[deque[bytes], int]:
-        """Return the new casts of a backlog, and the number of those that it has lost."""
+        """Collect a backlog's new casts, and the number of casts that it has refused or dropped."""
         with self.lock:
             taken = backlog.unseen, backlog.lost
             backlog.routed += len(backlog.unseen)
@@ -169,7 +175,7 @@ class Targets:
         return taken
 
     def update(self, node: Node, key: Key, routed: int | None = None) -> None:
-        """Note how many casts the router has now, and let waiting senders use the room."""
+        """Record how many casts the router still holds, and admit the waiting casts that fit."""
         woken: list[Callable[[], None]] = []
         with self.lock:
             backlog = self.backlogs.get(key)
@@ -191,16 +197,16 @@ class Targets:
             done()
 
     def reset(self, routes: dict[Key, Route]) -> None:
-        """Begin with a new router. Its predecessor may have been killed."""
+        """Attach a new router, which takes over any backlogs that a killed router has left."""
         with self.lock:
             self.known.clear()
             self.routes = routes
             self.changed = dict.fromkeys(self.backlogs.values())
 
-    # Both sides.
+    # Methods that both senders and the router call.
 
     def remember(self, key: Key, child: KeyedChild, pid: Pid) -> None:
-        """Let callers send to a process directly, unless they could overtake a cast."""
+        """Cache a server's pid for direct calls, unless a call could overtake a queued cast."""
         with self.lock:
             if key not in self.backlogs and not self.is_barred(key[0], pid):
                 self.known[key[0], child] = pid
@@ -208,31 +214,35 @@ class Targets:
                     self.known.popitem(last=False)
 
     def forget(self, key: Key, child: KeyedChild) -> None:
-        """Forget the process of a key."""
+        """Remove a server's pid from the cache."""
         with self.lock:
             self.known.pop((key[0], child), None)
 
     def learn(self, horde: str, servers: list[Pid]) -> None:
-        """Note which servers own the shards of a horde."""
+        """Record which supervisors own the shards of a horde."""
         servers = sorted(servers)
         if servers and self.shards.get(horde, ((),))[0] != servers:
             self.shards[horde] = servers, owners_among({one: one.node for one in servers})
 
     def host(self, horde: str) -> Host | None:
-        """Return a horde of this node, unless it is missing or about to stop."""
+        """Return this node's part of a horde, or None if it is not running or is about to stop."""
         host = self.hosts.get(horde)
         return host if host is not None and host.takes_questions else None
 
     def owner(self, key: Key) -> Pid | None:
-        """Return the server that owned the shard of a key when this node last heard of that."""
+        """Return the supervisor that was last known to own the shard of ``key``."""
         shards = self.shards.get(key[0])
         owner = None if shards is None else shards[1][shard_of(key[1])]
         return None if owner is None or self.is_barred(key[0], owner) else owner
 
-    # Hordes with other databases.
+    # Avoiding nodes on which the horde uses a different database.
 
     def bar(self, node: Node, horde: str, waiting: list[Pid], foreign: list[Pid]) -> None:
-        """Send no requests to the nodes of these servers, even after this node's has stopped."""
+        """Stop sending a horde's requests to the nodes of the given supervisors.
+
+        The ``foreign`` supervisors use a different database, and the ``waiting`` supervisors have
+        yet to prove that they use the same one. The ban outlasts this node's own supervisor.
+        """
         barred = {one.node: one for one in (*waiting, *foreign)}
         with self.lock:
             self.barred[horde] = barred
@@ -254,7 +264,7 @@ class Targets:
         barred = {one.creation for one in self.barred.get(horde, {}).values()}
         return [x for x in possible_hosts(node) if node.connections.peers.get(x) not in barred]
 
-    # Under the lock.
+    # Helpers whose callers must hold ``lock``.
 
     def _backlog(self, key: Key, child: KeyedChild) -> Backlog:
         backlog = self.backlogs.get(key)

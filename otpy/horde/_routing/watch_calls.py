@@ -1,8 +1,8 @@
-"""What a watcher and the process of a key send to each other.
+"""The messages between a caller of ``horde.watch`` and the durable server that it watches.
 
-Each step of ``horde.watch`` is one call, which the key answers once it has something new to show.
-Like the requests of ``repeats.py`` it names a method that no class has, so a key without the table
-refuses it, and so does one on a node of otpy 0.5.
+Each step of ``horde.watch`` is one call, which the server answers once it has something new to
+show. Like the requests of ``repeats.py``, the call names a method that no class has. A server that
+is not saved in the horde's table, or that runs on otpy 0.5, therefore refuses the call.
 """
 
 from typing import NamedTuple
@@ -15,25 +15,28 @@ WATCH = "$watch"
 
 
 class Seen(NamedTuple):
-    """Describes a key's answer. The watcher sends it back with its next call, as a plain tuple."""
+    """What a watcher saw last, by which the server can tell whether anything has changed.
+
+    The watcher sends it back with its next call, as a plain tuple.
+    """
 
     pid: Pid | None = None
     has_row: bool = False
     state: bytes | None = None  # the digest of the state that was read
     reply: bytes | None = None  # the digest of the reply
     row_id: str = ""
-    tag: str | None = None  # the tag that the row had
+    tag: str | None = None  # the version of the server's row at the time of the answer
 
     @staticmethod
     def received(fields: tuple[object, ...]) -> "Seen":
-        """Read the plain tuple, to which a later release may have added."""
+        """Build a ``Seen`` from a tuple, ignoring any fields that a later release has added."""
         return Seen._make(fields[: len(Seen._fields)])
 
 
 def watch_call(request: bytes, seen: Seen) -> MethodCall:
-    """Return the call for an encoded request.
+    """Return the call that waits for a new reply to the encoded ``request``.
 
-    Its answer is the next ``Seen`` and the encoded reply. The reply is None if the method replies
-    later, and the watcher must then send the request itself.
+    The server answers with the next ``Seen`` and the encoded reply. The reply is None if the
+    request method defers its reply, and the watcher must then send the request as an ordinary call.
     """
     return MethodCall(OWNER, WATCH, {"request": request, "seen": tuple(seen)}, [])

@@ -4,7 +4,7 @@ from typing import Any, NamedTuple
 
 from otpy.horde._rows.models import Expression
 
-Parameters = dict[str, Any]  # the results of ``Vendor.parameter``, by the quoted column
+Parameters = dict[str, Any]  # the converted values of a row, by quoted column name
 
 
 class Statement(NamedTuple):
@@ -15,21 +15,26 @@ class Statement(NamedTuple):
 
 
 class RowChange(NamedTuple):
-    """What becomes of the row of one key. It has only plain values, so any thread may use it.
+    """The write or deletion of one server's row. It holds plain values, so any thread may use it.
 
-    There is no upsert. That of MySQL would take another key's row by any unique column, and that of
-    PostgreSQL fails even for an existing row if the table has gained a column without a default.
+    Upserts are avoided on purpose. MySQL's upsert matches on any unique column, so it could
+    overwrite another server's row. PostgreSQL's upsert fails even for an existing row if the table
+    has gained a column without a default.
     """
 
     title: str  # the table's name for messages
     table: str
-    own: Statement  # the condition for this key's row
+    own: Statement  # the WHERE condition that selects this server's row
     values: Parameters | None  # None deletes the row
-    rest: Parameters  # what a new row has besides: the key, and the defaults
+    rest: Parameters  # the values that only an insert needs: the key and the defaults
 
     @property
     def shape(self) -> tuple[str, ...]:
-        """Changes of one shape succeed or fail alike if a table, column or right is missing."""
+        """The table and the columns that are written.
+
+        A missing table, column or privilege fails all changes of the same shape, so they can share
+        a transaction.
+        """
         return self.title, *sorted(self.values or ())
 
     @property
@@ -42,9 +47,9 @@ class RowChange(NamedTuple):
     def statements(
         self, guard: str = "TRUE", lock: str = "", may_be_new: bool = True
     ) -> list[Statement]:
-        """Return the statements, which act only if the condition ``guard`` holds.
+        """Return the statements, which take effect only if the SQL condition ``guard`` holds.
 
-        ``lock`` ends the query that looks for an existing row before the insert.
+        ``lock`` is a locking clause for the subquery that tests whether the row exists already.
         """
         own, key = self.own
         if self.values is None:

@@ -24,7 +24,7 @@ from otpy.terms.values import type_of
 # used. Check with tests/django/test_rows.py.
 
 PLAIN = (type(None), bool, int, float, str, bytes)
-Values = Mapping[str, Any]  # by column
+Values = Mapping[str, Any]  # the values of a row, by column name
 Ask = Callable[..., list[tuple[Any, ...]]]  # runs a query in the horde's store
 
 
@@ -35,15 +35,16 @@ class Expression(NamedTuple):
 
 
 class Model:
-    """A table that is known only by its name, and the base class of the others.
+    """A table that is known only by its name. This is also the base class of the other models.
 
-    The argument ``backend`` is what the method of that name has returned.
+    Wherever a method takes ``backend``, pass the result of ``Model.backend``.
     """
 
     def __init__(self, path: list[str], key: tuple[str, ...]) -> None:
-        self.path = path  # the name of the table, after that of its schema if there is one
+        self.path = path  # ``[table]`` or ``[schema, table]``
         self.title = ".".join(path)
-        self.key = [*map(self.column, key)]  # empty if only the database knows the primary key
+        # The key columns. The list is empty if the primary key must be looked up in the database.
+        self.key = [*map(self.column, key)]
 
     def columns(self) -> list[str]:
         """Return the columns that the table must have."""
@@ -54,27 +55,28 @@ class Model:
         return field
 
     def key_type(self, column: str) -> type | None:
-        """Return the type of the keys in a column, if the model says."""
+        """Return the Python type of a key column, or None if the model does not define it."""
         return None
 
     def backend(self, vendor: str, ask: Ask) -> Any:
-        """Return what conversions must know of the database. This may block."""
+        """Return the library's description of the database, for converting values. May block."""
 
     def defaults(self, given: Values, backend: Any) -> Values:
-        """Return the values that the other columns get in a new row."""
+        """Return the default values of a new row, for the columns that are not in ``given``."""
         return {}
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
-        """Return a value as the driver gets it."""
+        """Convert ``value`` to the form that the database driver expects for ``column``."""
         if type(value) not in PLAIN:
             raise TypeError(
-                f"a table that is given by its name takes no {type_name(value)}; convert the value "
-                "in the function, or pass a model to horde.Row"
+                f"a table that is given only by its name takes no {type_name(value)}; convert the "
+                "value in the function that you pass to horde.Row, or pass a model instead of "
+                "the name"
             )
         return value
 
     def from_database(self, column: str, value: Any, backend: Any) -> Any:
-        """Undo the conversion of a key."""
+        """Convert the stored value of a key column back to its Python value."""
         return value
 
     def _among(self, columns: Mapping[str, str], field: str) -> str:
@@ -87,9 +89,11 @@ class Model:
 
 
 class DjangoModel(Model):
-    # The placeholders that at most state the type of their value, which the column does as well.
+    # Matches placeholders that do no more than cast their value. These can be ignored, because the
+    # column's type has the same effect.
     PLAIN_PLACEHOLDER = re.compile(r"(_binary )?%s(::.+)?")
-    QUICK_MODULES = ("builtins", "uuid", "django.utils.timezone")  # their functions never block
+    # Default functions from these modules never block, so they need no thread.
+    QUICK_MODULES = ("builtins", "uuid", "django.utils.timezone")
 
     def __init__(self, model: Any, key: tuple[str, ...]) -> None:
         meta = model._meta
@@ -122,10 +126,12 @@ class DjangoModel(Model):
         wrapper: Any = connections.create_connection(router.db_for_write(self.model))
         if wrapper.vendor != vendor:
             raise BadArgument(
-                f"its model is in {wrapper.vendor}, but the horde's store is in {vendor}; give "
-                f"the horde store=otpy.django.DatabaseStore({wrapper.alias!r})"
+                f"the model's database is {wrapper.vendor}, but the horde's store is in {vendor}; "
+                f"give the horde store=otpy.django.DatabaseStore({wrapper.alias!r})"
             )
-        with closing(wrapper):  # for MySQL, Django asks the server once, which a key must not do
+        # On MySQL, Django runs a query when this feature is first read. Read it now, so that the
+        # query does not block a durable server later.
+        with closing(wrapper):
             _ = wrapper.features.has_native_uuid_field
         return wrapper
 
@@ -134,7 +140,8 @@ class DjangoModel(Model):
         functions = [x.default for x in others if x.has_default() and callable(x.default)]
         if all(getattr(one, "__module__", None) in self.QUICK_MODULES for one in functions):
             return self._defaults(given, others)
-        return blocking(self._defaults, given, others)  # a default of the user may run a query
+        # A default function that the user wrote may block, for example on a query.
+        return blocking(self._defaults, given, others)
 
     def _defaults(self, given: Values, others: list[Any]) -> Values:
         from django.db.models.expressions import DatabaseDefault
@@ -150,12 +157,15 @@ class DjangoModel(Model):
         if value is None:
             return None
         if hasattr(value, "resolve_expression"):
-            raise TypeError("it is an SQL expression; give a plain value, or use db_default")
+            raise TypeError("the value is an SQL expression; give a plain value, or use db_default")
         self._check_placeholder(field, value, backend)
         return _as_in_session(value, backend) if backend.vendor == "postgresql" else value
 
     def _check_placeholder(self, field: Any, value: Any, backend: Any) -> None:
-        """Refuse a field that converts in SQL. One that encrypts there would store plain text."""
+        """Raise ``TypeError`` for a field that converts its values in SQL.
+
+        otpy does not run that SQL, so a field that encrypts in SQL would store plain text.
+        """
         find = getattr(field, "get_placeholder_sql", None) or getattr(
             field, "get_placeholder", None
         )
@@ -239,7 +249,8 @@ class AlchemyModel(Model):
 
         driver = {"postgresql": "+psycopg", "mysql": "+pymysql"}.get(vendor, "")
         dialect = create_engine(f"{vendor}{driver}://", paramstyle="named").dialect
-        if vendor == "mysql":  # this engine never connects, so it cannot find that out itself
+        if vendor == "mysql":
+            # The engine never connects, so it cannot detect MariaDB, which has sequences.
             dialect.supports_sequences = "MariaDB" in ask("SELECT VERSION()")[0][0]
         return dialect
 
@@ -261,8 +272,12 @@ class AlchemyModel(Model):
         return values
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
-        if column in self.converted_in_sql:  # an encrypted column must not get the plain text
-            raise TypeError("its type has a bind_expression; convert the value in Python instead")
+        # otpy does not run conversions in SQL, so an encrypted column would get the plain text.
+        if column in self.converted_in_sql:
+            raise TypeError(
+                "the column's type has a bind_expression, which otpy does not run; convert the "
+                "value in Python instead"
+            )
         convert = self.fields[column].type.dialect_impl(backend).bind_processor(backend)
         return value if convert is None else convert(value)
 

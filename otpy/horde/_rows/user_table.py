@@ -1,4 +1,4 @@
-"""A ``Row`` whose table has been found in a database. It turns states into writes."""
+"""Checks the table of a ``horde.Row`` against the database, and turns states into writes."""
 
 import re
 from collections import defaultdict
@@ -17,7 +17,7 @@ from otpy.terms.texts import shown, text_of, type_name
 from otpy.terms.values import is_tuple
 
 TEXT = re.compile("char|text|clob")
-# The keys that a column takes if its model does not say, by its type in the database.
+# The Python types of key that fit each SQL type, for columns whose model does not define a type.
 KEY_TYPES: dict[re.Pattern[str], tuple[type, ...]] = {
     re.compile(r"\b(tiny|small|medium|big)?int(eger)?\b|numeric|decimal"): (int,),
     re.compile("uuid"): (UUID,),
@@ -27,20 +27,24 @@ KEY_TYPES: dict[re.Pattern[str], tuple[type, ...]] = {
 
 
 class UserTable:
-    """The table of a ``Row``. Without a ``vendor`` there is none, and values are only checked.
+    """The table of a ``horde.Row``.
 
-    The methods that take a key run the user's code. They raise ``BadArgument`` for whatever fails.
+    In a simulation ``vendor`` is None: no table exists, and the values are only validated. The
+    methods that take a key run the user's code, and turn any failure into ``BadArgument``.
     """
 
     def __init__(self, row: Row, vendor: Vendor | None, ask: Ask) -> None:
-        """Look the table up. Raises ``StoreError``, and ``BadArgument`` if the table is unfit."""
+        """Look the table up in the database.
+
+        Raises ``StoreError``, or ``BadArgument`` if the table is missing or unsuitable.
+        """
         self.function = row._function
         self.model = model = row._model
         self.vendor = vendor
         self.key = model.key
         self.name = ""
         self.backend: Any = None
-        self.types: dict[str, str] = {}  # of the key's columns, in the database
+        self.types: dict[str, str] = {}  # the SQL type of each key column
         if vendor is not None:
             self.name = ".".join(map(vendor.quoted, model.path))
             self.backend = model.backend(vendor.name, ask)
@@ -77,7 +81,7 @@ class UserTable:
             return str, int, bytes, UUID
         return next(kinds for name, kinds in KEY_TYPES.items() if name.search(self.types[column]))
 
-    # From a key and its state to the row.
+    # Converting a key and a state to a row.
 
     def values(self, state: Any) -> Values | None:
         """Return the result of the user's function, by column."""
@@ -95,14 +99,20 @@ class UserTable:
     def change(
         self, key: Any, values: Values | None, last: RowChange | None = None
     ) -> RowChange | None:
-        """Return the write of these values, if there is one. ``last`` is the key's previous one."""
+        """Return the write that gives the row these values, or None if there is nothing to write.
+
+        ``last`` is the server's previous write, whose converted key and defaults can be reused.
+        """
         if values is None:
             return self._deletion(key)
         parts = self._parts(key)
         if wrong := [
             column for column in parts if values.get(column, parts[column]) != parts[column]
         ]:
-            raise BadArgument(f"{wrong[0]} takes the key; leave it out of the function's result")
+            raise BadArgument(
+                f"the column {wrong[0]} takes the key of the server; leave it out of the "
+                "function's result"
+            )
         if self.vendor is None:
             return None
         own = self._parameters({x: value for x, value in values.items() if x not in parts})
@@ -120,12 +130,14 @@ class UserTable:
             return None
         try:
             own = self._condition(self._parts(key))
-        except BadArgument:  # such a key cannot have a row, and its deletion must succeed
+        except BadArgument:
+            # A key that does not fit the columns has no row, and its server must still be
+            # deletable.
             return None
         return RowChange(self.model.title, self.name, own, None, {})
 
     def _parts(self, key: Any) -> Values:
-        """Return a key by column."""
+        """Split a key into a value for each key column. Raises ``BadArgument``."""
         parts: tuple[Any, ...] = key if is_tuple(key) and len(self.key) > 1 else (key,)
         kinds = [*self.key_types.values()]
         fits = len(parts) == len(kinds) and all(map(isinstance, parts, kinds))
@@ -138,7 +150,8 @@ class UserTable:
         return dict(zip(self.key, parts, strict=False))
 
     def _key_parameters(self, parts: Values) -> Parameters:
-        if type(self.model) is Model:  # the function has no chance to convert the key
+        # Without a model, nothing else converts a UUID: the user's function never sees the key.
+        if type(self.model) is Model:
             parts = {x: str(part) if type(part) is UUID else part for x, part in parts.items()}
         return self._parameters(parts)
 
@@ -146,7 +159,8 @@ class UserTable:
         assert self.vendor is not None
         terms: dict[str, Any] = {}
         for column, (name, value) in zip(parts, self._key_parameters(parts).items(), strict=True):
-            terms[f"{name} = %s"] = value  # only this comparison uses the index
+            # The plain comparison uses the index. For text, an exact comparison is added below.
+            terms[f"{name} = %s"] = value
             if type(parts[column]) is str and TEXT.search(self.types[column]):
                 terms[self.vendor.same_text.format(name)] = value
         return Statement(" AND ".join(terms), tuple(terms.values()))
@@ -165,15 +179,15 @@ class UserTable:
             parameters[self.vendor.quoted(column)] = value
         return parameters
 
-    # From a row to its key.
+    # Converting a row back to its key.
 
     def keys_of(self, row: Sequence[Any]) -> list[Any]:
-        """Return the keys that have these values in the key's columns, the likeliest first."""
+        """Return the keys for which a row's key columns may stand, the likeliest first."""
         readings = map(self._readings, self.key, row)
         return [parts[0] if len(parts) == 1 else parts for parts in product(*readings)]
 
     def _readings(self, column: str, stored: Any) -> list[Any]:
-        if self.types[column] == "character":  # PostgreSQL pads such a column with blanks
+        if self.types[column] == "character":  # PostgreSQL pads CHAR(n) values with spaces
             stored = stored.rstrip(" ")
         value = self.model.from_database(column, stored, self.backend)
         kinds = self.key_types[column]

@@ -1,6 +1,7 @@
-"""What each database needs for a user's table: its catalog, its quotes, and its driver's values.
+"""What differs between databases for a user's table: catalog queries, quoting and value types.
 
-The queries of the catalog take ``:schema``, which may be null, ``:name``, and both as ``:quoted``.
+The catalog queries take the parameters ``:schema``, which may be null, ``:name``, and ``:quoted``,
+which is the table's full name in quotes.
 """
 
 import re
@@ -14,35 +15,46 @@ from uuid import UUID
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
 
-NAME = re.compile(r"""[^"`%:;\0]+""")  # such a name needs quotes, but no escapes
+NAME = re.compile(r"""[^"`%:;\0]+""")  # the names that can be quoted without escaping
 
 
 class Vendor(ABC):
     """One kind of database."""
 
-    name: str  # as Django and SQLAlchemy call it
+    name: str  # the database's name in Django and SQLAlchemy
     columns: str  # the query for the name and the type of each column
-    # The query for each column of a unique index, with its index and whether that is the primary.
+    # The query for the columns of all unique indexes. It returns (column, index, is primary key).
     unique: str
-    weak_engine = ""  # the query for the table's storage engine, if that has no transactions
-    # The condition that a column has exactly a text. A collation may give "Ann" the row of "ann".
+    weak_engine = ""  # the query that returns the table's storage engine if it lacks transactions
+    # The condition that compares a column with a text exactly. With a plain comparison, a collation
+    # could give the key "Ann" the row of "ann".
     same_text: str
     quote = "`"
-    ignores_case = True  # in the names of columns
+    ignores_case = True  # True if column names are case-insensitive
 
     def quoted(self, name: str) -> str:
-        """Return a name as a statement has it. Raises ``BadArgument``."""
+        """Quote the name of a table or column for use in SQL. Raises ``BadArgument``."""
         if not (isinstance(name, str) and NAME.fullmatch(name)):
-            raise BadArgument(f'{shown(name):.80} is no name, or has one of the signs " ` % : ;')
+            raise BadArgument(
+                f"{shown(name):.80} is not a valid name for a table or column; expected a str "
+                'without the characters " ` % : ;'
+            )
         return f"{self.quote}{name}{self.quote}"
 
     @abstractmethod
     def parameter(self, value: Any) -> Any:
-        """Return a value as a ``Statement`` has it. Raises what would fail the whole batch."""
+        """Convert ``value`` to a parameter of a ``Statement``.
+
+        An unsupported value raises here, so that it cannot fail a whole batch of saves later.
+        """
 
 
 class PostgresVendor(Vendor):
-    """Its parameters are literals, because only making one shows whether psycopg takes a value."""
+    """PostgreSQL.
+
+    Parameters are rendered as SQL literals in advance, because that is the only way to find out
+    whether psycopg accepts a value.
+    """
 
     name = "postgresql"
     columns = """SELECT attname, format_type(atttypid, NULL) FROM pg_attribute
@@ -76,7 +88,7 @@ class MySQLVendor(Vendor):
     def parameter(self, value: Any) -> Any:
         if isinstance(value, (float, Decimal)) and not isfinite(value):
             raise ValueError(f"MySQL cannot store {value}")
-        # PyMySQL would write an object of any other type as its text.
+        # Check all other types, because PyMySQL would silently store ``str(value)``.
         return value if isinstance(value, (Decimal, UUID, date, time, timedelta)) else _plain(value)
 
 
@@ -91,7 +103,7 @@ class SqliteVendor(Vendor):
     def parameter(self, value: Any) -> Any:
         import sqlite3
 
-        # Django registers an adapter for decimals.
+        # Apply the registered adapters, such as Django's adapter for decimals.
         value = _plain(sqlite3.adapt(value, sqlite3.PrepareProtocol, value))
         if isinstance(value, int) and not -(2**63) <= value < 2**63:
             raise OverflowError("SQLite cannot store an int of more than 64 bits")
@@ -101,7 +113,7 @@ class SqliteVendor(Vendor):
 
 
 def _plain(value: Any) -> Any:
-    """Return a value of a subclass, such as a member of an enum, as one of the built-in type."""
+    """Convert a value, such as an enum member, to its built-in base type. Raises ``TypeError``."""
     if value is None:
         return None
     if isinstance(value, str):

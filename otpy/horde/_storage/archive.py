@@ -1,8 +1,12 @@
-"""The receipts that have left the rows of their keys. Each is a row of the table ``otpy_keys``.
+"""The *archive*: older receipts of handled requests, each in its own row of ``otpy_keys``.
 
-Their ids begin like those of another horde, so no query for keys meets them, and they outlive their
-keys. ``alarm`` is the time at which a receipt expires. That of a saved request is *held* until its
-sender no longer has the request: ``identity`` names both, and ``alarm`` is the time to ask.
+The ids of these rows have a prefix of their own, as if they belonged to another horde. Queries for
+servers therefore never return them, and a receipt survives the deletion of its server. The column
+``alarm`` has the time at which the receipt expires.
+
+The receipt of a saved request is *held*: it does not expire while the sender may still repeat the
+request. In such a row, ``identity`` names the sender and the request, and ``alarm`` is the time at
+which to check the sender again.
 """
 
 import time
@@ -18,20 +22,20 @@ from otpy.horde._storage.sql import TIMEOUT, Change, Dialect, RowRefused, listed
 from otpy.horde._storage.table import Table, _digest, _readable, _timestamp
 from otpy.terms.errors import StoreError
 
-RETENTION = 24 * 3600.0  # seconds
-HOLD_TIME = 3600.0  # seconds between two questions to a sender
-LOCK_WAIT = 1.0  # seconds for another writer of a receipt to commit
-LOCK_PAUSE = 0.02  # seconds between two attempts meanwhile
+RETENTION = 24 * 3600.0  # seconds for which a receipt is kept
+HOLD_TIME = 3600.0  # seconds between two checks of whether a sender may still repeat a request
+LOCK_WAIT = 1.0  # seconds to wait for another transaction that writes the same receipt
+LOCK_PAUSE = 0.02  # seconds between two attempts to write a locked receipt
 FORMAT = "otpy receipt 1"
 OPEN = "open"  # the tag of a receipt without a reply
 DONE = "done"
 _STATE = msgspec.msgpack.Decoder(tuple[Literal["otpy receipt 1"], Receipt])
-Lookup = tuple[bytes, Sequence[str]]  # the identity of a key's row, and the ids of requests
-Entry = tuple[bytes, Mapping[str, Receipt]]  # the same with their receipts
+Lookup = tuple[bytes, Sequence[str]]  # a server's identity, and the request ids to look up
+Entry = tuple[bytes, Mapping[str, Receipt]]  # a server's identity, and its receipts by request id
 
 
 class Hold(NamedTuple):
-    """The request for which a receipt is held."""
+    """A saved request whose receipt must be kept, because the sender may repeat the request."""
 
     sender: Sender
     request_id: str
@@ -49,7 +53,7 @@ def _row_id(prefix: str, identity: bytes, request_id: str) -> str:
 
 
 def row_ids(table: Table, identity: bytes, request_ids: Sequence[str]) -> list[str]:
-    """Return the ids that the rows of some receipts of a key would have."""
+    """Return the ids of the rows in which a server's receipts for ``request_ids`` are archived."""
     prefix = _prefix(table)
     return [_row_id(prefix, identity, id_) for id_ in request_ids]
 
@@ -77,7 +81,7 @@ def _decoded(
 
 
 def add(table: Table, entries: Sequence[Entry]) -> list[StoreError | None]:
-    """Make sure that the archive has the receipts of some keys; return the error for each key."""
+    """Archive the receipts of several servers. Return an error or None for each server."""
     with table._request() as sql:
         groups = [
             [_insert(table, sql, identity, *one) for one in receipts.items()]
@@ -92,9 +96,10 @@ def add(table: Table, entries: Sequence[Entry]) -> list[StoreError | None]:
 
 
 def _unsaved(sql: Dialect, changes: list[Change]) -> dict[str, StoreError]:
-    """Insert or complete the rows of receipts; return the errors by id.
+    """Insert or complete the rows of receipts, and return the errors by row id.
 
-    A write skips the rows that another program is archiving, so it is repeated until that commits.
+    A write skips rows that another program is archiving at the same moment. Those rows are tried
+    again for up to ``LOCK_WAIT``, which gives the other program time to commit.
     """
     until = time.monotonic() + TIMEOUT
     written, rest = _attempt(sql, changes, until)
@@ -103,7 +108,10 @@ def _unsaved(sql: Dialect, changes: list[Change]) -> dict[str, StoreError]:
         time.sleep(LOCK_PAUSE)
         written, rest = _attempt(sql, rest, until)
     return {
-        one.id: StoreError(f"a receipt was not saved: {written.get(one.id, 'its row is locked')}")
+        one.id: StoreError(
+            "the record of a handled request was not saved: "
+            f"{written.get(one.id, 'its row is locked')}"
+        )
         for one in rest
     }
 
@@ -111,7 +119,7 @@ def _unsaved(sql: Dialect, changes: list[Change]) -> dict[str, StoreError]:
 def _attempt(
     sql: Dialect, changes: list[Change], until: float
 ) -> tuple[dict[str, bool | StoreError], list[Change]]:
-    """Return the outcomes of the writes, and the changes that the table still lacks."""
+    """Try once to write receipts. Return the outcomes, and the changes that are still unsaved."""
     written = by_halves(sql, changes, {}, until)
     rest = [one for one in changes if written.get(one.id) is not True]
     if not rest:
@@ -145,7 +153,11 @@ def _time(sql: Dialect, seconds: float) -> str:
 
 
 def expire(table: Table, wall: float, limit: int) -> tuple[int, dict[str, Hold | None]]:
-    """Go through a page of due receipts. Return its length, and the held ones, which stay."""
+    """Read up to ``limit`` receipts that are due, and delete the expired ones.
+
+    Return the number of rows read, and the receipts that were kept because their senders may still
+    repeat the request.
+    """
     with table._request() as sql:
         now = _time(sql, wall)
         rows = sql.ask(
@@ -155,7 +167,8 @@ def expire(table: Table, wall: float, limit: int) -> tuple[int, dict[str, Hold |
             now=now,
         )
         if expired := [id_ for id_, hold in rows if not hold]:
-            # With a plain comparison, the planner might walk through the whole index of alarms.
+            # COALESCE keeps the planner on the primary key. With a plain comparison, it might scan
+            # the whole index of alarms.
             is_due = "COALESCE(alarm <= :now, FALSE)"
             sql.ask(f"DELETE FROM otpy_keys WHERE {is_due} AND {listed(expired)}", now=now)
     return len(rows), {id_: _hold(hold) for id_, hold in rows if hold}
@@ -169,7 +182,11 @@ def _hold(data: bytes) -> Hold | None:
 
 
 def renew(table: Table, wall: float, held: Sequence[str], released: Sequence[str]) -> None:
-    """Hold some receipts further. Released ones last until no copy of a request is accepted."""
+    """Set the next check of the ``held`` receipts, and let the ``released`` receipts expire.
+
+    A released receipt stays for ``RETENTION``, until no delayed copy of its request would be
+    accepted.
+    """
     with table._request() as sql:
         update = "UPDATE otpy_keys SET alarm = :at"
         if held:

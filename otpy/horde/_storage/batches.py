@@ -1,7 +1,8 @@
-"""How a batch of writes is divided into transactions, so that a fault spares the other keys.
+"""Divides a batch of saves into transactions, so that one bad row does not fail the others.
 
-The keys without a row in a user's table go first. The others get one transaction for each table and
-set of columns. A transaction that one row fails is halved until that row is alone.
+Saves that touch only ``otpy_keys`` go first. Saves that also write to a user's table get one
+transaction for each table and set of columns. If a row makes a transaction fail, the batch is
+halved repeatedly until that row is isolated.
 """
 
 import time
@@ -20,13 +21,19 @@ from otpy.horde._storage.sql import (
 )
 from otpy.terms.errors import StoreError, StoreRefused
 
-MAX_BATCH = 6 * 2**20  # bytes of states and keys; in hex they fit MariaDB's packet of 16 MiB
-USER_TABLE_TIME = 2.0  # seconds for which the writes to a user's table may keep others waiting
-Outcomes = dict[str, bool | StoreError]  # by id
+# The most bytes of states and keys in one transaction. Even in hexadecimal, this amount fits
+# MariaDB's packet of 16 MiB.
+MAX_BATCH = 6 * 2**20
+USER_TABLE_TIME = 2.0  # seconds for which writes to one user's table may delay other saves
+Outcomes = dict[str, bool | StoreError]  # the result of each write, by the id of its row
 
 
 def written(sql: Dialect, changes: list[Change], rows: UserRows) -> Outcomes:
-    """Make changes. Those whose rows are not as expected get no outcome. Raises ``StoreError``."""
+    """Write ``changes``, and return their outcomes.
+
+    A change whose row does not have the expected tag is left out of the result. Raises
+    ``StoreError``.
+    """
     plain = [one for one in changes if one.id not in rows] if rows else changes
     outcomes = by_halves(sql, plain, {}, time.monotonic() + TIMEOUT)
     if rows:
@@ -42,9 +49,9 @@ def _locked(id_: str, rows: UserRows) -> Locked:
     if id_ not in rows:
         return Locked("another transaction has locked the row in the table otpy_keys")
     return Locked(
-        f"another transaction has locked the row in the table {rows[id_].title} or otpy_keys, or a "
-        "row that it refers to. If that is the transaction of the key's caller, commit it before "
-        "the call"
+        f"another transaction has locked the row in the table {rows[id_].title} or otpy_keys, or "
+        "a row that it refers to. If you call the server from inside that transaction, commit it "
+        "before the call"
     )
 
 
@@ -57,8 +64,8 @@ def _by_table(sql: Dialect, changes: list[Change], rows: UserRows) -> Outcomes:
         try:
             outcomes |= by_halves(sql, group, rows, time.monotonic() + USER_TABLE_TIME)
         except StoreError as error:
-            sql.close()  # this ends the transaction
-            sql.check(may_create=False)  # and this raises if the fault is not just this table's
+            sql.close()  # closing the connection rolls the transaction back
+            sql.check(may_create=False)  # raises if the whole database fails, not only this table
             kind = StoreRefused if isinstance(error, StoreRefused) else StoreError
             failure = kind(f"the table {table} cannot be written: {error}")
             outcomes |= {one.id: failure for one in group}
@@ -66,17 +73,23 @@ def _by_table(sql: Dialect, changes: list[Change], rows: UserRows) -> Outcomes:
 
 
 def by_halves(sql: Dialect, changes: list[Change], rows: UserRows, until: float) -> Outcomes:
-    """Return the outcomes without those of skipped rows. ``rows`` has all changes, or is empty."""
+    """Write ``changes``, and split the batch in half whenever one row makes it fail.
+
+    Skipped rows get no outcome. ``rows`` is either empty or has an entry for every change.
+    """
     if not changes:
         return {}
     table = rows[changes[0].id].title if rows else "otpy_keys"
     if time.monotonic() > until:
-        return {one.id: StoreError(f"the table {table} is too slow") for one in changes}
+        return {
+            one.id: StoreError(f"the table {table} is too slow to take the write in time")
+            for one in changes
+        }
     try:
         size = sum(len(one.state) + len(one.identity) for one in changes)
         if size + (sum(rows[one.id].size for one in changes) if rows else 0) > MAX_BATCH:
             parts = "values, key and state" if rows else "key and state"
-            raise RowRefused(f"its {parts} have more than {MAX_BATCH} bytes")
+            raise RowRefused(f"the server's {parts} exceed the limit of {MAX_BATCH} bytes")
         done = sql.write_with_rows(changes, rows) if rows else sql.write(changes)
         return dict.fromkeys(done, True)
     except (RowRefused, Contended) as error:

@@ -1,8 +1,9 @@
-"""The queries that show a horde's rows without starting their keys. None of them writes.
+"""Read-only queries that list a horde's rows without starting the durable servers.
 
-Other nodes run them through the gateway, so their arguments and results are plain values. The
-rows with one name of a class are those whose ids begin with its *prefix*. If a key has rows under
-several names (``row_names.py``), only the one that it would load is shown.
+Other nodes run these queries remotely (``_hosting/gateway.py``), so the arguments and results are
+plain values. All rows that were saved under one class name have ids with the same *prefix*. If a
+server has rows under several class names (``row_names.py``), only the row that it would load is
+shown.
 """
 
 from collections.abc import Callable
@@ -22,13 +23,15 @@ from otpy.horde._storage.table import PARTS, Table, _intact, _timestamp
 from otpy.horde._storage.task_rows import request_ids
 
 PREFIX_DIGITS = 32
-PAGE_BYTES = 2**20  # a page ends with the state that reaches this sum
+PAGE_BYTES = 2**20  # a page ends as soon as its states add up to this many bytes
 PAGE_ROWS = 500
-# MySQL reads a state to tell its length, so pages begin small, and grow while the states allow it.
+# MySQL has to read a whole state to measure it, so pages begin small and grow only while the states
+# are small.
 FIRST_PAGE_ROWS = 8
 IN_RANGE = "id > :after AND id <= :last"
 NO_STATE = "substr(identity, 1, 0)"
-# In such a row, only the column ``state`` has the user's alarm.
+# The condition for rows that may have saved tasks. In these rows the column ``alarm`` is the next
+# wake-up of any kind, and the user's own alarm is stored inside the column ``state``.
 MAY_HAVE_TASKS = f"alarm IS NOT NULL AND substr(state, 1, {len(BEGINNING)}) = :beginning"
 QUERIES = (
     "prefixes",
@@ -41,8 +44,9 @@ QUERIES = (
     "rows_of_keys",
     "request_ids",
 )
-Cursor = tuple[str, int]  # the last id of a page, and the most rows of the next one
-TaskCursor = tuple[str | float, str, int]  # the same, after the last alarm or a time to begin at
+Cursor = tuple[str, int]  # the last id of a page, and the row limit of the next page
+# A ``Cursor`` preceded by the last alarm of the page, or by the time at which the listing begins.
+TaskCursor = tuple[str | float, str, int]
 Page = tuple[Rows, Cursor | None]  # the last page has no cursor
 
 
@@ -61,21 +65,24 @@ class Columns(NamedTuple):
     saved_at: Any
 
     def name(self) -> str:
-        """Return the ``module:qualname`` of the class, or no text if the identity is damaged."""
+        """Return the ``module:qualname`` of the row's class, or "" if the row is damaged."""
         return name_in(self.identity) if _intact(self.identity, self.id) else ""
 
     def owner(self, names: RowNames) -> type | None:
-        """Return the class to which the row belongs, if this program has loaded it."""
+        """Return the class to which the row belongs, or None if that class is not loaded."""
         return names.class_of(self.name(), owner_marks(self.tag))
 
 
 def prefixes(names: RowNames, table: Table, cls: type) -> list[str]:
-    """Return the prefixes under which a class may have rows."""
+    """Return the prefixes of the row ids of ``cls``, one for each name of the class."""
     return [table._prefix(write((NAMED, name))) for name in names.of(cls).names]
 
 
 def first_rows(table: Table) -> list[Columns]:
-    """Return one row of each prefix, without its state. Each takes one step in the index."""
+    """Return one row, without its state, for each class name that the horde has saved.
+
+    The cost is one index look-up for each class name.
+    """
     found: list[Columns] = []
     after = table._horde_id
     with table._request() as sql:
@@ -89,12 +96,13 @@ def first_rows(table: Table) -> list[Columns]:
 
 
 def samples(names: RowNames, table: Table) -> Rows:
-    """Return at least one row of each class under each prefix, without its state."""
+    """Return at least one example row, without its state, for each class under each name."""
     found: Rows = []
     for first in first_rows(table):
         found.append(tuple(first))
         if is_of_script(first.name()) and names.class_of(first.name(), frozenset()) is None:
-            # Several scripts may share this name, and only the ends of the tags tell them apart.
+            # Several scripts may have saved a class with this ``__main__`` name. Only the suffixes
+            # of the tags tell their rows apart.
             prefix = first.id[:PREFIX_DIGITS]
             query = f"SELECT min(id) FROM otpy_keys WHERE {IN_RANGE} GROUP BY substr(tag, 33)"
             with table._request() as sql:
@@ -104,7 +112,7 @@ def samples(names: RowNames, table: Table) -> Rows:
 
 
 def count(table: Table, prefix: str) -> int:
-    """Return the number of rows with a prefix."""
+    """Return the number of rows whose ids begin with ``prefix``."""
     with table._request() as sql:
         query = f"SELECT count(*) FROM otpy_keys WHERE {IN_RANGE}"
         return int(sql.ask(query, after=prefix, last=_end(prefix))[0][0])
@@ -118,9 +126,10 @@ def page(
     with_states: bool,
     cls: type | None = None,
 ) -> Page:
-    """Return the next rows with a prefix, ordered by id. With ``cls``, only those that it uses.
+    """Return the next page of the rows whose ids begin with ``prefix``, ordered by id.
 
-    Rows that may have tasks always come with their states.
+    If ``cls`` is given, return only the rows that servers of that class would load. Rows that may
+    have saved tasks include their states even without ``with_states``.
     """
     after, limit = cursor or (prefix, FIRST_PAGE_ROWS)
     rest = f"WHERE {IN_RANGE} ORDER BY id"
@@ -139,9 +148,10 @@ def page(
 def task_page(
     table: Table, troubled: bool, cursor: TaskCursor | None
 ) -> tuple[Rows, TaskCursor | None]:
-    """Return the next rows that may have tasks, of the troubled keys or of the others.
+    """Return the next page of the rows that may have saved tasks.
 
-    A page covers a part of the index of alarms, so it may be empty without being the last one.
+    ``troubled`` selects either the servers that have failed or stuck tasks, or all other servers. A
+    page covers a range of the index of alarms, so an empty page need not be the last page.
     """
     alarm, after, limit = cursor or (None, None, FIRST_PAGE_ROWS)
     with table._request() as sql:
@@ -166,23 +176,23 @@ def task_page(
 
 
 def rows_of_id(table: Table, id_: str) -> Rows:
-    """Return the row with an id, if there is one."""
+    """Return a list with the row ``id_``, or an empty list if that row does not exist."""
     with table._request() as sql:
         return sql.ask(f"{_select(sql)} WHERE id = :id", id=id_)
 
 
 def rows_of_ids(table: Table, ids: list[str]) -> Rows:
-    """Return those of some rows that still exist."""
+    """Return the rows with these ids, leaving out any that no longer exist."""
     return [row for id_ in ids for row in rows_of_id(table, id_)]
 
 
 def rows_of_identity(table: Table, identity: bytes) -> Rows:
-    """Return the row of one key of one class, if it has one."""
+    """Return a list with the row of one server, or an empty list if the server has no row."""
     return rows_of_id(table, table._id(identity))
 
 
 def rows_of_keys(names: RowNames, table: Table, keys: list[Any]) -> Rows:
-    """Return the rows of these keys in all classes, even in those that this node lacks."""
+    """Return the rows of ``keys`` in every class, even in classes that are not loaded here."""
     found: Rows = []
     for first in first_rows(table):
         if first.name():
@@ -194,7 +204,10 @@ def rows_of_keys(names: RowNames, table: Table, keys: list[Any]) -> Rows:
 
 
 def _shown(names: RowNames, table: Table, rows: Rows, cls: type | None) -> Rows:
-    """Leave out those rows of one prefix that ``cls``, or else their own class, would not load."""
+    """Filter ``rows``, which share a class name, down to those that a server would load.
+
+    The server's class is ``cls`` if given, and otherwise the class to which each row belongs.
+    """
     by_class: dict[type, list[bytes]] = {}
     for row in map(Columns._make, rows):
         if _intact(row.identity, row.id) and (owner := cls or row.owner(names)) is not None:
@@ -222,7 +235,7 @@ def _end(prefix: str) -> str:
 
 
 def _fitting(lengths: Rows) -> list[str]:
-    """Return the first ids, up to the one whose state fills a page."""
+    """Return as many of the first ids as it takes for their states to fill a page."""
     ids: list[str] = []
     total = 0
     for id_, length, *_ in lengths:

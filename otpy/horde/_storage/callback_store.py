@@ -1,7 +1,8 @@
-"""The saves of one key through ``load_state`` and ``save_state`` of its class.
+"""Saves a durable server through the callbacks ``load_state`` and ``save_state`` of its class.
 
-A version is a number, and an attempt is the digest of its state. After a failed write, a row with
-the next version is this process's own only if the key cannot have had a second process meanwhile.
+Versions are consecutive numbers, and each attempted save is remembered by the digest of its state.
+A save that raised may still have succeeded. If the store then has the next version, this process
+takes that version for its own only if no second process can have run the same server meanwhile.
 """
 
 from collections.abc import Callable, Iterable
@@ -32,12 +33,12 @@ from otpy.terms.texts import text_of
 from otpy.terms.values import is_tuple, is_whole
 
 MAX_ATTEMPTS = 100  # failed saves that are remembered, because one of them may have succeeded
-MEMBER_TIMEOUT = 2.0  # seconds in which the other nodes must show that they are within reach
+MEMBER_TIMEOUT = 2.0  # seconds for each other node to confirm that it is still connected
 Found = tuple[Any, int]  # a state and its version
 
 
 class CallbackStore(Store):
-    """The callbacks of one process."""
+    """The store of one process whose class defines ``load_state`` and ``save_state``."""
 
     is_table = False
 
@@ -67,7 +68,10 @@ class CallbackStore(Store):
             return None
 
     def is_outdated(self, rival_version: int | None) -> bool:
-        """Return whether the store is ahead. A rival process may have said what it has saved."""
+        """Return whether another process has saved a newer version.
+
+        ``rival_version`` is the version that a second process of this server has reported, if any.
+        """
         if rival_version is not None:
             return bool(self.known.version < rival_version)
         _, version = self._read() or (None, 0)
@@ -75,7 +79,8 @@ class CallbackStore(Store):
 
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
         was_alone = self.liveness.is_whole_since(self.known_at)
-        return ((*known, True, was_alone, None, [*earlier]),)  # otpy 0.4 reads the constants
+        # The constants True and None fill fields that nodes of otpy 0.4 still read.
+        return ((*known, True, was_alone, None, [*earlier]),)
 
     def resume(self, knowledge: tuple[Any, ...]) -> Resumed | None:
         if knowledge[0] is None:
@@ -88,7 +93,10 @@ class CallbackStore(Store):
 
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
         if not live and snapshot.data is None:
-            raise Refused("the state cannot be sent, so it has no copy from before the crash")
+            raise Refused(
+                "the state cannot be sent between nodes, so otpy has no copy from before the "
+                "crash to save"
+            )
         state = live[0] if live else decode(snapshot.data or b"")
         while True:
             try:
@@ -120,8 +128,8 @@ class CallbackStore(Store):
         if not isinstance(is_saved, bool):
             what = "None" if is_saved is None else f"a value of type {type(is_saved).__name__}"
             raise TypeError(
-                f"{type(self.module).__qualname__}.save_state returned {what}; expected True, "
-                "or False if the store does not have the version before this one"
+                f"{type(self.module).__qualname__}.save_state returned {what}; expected True, or "
+                "False if the stored version is not the given version minus 1"
             )
         self.known = Known(before.version + 1) if is_saved else before
         if is_saved:
@@ -129,7 +137,10 @@ class CallbackStore(Store):
         return is_saved
 
     def _read_after(self, failure: StoreError) -> Found:
-        """Return the row if it has changed although a write has failed. Raises otherwise."""
+        """Read the store after a failed save, and return its state and version if they are newer.
+
+        Raises ``Rejected`` if they are not newer, and ``failure`` if the store cannot be read.
+        """
         try:
             found = self._read()
         except StoreError:
@@ -139,34 +150,47 @@ class CallbackStore(Store):
         return found
 
     def _claim(self, found: Found | None, snapshot: Snapshot) -> bool:
-        """Go on from a row that a failed attempt may have written; return whether it was this one.
+        """Adopt the stored version ``found``, which a seemingly failed save may have written.
 
-        Raises ``Superseded`` if another process may have written it, unless the state is one that
-        this process has had, too. Later changes then fit it, but no caller can be told of success.
+        Return whether that version is the save of ``snapshot``.
+
+        Raises ``Superseded`` if another process may have written the version, unless this process
+        has tried to save the very same state. In that case later changes can build on the version,
+        but ``doubt`` is set, because the waiting callers cannot be told that their changes were
+        saved.
         """
         version, attempts = self.known
         if found is None or found[1] != version + 1:
-            raise Superseded(f"the store has refused version {version + 1}")
+            raise Superseded(
+                f"the store has refused version {version + 1}, which another process may have "
+                "saved first"
+            )
         digest = digest_of(self.encoded(found[0]))
         if not self._is_alone():
-            why = f"a node was out of reach, so it is unknown who has saved version {found[1]}"
+            why = (
+                "a node was out of reach, so it is unknown which process has saved version "
+                f"{found[1]}"
+            )
             if digest is None or digest not in attempts:
                 raise Superseded(why)
             self.doubt = why
         self.known = Known(found[1])
-        # A store may return another state than it was given, as ``jsonb`` or a journal does.
+        # Comparing digests is not enough, because a store such as ``jsonb`` or a journal may return
+        # the state in a different form than it was given.
         is_only_attempt = attempts == (snapshot.digest,)
         return snapshot.digest is not None and (digest == snapshot.digest or is_only_attempt)
 
     def _is_alone(self) -> bool:
-        """Return whether the key cannot have had a second process since its version was known."""
+        """Return whether this has certainly been the server's only process since ``known_at``."""
         is_whole = partial(self.liveness.is_whole_since, self.known_at)
-        try:  # after a freeze, this node may not have noticed yet that the others have given it up
+        try:
+            # Call every node, because after a freeze this node may not have noticed yet that the
+            # others consider it lost.
             for member in self.liveness.members()[::-1] if is_whole() else ():
                 gen_server.call(member, ("sync",), MEMBER_TIMEOUT)
         except CallExit:
             raise StoreError(
-                "a save has failed, and a node that may have the key is silent"
+                "a save has failed, and a node that may also run this server does not answer"
             ) from None
         return is_whole()
 

@@ -1,7 +1,8 @@
-"""A write that a stopping horde makes for a key, so that the key need not wake for it.
+"""An *early write*: a save that a stopping horde makes for a server, without waking the server.
 
-The key may wake all the same. Its store knows the write as one of its own attempts, and waits for
-the outcome before it writes again. So the two never compete for the row.
+The server's process may still wake up for another reason. Its store counts the early write among
+its own attempts, and waits for the outcome before it writes again, so the two writes never compete
+for the row.
 """
 
 from functools import partial
@@ -27,7 +28,8 @@ class EarlyWrite:
         """Wait for the outcome. Raises ``StoreError`` if ``waiter`` is cancelled."""
         waiter.wait(partial(self._add_waiter, waiter))
 
-    # Each of these sets its attribute before it reads the other's, so one of them ends the wait.
+    # The next two methods may run on different threads. Each sets its own attribute before it reads
+    # the attribute of the other, so at least one of them finishes the waiter.
 
     def _add_waiter(self, waiter: Job) -> None:
         self.waiter = waiter

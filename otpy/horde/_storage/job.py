@@ -1,4 +1,4 @@
-"""A key's wait for its store, which needs no thread of its own."""
+"""Lets a process wait for an operation of its store without needing a thread of its own."""
 
 from collections.abc import Callable
 from typing import Any
@@ -11,17 +11,19 @@ Wake = Callable[[], None]
 
 
 class Job:
-    """One wait. ``subject`` says what it is for."""
+    """One pending operation. ``subject`` is its argument, such as the row to write."""
 
     __slots__ = ("result", "subject", "wakes")
 
     def __init__(self, subject: Any) -> None:
         self.subject = subject
         self.result: Any = None
-        self.wakes: list[Wake] = []  # the thread that pops this finishes the job
+        # Holds the function that wakes the waiting process. If several threads try to finish the
+        # job, the thread that pops the function wins.
+        self.wakes: list[Wake] = []
 
     def wait(self, begin: Callable[[], None], deadline: float | None = None) -> Any:
-        """Call ``begin``, and wait for the result. Raises ``StoreError``."""
+        """Call ``begin`` to start the operation, and wait for its result. Raises ``StoreError``."""
 
         def start(wake: Wake) -> None:
             self.wakes.append(wake)
@@ -29,11 +31,15 @@ class Job:
 
         wait_until(current(), start, deadline)
         if isinstance(self.result, StoreError):
-            raise type(self.result)(*self.result.args)  # a copy, because many jobs may share it
+            # Raise a copy, because all jobs of a failed batch share one exception.
+            raise type(self.result)(*self.result.args)
         return self.result
 
     def finish(self, result: Any) -> None:
-        """End the wait unless it is over, from any thread. An error as the result cancels it."""
+        """Wake the waiting process with ``result``, unless the job has already finished.
+
+        Any thread may call this. To cancel the job, pass a ``StoreError``.
+        """
         try:
             wake = self.wakes.pop()
         except IndexError:

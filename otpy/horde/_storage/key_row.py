@@ -1,6 +1,7 @@
-"""What one process of a key knows of its row in the user's table.
+"""Computes and caches a durable server's row in the user's table (``horde.Row``).
 
-The user's function and the model's fields run in that process, so they can harm no other key.
+The user's function and the model's conversions run in the server's own process, so they cannot
+delay or crash any other server.
 """
 
 from typing import Any
@@ -13,11 +14,15 @@ from otpy.horde._rows.user_table import UserTable
 from otpy.horde._storage.store import Refused
 from otpy.terms.errors import BadArgument
 
-EXACT = (str, int, bool, bytes, type(None))  # equal values of these types are stored alike
+# For these types, two values that compare equal are also stored identically.
+EXACT = (str, int, bool, bytes, type(None))
 
 
 class KeyRow:
-    """The row of one process. Its first save always writes it, and later ones only a change."""
+    """One process's row in the user's table.
+
+    The first save always writes the row, and later saves write it only if it has changed.
+    """
 
     __slots__ = ("key", "latest", "row", "table", "values", "written")
 
@@ -25,18 +30,23 @@ class KeyRow:
         self.row = row
         self.key = key
         self.table: UserTable | None = None
-        self.latest: tuple[bytes | None, RowChange | None] = None, None  # an encoded state's row
-        self.values: Values | None = None  # what the function has returned for that state
-        self.written: tuple[str | None, RowChange | None] = None, None  # a saved version's row
+        # The encoded state that was converted last, and the row that it gave.
+        self.latest: tuple[bytes | None, RowChange | None] = None, None
+        self.values: Values | None = None  # the result of the user's function for ``latest``
+        # The version that was saved last, and the row that belongs to that version.
+        self.written: tuple[str | None, RowChange | None] = None, None
 
     def use(self, table: UserTable) -> None:
-        """Note the table. Django's tests may replace it while the process runs."""
+        """Switch to ``table``. Django's tests may replace the table while the process runs."""
         if table is not self.table:
             self.table = table
             self.latest = None, None
 
     def change(self, table: UserTable, data: bytes | None) -> RowChange | None:
-        """Return the row of an encoded state, or for None its deletion. Raises ``Refused``."""
+        """Return the write for the encoded state ``data``, or a deletion if ``data`` is None.
+
+        Raises ``Refused``.
+        """
         self.use(table)
         last_data, last = self.latest
         if data is not None and data == last_data:
@@ -47,20 +57,21 @@ class KeyRow:
             change = last if is_same else table.change(self.key, values, last)
         except (BadArgument, DecodeError) as error:
             raise Refused(f"{self.row!r} cannot be written: {error}") from error.__cause__
-        if not is_same and change == last and repr(change) == repr(last):  # 1.0 equals 1
+        # Compare the reprs too, because 1.0 equals 1 but may be stored differently.
+        if not is_same and change == last and repr(change) == repr(last):
             change = last
         self.latest = data, change
         self.values = values
         return change
 
     def unless_written(self, change: RowChange | None, version: str | None) -> RowChange | None:
-        """Return a change, or None if this process has written it with that version."""
+        """Return ``change``, or None if this process already wrote it when it saved ``version``."""
         written_version, written = self.written
         return None if change is written and version == written_version else change
 
 
 def _are_same(new: Values | None, old: Values | None) -> bool:
-    """Return True if the values are sure to give the same row, so that they need no conversion."""
+    """Return whether ``new`` certainly gives the same row as ``old``, and needs no conversion."""
     if new is None or old is None:
         return new is old
     is_exact = all(type(x) in EXACT and type(x) is type(old.get(name)) for name, x in new.items())

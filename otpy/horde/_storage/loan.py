@@ -1,10 +1,10 @@
-"""The loan of an idle worker's connection to a key, which then checks its row by itself.
+"""Lends an idle worker's connection to a durable server, so that it can check its own row.
 
-That saves two changes of threads. The key takes only a prompt and successful answer. In any other
-case it leaves its check to the worker, so a key never connects or reports an error.
+This saves two thread switches. The server accepts only a prompt and successful answer, and
+otherwise leaves the check to the worker. The server thus never has to connect or report an error.
 
-A key acquires ``lock`` only while the worker is marked as idle, and the worker calls ``reclaim``
-whenever it has become busy. So the two never use the connection at the same time.
+A server acquires ``lock`` only while the worker is marked as idle, and the worker calls ``reclaim``
+whenever it has become busy. The two therefore never use the connection at the same time.
 """
 
 import threading
@@ -14,7 +14,7 @@ from otpy.horde._storage.table import Table
 
 
 class Loan:
-    """The table of one worker. A key holds ``lock`` for as long as it has borrowed it."""
+    """A worker's connection, which a durable server borrows by holding ``lock``."""
 
     __slots__ = ("lock", "table", "unfinished")
 
@@ -24,11 +24,7 @@ class Loan:
         self.unfinished: Job | None = None
 
     def reclaim(self) -> Job | None:
-        """Wait until no key has the table; return the check that one has left unfinished.
-
-        The worker must run that check first and alone. Its query may have been sent already, and
-        the answer would be too old for any other job.
-        """
+        """Wait for the connection's return, and return the borrower's unfinished check, if any."""
         with self.lock:
             job, self.unfinished = self.unfinished, None
         return job

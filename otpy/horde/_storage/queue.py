@@ -1,13 +1,13 @@
-"""The queue through which the keys of one horde on one node reach its table.
+"""The queue through which a horde's durable servers on one node access ``otpy_keys``.
 
-Jobs go to a few workers, each with a connection. A worker takes the waiting jobs of one kind
-as one batch. During an outage one batch tries the database, and the other jobs fail with its error,
-so that their keys can go on.
+Jobs go to a few worker threads, each with its own connection. A worker runs the waiting jobs of one
+kind as one batch. During an outage only one batch tries the database, and the other jobs fail with
+that batch's error, so that their servers are not held up.
 
 While all workers are busy, a load or a save is queued without the lock. That avoids a lock convoy
-when thousands of keys with threads save at once. While all are idle, a key with a thread borrows a
-connection for the check of its row (``loan.py``). A save always goes to a worker, which finishes it
-even if the key has been killed or has given up.
+when thousands of servers with threads save at once. While all workers are idle, a server with a
+thread borrows a connection to check its row (``loan.py``). A save always goes to a worker, which
+finishes it even if the server has been killed or has stopped waiting.
 """
 
 import threading
@@ -33,7 +33,7 @@ from otpy.terms.texts import text_of, type_name
 
 T = TypeVar("T")
 Kind = Literal["tags", "receipts", "find", "load", "write", "archive", "query"]
-# The most jobs in one batch.
+# The maximum number of jobs in one batch, for each kind of job.
 BATCHES: dict[Kind, int] = {
     "tags": 500,
     "receipts": 100,
@@ -43,13 +43,14 @@ BATCHES: dict[Kind, int] = {
     "archive": 16,
     "query": 1,
 }
-CLOSE_TIME = 2.0  # seconds for the workers to end; one that waits for SQLite's lock takes longer
-FAILURE_TIME = 0.05  # seconds for which the error of a batch also answers new jobs
-WORKER_ENDED = StoreError("its worker has ended")  # each job raises a copy
+# Seconds to wait for the workers to end. A worker that waits for SQLite's lock may take longer.
+CLOSE_TIME = 2.0
+FAILURE_TIME = 0.05  # seconds after a failed batch in which new jobs get the same error at once
+WORKER_ENDED = StoreError("the horde's database thread has ended")  # each job raises a copy
 
 
 class TableQueue:
-    """The queue. Any process of the node may use it."""
+    """The pending database jobs of one horde. Any process of the node may add jobs."""
 
     def __init__(self, server: Process, table: Table, concurrency: int) -> None:
         self.node = server.node
@@ -59,19 +60,21 @@ class TableQueue:
         self.lock = threading.RLock()
         self.arrivals: deque[tuple[Kind, Job]] = deque()  # jobs that are not yet in ``waiting``
         self.waiting: dict[Kind, OrderedDict[Job, None]] = {kind: OrderedDict() for kind in BATCHES}
-        self.workers: dict[Pid, bool] = {}  # True for an idle one
-        self.loans: dict[Pid, Loan] = {}  # by worker
-        self.outages: dict[Kind, tuple[StoreError, float]] = {}  # until when new jobs get the error
-        self.answers = 0  # grows whenever the database has answered
-        self.has_saved_trouble = False  # True until the waker has looked for troubled tasks
+        self.workers: dict[Pid, bool] = {}  # whether each worker is idle
+        self.loans: dict[Pid, Loan] = {}  # the connection that each worker can lend
+        # For each kind of job that is failing: the error, and until when new jobs get it at once.
+        self.outages: dict[Kind, tuple[StoreError, float]] = {}
+        self.answers = 0  # counts the database's answers, to detect that it has gone silent
+        # True from the save of a failed or stuck task until the horde next searches for such tasks.
+        self.has_saved_trouble = False
 
     def query(self, function: Callable[[Table], T]) -> T:
-        """Run a function of the table in a worker. Raises ``StoreError``."""
+        """Call ``function(table)`` in a worker, and return the result. Raises ``StoreError``."""
         result: T = self.ask("query", Job(function))
         return result
 
     def ask(self, kind: Kind, job: Job) -> Any:
-        """Wait for a job, whose subject is an identity or a ``Write``. Raises ``StoreError``."""
+        """Queue ``job``, wait for it, and return its result. Raises ``StoreError``."""
 
         def begin() -> None:
             needs_worker = self._add(kind, job)
@@ -90,12 +93,14 @@ class TableQueue:
             raise
 
     def check(self, ids: list[str], wait: Callable[[Job, Callable[[Job], Any]], Any]) -> Any:
-        """Return the tags of some rows, which the caller reads by itself if the store is idle.
+        """Return the tags of the rows ``ids``, using a borrowed connection if all workers are idle.
 
-        If it needs a worker, return ``wait(job, ask)``, which must call ``ask(job)``.
+        If a worker has to run the query instead, return ``wait(job, ask)``. The function ``wait``
+        must call ``ask(job)``.
         """
         me = current()
-        # Any other kind of process would block a scheduler or an event loop.
+        # Only a process with its own thread may run the query itself. Any other process would block
+        # a scheduler or an event loop.
         if not isinstance(me, ThreadProcess) or (borrowed := self._borrow()) is None:
             return wait(Job(ids), partial(self.ask, "tags"))
         worker, loan = borrowed
@@ -103,7 +108,7 @@ class TableQueue:
             tags = loan.table.try_tags(ids)
         except BaseException as error:
             try:
-                loan.table.close()  # nobody knows how much of the answer has been read
+                loan.table.close()  # the connection may be left with a half-read answer
             finally:
                 loan.lock.release()
             if not isinstance(error, Exception):
@@ -111,7 +116,8 @@ class TableQueue:
             return wait(Job(ids), partial(self.ask, "tags"))
         if tags is None:
             job = Job(ids)
-            with ExitStack() as ending:  # a key that has been killed never begins its wait
+            # Return the connection even if this process is killed before its wait begins.
+            with ExitStack() as ending:
                 ending.callback(self._hand_over, worker, loan, job)
                 return wait(job, partial(Job.wait, begin=ending.close))
         self.answers += 1
@@ -121,7 +127,10 @@ class TableQueue:
         return tags
 
     def _borrow(self) -> tuple[Pid, Loan] | None:
-        """Return the first worker and its locked loan, if the store is idle and in order."""
+        """Lock the first worker's connection, and return the worker and the loan.
+
+        Return None if any worker is busy or the connection is not ready.
+        """
         with self.lock:
             if not self.workers or not all(self.workers.values()) or "tags" in self.outages:
                 return None
@@ -132,13 +141,14 @@ class TableQueue:
         return None
 
     def _hand_over(self, worker: Pid, loan: Loan, job: Job) -> None:
-        """Give a connection back with the check that has begun on it."""
+        """Return a borrowed connection, and let its worker finish the check ``job``."""
         with self.lock:
             loan.unfinished = job
             loan.lock.release()
             if self.workers.get(worker):
                 self._wake(worker)
-            elif self.arrivals or any(self.waiting.values()):  # they would wait for this check
+            elif self.arrivals or any(self.waiting.values()):
+                # Find another worker, so that the queued jobs need not wait for the slow check.
                 self._employ()
 
     def submit(self, kind: Kind, jobs: list[Job]) -> None:
@@ -156,22 +166,26 @@ class TableQueue:
             self._end_loans(worker.pid, max(0.0, until - node.clock.now()))
             process.exit(worker.pid, KILL)
         for worker in workers:
-            if isinstance(worker, ThreadProcess):  # it is none in a simulation
+            if isinstance(worker, ThreadProcess):  # in a simulation, workers have no threads
                 worker.join_body(max(0.0, until - node.clock.now()))
 
     def _end_loans(self, worker: Pid, seconds: float) -> None:
-        """Wait for a borrowed connection, whose socket the worker's death would shut down."""
+        """Stop lending a worker's connection, and wait until the current borrower returns it.
+
+        Killing the worker any earlier would shut down the socket under the borrower.
+        """
         with self.lock:
             loan = self.loans.pop(worker, None)
         if loan is not None and loan.lock.acquire(timeout=seconds):
             loan.lock.release()
 
     def _add(self, kind: Kind, job: Job) -> bool:
-        """Queue a job; return whether to look for a worker for it."""
+        """Queue a job, and return whether the caller must wake or start a worker."""
         if kind in ("tags", "receipts"):
             with self.lock:
                 self.waiting[kind][job] = None
-                return len(self.waiting[kind]) == 1  # else a worker is on its way
+                # Only the first waiting job calls a worker, which then takes the later jobs too.
+                return len(self.waiting[kind]) == 1
         self.arrivals.append((kind, job))
         has_idle_worker = any(self.workers.copy().values())
         return has_idle_worker or self._may_add_worker()
@@ -201,7 +215,11 @@ class TableQueue:
         self.node.delivery.put_message(worker, "work")
 
     def _work(self, table: Table) -> None:
-        """Run batches. If the horde's server is killed, its keys still get their last saves."""
+        """Run batches of jobs, as the main loop of a worker.
+
+        If the horde's supervisor is killed, the worker still empties the queue, so that the last
+        saves of the durable servers succeed.
+        """
         me = process.self_pid()
         process.monitor(self.server)
         loan = self.loans[me] = Loan(table)
@@ -223,7 +241,9 @@ class TableQueue:
                         del self.workers[me]
                         return
                 process.receive()
-                with self.lock:  # the message may be the server's ``Down``
+                # The message may be the supervisor's ``Down``, in which case ``_wake`` has not
+                # marked this worker as busy.
+                with self.lock:
                     self.workers[me] = False
         finally:
             with self.lock:
@@ -260,7 +280,8 @@ class TableQueue:
             self.answers += 1
         except StoreError as error:
             failure = error
-        except Exception as error:  # noqa: BLE001 - of a driver; the keys report it and try again
+        except Exception as error:  # noqa: BLE001
+            # A driver may raise anything. The servers report the error and try again.
             failure = StoreError(f"{type_name(error)}: {text_of(error)}")
             table.close()
         finally:

@@ -1,11 +1,14 @@
-"""The steps of ``horde.refresh_rows``, on a node that has the store.
+"""Runs ``horde.refresh_rows`` page by page, on a node that has the store.
 
-The steps first go through the pages of stored keys, and then through those of the user's table.
-A row is written only while its key is locked and still has the tag that was read with the state, so
-a newer save always wins. The key's own row is not changed, and running keys notice nothing.
+The first steps go through the saved states and rewrite their rows in the user's table. The later
+steps search the user's table for *orphans*: rows that belong to no durable server.
 
-Each step runs in a process of its own, because it calls the user's code. Its cursor and its result
-are plain values, and any node can take the next one.
+A user's row is written only while the server's row in ``otpy_keys`` is locked and still has the tag
+that was read with the state, so a newer save always wins. The row in ``otpy_keys`` is not changed,
+so running servers are not disturbed.
+
+Each step runs in a process of its own, because it calls the user's code. Cursors and results are
+plain values, so any node can run the next step.
 """
 
 from functools import partial
@@ -27,23 +30,23 @@ from otpy.horde._storage.table import Row as StoredRow
 from otpy.horde._storage.table import Table, Write
 from otpy.terms.errors import BadArgument, StoreError
 
-PAGE = 200  # keys or rows in a step
-BATCH = 25  # keys in one transaction; their own saves must wait for it
-PAUSES = (0.0, 0.0, 0.2, 0.8)  # seconds before each further attempt for a key that is locked
+PAGE = 200  # the maximum number of rows that one step reads
+BATCH = 25  # rows in one transaction; few, because their servers cannot save meanwhile
+PAUSES = (0.0, 0.0, 0.2, 0.8)  # seconds before each retry of a locked row
 
 
 class Step(NamedTuple):
-    """What a step has done. The last one has no ``cursor``."""
+    """The result of refreshing one page. After the last page, ``cursor`` is None."""
 
     refreshed: int
-    without_row: int  # those of them for which the function has returned None
-    failed: list[tuple[Any, str]]  # keys, with the causes
+    without_row: int  # refreshed states for which the user's function returned None
+    failed: list[tuple[Any, str]]  # each key whose row could not be written, with the cause
     orphans: list[Any]
     cursor: Any
 
 
 class Refresh:
-    """One step for one class. The methods raise ``StoreError``."""
+    """Refreshes one page of the rows of one class. The methods raise ``StoreError``."""
 
     def __init__(self, queue: TableQueue, names: RowNames, cls: Any, row: Row) -> None:
         self.query = queue.query
@@ -51,11 +54,11 @@ class Refresh:
         self.cls = cls
         self.prefixes = browsing.prefixes(names, queue.table, cls)
         self.user_table: UserTable = queue.query(methodcaller("user_table", row))
-        self.failed: dict[str, tuple[Any, str]] = {}  # by the id of the key's row
+        self.failed: dict[str, tuple[Any, str]] = {}  # key and cause, by the id in ``otpy_keys``
         self.without_row: set[str] = set()
 
     def step(self, cursor: Any) -> Step:
-        """Take the step at a cursor, or for None the first one."""
+        """Process the page at ``cursor``, or the first page if ``cursor`` is None."""
         prefixes, after = cursor or (self.prefixes, None)
         return self._write_page(prefixes, after) if prefixes else self._find_orphans(after)
 
@@ -75,9 +78,10 @@ class Refresh:
         return Step(len(page) - len(self.failed), without_row, [*self.failed.values()], [], rest)
 
     def _write_rows(self, rows: Rows) -> list[str]:
-        """Write the rows of some keys; return the ids of those that are worth another attempt.
+        """Write the user's rows for these saved states, and return the ids that need a retry.
 
-        A key that keeps changing does not count as failed, because its own saves write the row.
+        A server whose state keeps changing does not count as failed, because its own saves write
+        its row.
         """
         writes = {x.id: write for x in map(Columns._make, rows) if (write := self._write_of(x))}
         results: list[bool | StoreError] = []
@@ -116,7 +120,8 @@ class Refresh:
         if not page:
             return Step(0, 0, [], [], None)
         if suspects := self._without_key(page):
-            # A key that was deleted after the page was read has taken its row with it.
+            # Read the page again, because a server may have been deleted meanwhile, together with
+            # its row. Such a row must not be reported as an orphan.
             still_there = self.query(partial(self._user_keys, after, page[-1]))
             suspects = self._without_key([row for row in still_there if row in suspects])
         orphans = [plain_child((self.cls, self.user_table.keys_of(x)[0]))[1] for x in suspects]
@@ -125,7 +130,7 @@ class Refresh:
     def _user_keys(
         self, after: tuple[Any, ...] | None, last: tuple[Any, ...] | None, table: Table
     ) -> Rows:
-        """Return the key's columns of the next page of the user's table, or of a given range."""
+        """Return the user's table's keys that follow ``after``: one page, or up to ``last``."""
         if (vendor := self.user_table.vendor) is None:
             return []
         columns = [*map(vendor.quoted, self.user_table.key)]
@@ -136,7 +141,8 @@ class Refresh:
             if bound is not None:
                 parts = {f"{name}{at}": part for at, part in enumerate(bound)}
                 terms.append(f"({key}) {operator} (:{', :'.join(parts)})")
-                terms.append(f"{columns[0]} {operator[0]}= :{name}0")  # for MySQL's index
+                # This condition is redundant, but MySQL needs it to use the index.
+                terms.append(f"{columns[0]} {operator[0]}= :{name}0")
                 values |= parts
         query = (
             f"SELECT {key} FROM {self.user_table.name} WHERE {' AND '.join(terms)} ORDER BY {key}"

@@ -10,16 +10,20 @@ LOG = logger("otpy.horde")
 
 
 class Risks:
-    """The risks of which the connections of one horde have warned."""
+    """Warns once of each unsafe database setting, across all connections of one horde."""
 
     def __init__(self, horde: str) -> None:
         self._horde = horde
         self._warned: dict[str, object] = {}
 
     def check(self, dialect: Dialect) -> None:
-        """Warn of new risks. Each connection is checked, because it may reach another server."""
-        mine = object()  # two threads may connect at once
-        with suppress(StoreError):  # a server that hides its settings can still be used
+        """Warn of unsafe settings that have not been reported yet.
+
+        Every new connection is checked, because it may reach a different database server.
+        """
+        # A unique token decides which thread warns if two connect at once.
+        mine = object()
+        with suppress(StoreError):  # a database that hides its settings can still be used
             for risk in dialect.risks():
                 if self._warned.setdefault(risk, mine) is mine:
                     LOG.warning("the database of the horde %s is unsafe: %s", self._horde, risk)

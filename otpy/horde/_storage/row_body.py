@@ -1,7 +1,8 @@
-"""The column ``state`` of a row: the encoded state alone, or the state with the key's books.
+"""The format of the column ``state``: an encoded state, alone or with saved tasks and receipts.
 
-The second form is a tuple that begins with a name which no program has, so otpy 0.4 refuses it.
-The row's column ``alarm`` then says when the key must be woken, and the user's alarm stands here.
+The form with tasks and receipts is a tuple that begins with a name that no program defines, so otpy
+0.4 refuses the row. In this form the tuple also holds the user's alarm, because the column
+``alarm`` then has the server's next wake-up of any kind.
 """
 
 from collections.abc import Callable
@@ -21,7 +22,7 @@ _DECODER = msgspec.msgpack.Decoder(_Rest)
 
 
 class Body(NamedTuple):
-    """What a row says of its key."""
+    """The contents of a server's row: its encoded state, its alarm, and its tasks and receipts."""
 
     state: bytes
     alarm: float | None
@@ -29,7 +30,7 @@ class Body(NamedTuple):
 
 
 def packed(body: Body) -> bytes:
-    """Return the bytes of the column."""
+    """Encode ``body`` for the column ``state``."""
     state, alarm, books = body
     if books.is_empty:
         return state
@@ -45,12 +46,12 @@ def unpacked(column: bytes, alarm: float | None) -> Body:
         rest = _BYTES.decode(column[len(BEGINNING) :])
         state, alarm, tasks, receipts, is_deleting = _DECODER.decode(rest)
     except (msgspec.DecodeError, UnicodeError) as error:
-        raise DecodeError(f"its saved tasks are damaged: {error}") from None
+        raise DecodeError(f"the server's saved tasks are damaged: {error}") from None
     return Body(state, alarm, Books({task.id: task for task in tasks}, receipts, is_deleting))
 
 
 def converted(body: Body, convert: Callable[[bytes], bytes]) -> Body:
-    """Apply a function to each encoded value."""
+    """Return ``body`` with ``convert`` applied to the state and to every other encoded value."""
     state, alarm, books = body
     if books.is_empty:
         return Body(convert(state), alarm, books)

@@ -1,7 +1,8 @@
-"""The checks by which the keys of one node learn that their rows have changed.
+"""*Row checks*, by which a running durable server learns that another process has changed its row.
 
-A key must answer reads while the database is away. So when a check fails, or the database has
-answered nothing for a second, the keys go unchecked until it has answered any request again.
+A server must still answer reads while the database is unavailable. So when a check fails, or the
+database has answered nothing for a second, checks are skipped until the database answers any
+request again.
 """
 
 from collections.abc import Callable, Iterable
@@ -16,15 +17,20 @@ from otpy.terms.errors import ONE_CLUSTER, StoreError
 from otpy.terms.pid import Pid
 
 LOG = logger("otpy.horde")
-# The silence is counted in steps, so that a frozen node does not blame the database.
+# The time without an answer from the database is counted in short timer steps, so that a node that
+# was frozen does not mistake its own pause for an outage.
 SILENCE_STEP = 0.25  # seconds
 SILENT_STEPS = 4
-FREEZE_TIME = 2.5  # seconds without a tick of the horde's server that count as a freeze
-OTHER_WRITER_TIME = 300.0  # seconds for which a change by another program is a problem
+# If the horde's supervisor has not ticked for this many seconds, the node counts as frozen.
+FREEZE_TIME = 2.5
+OTHER_WRITER_TIME = 300.0  # seconds for which ``horde_other_writer`` stays reported
 
 
 class RowChecks:
-    """The checks of one horde. A check is good for ``validity`` seconds, or until a doubt."""
+    """The row checks of one horde on one node.
+
+    A check stays valid for ``validity`` seconds, or until a node joins or this node freezes.
+    """
 
     def __init__(self, queue: TableQueue, validity: float) -> None:
         self.queue = queue
@@ -36,35 +42,38 @@ class RowChecks:
         self.other_wrote_at = -inf
         self.members: set[Pid] = {queue.server}
         self.ticked_at = node.clock.now()
-        self.doubted_at = -inf  # when the latest split or freeze may have ended
+        self.doubted_at = -inf  # when the latest network split or freeze may have ended
         self.cut_off_at = -inf  # when this node last noticed a freeze or lost a member
         self.pending: dict[Job, None] = {}
         self.is_watching = False
         self.failed_after: int | None = None  # ``queue.answers`` when a check last failed
 
     def valid_after(self, now: float) -> float:
-        """Return the time after which a check must have begun to count now."""
+        """Return the time after which a row check must have begun to be still valid at ``now``."""
         if now - self.ticked_at > FREEZE_TIME:
             return now
         return max(self.doubted_at, now - self.validity)
 
     def was_cut_off(self, since: float) -> bool:
-        """Return whether other nodes may have taken this one for lost at any moment since then."""
+        """Return whether other nodes may have considered this node lost after ``since``."""
         frozen_at = self.ticked_at + FREEZE_TIME
         is_frozen = since <= frozen_at < self.node.clock.now()
         return self.node.router is not None and (is_frozen or since < self.cut_off_at)
 
     def tags(self, ids: list[str]) -> list[str | None]:
-        """Return the tag of each of these rows, or None if it is missing. Raises ``StoreError``."""
+        """Return the tag of each row in ``ids``, with None for a missing row.
+
+        Raises ``StoreError``.
+        """
         queue = self.queue
         if self.failed_after == queue.answers:
-            raise StoreError("the database is away")
+            raise StoreError("the database has not answered since the last failed query")
         tags: list[str | None] = queue.check(ids, self._wait)
         self.unchecked.clear()
         return tags
 
     def _wait(self, job: Job, ask: Callable[[Job], object]) -> object:
-        """Wait for a worker's answer, unless the database stays silent."""
+        """Wait for a worker to run a row check, and report a problem if it fails or times out."""
         queue = self.queue
         with queue.lock:
             self.pending[job] = None
@@ -76,8 +85,8 @@ class RowChecks:
         except StoreError as error:
             self.failed_after = queue.answers
             self.unchecked.report(
-                f"the keys of the horde {self.horde} answer from memory, and would miss the "
-                f"changes of another program, because {error}"
+                f"the durable servers of the horde {self.horde} answer from memory, and would "
+                f"miss the changes of another program, because {error}"
             )
             raise
         finally:
@@ -85,7 +94,7 @@ class RowChecks:
                 del self.pending[job]
 
     def _watch(self, answers: int, silent_steps: int) -> None:
-        """Fail the pending checks if the database stays silent."""
+        """Set a timer that fails the pending checks if the database is silent for a second."""
 
         def step() -> None:
             with self.queue.lock:
@@ -101,7 +110,10 @@ class RowChecks:
         node.timers.call_later(SILENCE_STEP, step)
 
     def note_other_writer(self, key: str, checked_at: float) -> None:
-        """Report a row that has changed since a time, unless a split or freeze explains that."""
+        """Report that another program has changed a server's row since ``checked_at``.
+
+        Nothing is reported if a network split or a freeze explains the change.
+        """
         if self.node.own(Role).is_apart:
             return
         now = self.node.clock.now()
@@ -109,13 +121,18 @@ class RowChecks:
             self.other_wrote_at = now
             self.other_writer.report(
                 f"{key} was changed by a program outside this cluster, so simultaneous changes "
-                f"can fail. {ONE_CLUSTER}. A network split or a restored backup looks the same"
+                f"can fail. {ONE_CLUSTER}. A network split or a restored backup can also cause "
+                "this report"
             )
 
-    # The horde's server calls these.
+    # Methods that the horde's supervisor calls.
 
     def follow(self, members: Iterable[Pid]) -> None:
-        """Note the members within reach. One that joins may have run the same keys until now."""
+        """Record which members of the horde are reachable.
+
+        A new member invalidates all earlier checks, because it may have been running the same
+        servers.
+        """
         before, self.members = self.members, set(members)
         if not before <= self.members:
             self.cut_off_at = self.node.clock.now()
@@ -124,7 +141,7 @@ class RowChecks:
             self.other_writer.clear()
 
     def tick(self) -> None:
-        """Do what is due once a second."""
+        """Detect a freeze of this node, and clear problems that are over. Called once a second."""
         now = self.node.clock.now()
         if now - self.ticked_at > FREEZE_TIME:
             self.doubted_at = self.cut_off_at = now

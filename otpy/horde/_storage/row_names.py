@@ -1,8 +1,10 @@
-"""Which row belongs to a key, given that its class has several names.
+"""Finds the row of a durable server whose class goes by several names.
 
-The class ``Cart`` of cart.py is ``__main__:Cart`` in a script, and ``cart:Cart`` otherwise. A key
-takes the row with its own name, or else one with another name, which the row then keeps. It takes
-a row of ``__main__`` in that way only if the row has the mark of its file (``scripts.py``).
+The class ``Cart`` of cart.py is ``__main__:Cart`` when the file runs as a script, and ``cart:Cart``
+when it is imported. A server prefers the row with the name that its class has in this program.
+Otherwise it uses a row with one of the other names, and does not rename that row. Since every
+script is ``__main__``, a server falls back to a ``__main__`` row only if the row's *marks* identify
+the file of its class (``scripts.py``).
 """
 
 import sys
@@ -31,8 +33,8 @@ from otpy.horde._storage.table import PARTS, Due, Row, Table
 from otpy.horde._storage.task_rows import remove_row
 from otpy.terms.errors import NotSendable, StoreError
 
-MAX_CURSORS = 1_000  # ends of pages for which a node remembers the name of the row
-MAX_PAGE = 200  # rows with another name that are examined at a time
+MAX_CURSORS = 1_000  # cursors of listings for which a node remembers the class name of the row
+MAX_PAGE = 200  # rows that a listing reads at a time under an alternative name of a class
 Found = Row | StoreError | None
 
 
@@ -49,29 +51,29 @@ def renamed(identity: bytes, name: str) -> bytes:
 
 
 def is_of_script(name: str) -> bool:
-    """Return whether the name of a class does not say which file defines it."""
+    """Return whether a class name belongs to a script, as ``__main__:Cart`` does."""
     return name.partition(":")[0] in MAIN
 
 
 class ClassNames(NamedTuple):
-    """The names under which the keys of a class may have rows, the own one first."""
+    """The names under which a class may have rows, beginning with its name in this program."""
 
     names: list[str]
     marks: frozenset[str]
 
     def owns(self, name: str, marks: frozenset[str]) -> bool:
-        """Return whether a row with this name and these owner's marks belongs to the class."""
+        """Return whether a row belongs to this class, given its class name and its file's marks."""
         if name == self.names[0]:
             return True
         return name in self.names and (not is_of_script(name) or bool(marks & self.marks))
 
 
 class RowNames:
-    """The names of one horde on one node. Any process may use them."""
+    """Maps classes to rows and back, for one horde. Any process of the node may use it."""
 
     def __init__(self, horde: str) -> None:
         self.horde = horde
-        # A child of ``multiprocessing`` has only the second name while it loads its script.
+        # In a child of ``multiprocessing``, the script is only ``__mp_main__`` while it loads.
         self.script = import_names("__main__") or import_names("__mp_main__")
         self.classes: dict[type, ClassNames] = {}
         self.warned: set[str] = set()
@@ -85,7 +87,8 @@ class RowNames:
             own = function_text(cls)
             module, _, qualname = own.partition(":")
             modules = self._file_of(cls)
-            if module not in (*modules, *MAIN):  # ``@formerly`` names another file
+            # ``@formerly`` has given the class another module's name.
+            if module not in (*modules, *MAIN):
                 modules = [module]
             names = dict.fromkeys([own, *(f"{one}:{qualname}" for one in (*modules, *MAIN))])
             self.classes[cls] = ClassNames([*names], marks_of(*modules))
@@ -95,21 +98,21 @@ class RowNames:
         return self.script if cls.__module__ in MAIN else import_names(cls.__module__)
 
     def warn(self, subject: str, text: str) -> None:
-        """Log one warning for a subject, in a sentence that begins with the horde."""
+        """Log "the horde NAME" followed by ``text``, at most once for each ``subject``."""
         if subject not in self.warned:
             self.warned.add(subject)
             LOG.warning("the horde %s %s", self.horde, text)
 
-    # The row of one key.
+    # Finding the row of one server.
 
     def identities(self, cls: type, identity: bytes) -> list[bytes]:
-        """Return the identities that the row of a key may have, beginning with the given one."""
+        """Return a server's identity under each name of its class, beginning with ``identity``."""
         return [*dict.fromkeys([identity, *(renamed(identity, x) for x in self.of(cls).names)])]
 
     def owned(
         self, cls: type, identities: Sequence[bytes], rows: Sequence[Found]
     ) -> dict[bytes, Row | StoreError]:
-        """Return those of the rows of ``identities`` that belong to the key. The first counts."""
+        """Return the ``rows`` that belong to the server, by identity. The server uses the first."""
         found = {x: row for x, row in zip(identities, rows, strict=True) if row is not None}
         tags = {x: row.tag if isinstance(row, Row) else "" for x, row in found.items()}
         return {one: found[one] for one in self._owned(cls, identities, tags)}
@@ -137,17 +140,17 @@ class RowNames:
     def _warn_of_shared(self, name: str) -> None:
         self.warn(
             f"shared {name}",
-            f"uses rows of {name} that a script with another file name has saved. If that is "
-            "another program, give the two hordes different names. Rows stay under the old name, "
-            "so the keys of the horde that you rename begin again with new states",
+            f"uses rows of {name} that a script with another file name has saved. If that script "
+            "is another program, give the two hordes different names. Rows stay under the old "
+            "name, so the servers of the horde that you rename begin again with new states",
         )
 
     def _warn_of_uncertain(self, name: str, own: str) -> None:
         self.warn(
             name,
             f"has rows of {name}, which may belong to another script, so {own} does not use them. "
-            f'If they are its own, put @formerly("{name}") above the class. If they are '
-            "not, that would let both scripts overwrite each other's states",
+            f'If the rows belong to this class, put @formerly("{name}") above the class. Do not '
+            "do so otherwise, because both scripts would overwrite each other's states",
         )
 
     def _warn_of_both(self, used: bytes, unused: bytes, *_: bytes) -> None:
@@ -155,20 +158,28 @@ class RowNames:
             f"both {name_in(used)}",
             f"has rows of both {name_in(used)} and {name_in(unused)} for the same keys, such as "
             f"{read(PARTS.decode(used)[2])!r:.200}, because the file was run in two ways. This "
-            "program uses the first. Compare the two states before you delete either row from the "
-            "table otpy_keys, because the changes that only that row has are lost with it",
+            "program uses the rows with the first name. Compare the two states before you delete "
+            "either row from the table otpy_keys, because changes that were saved only in the "
+            "deleted row are lost",
         )
 
     def suffix(self, cls: type, own: bytes, identity: bytes, state: bytes) -> str:
-        """Return the marks for the tag of a write by the key ``own`` to the row ``identity``."""
+        """Return the suffix of a new tag, which records the script that ``__main__`` stands for.
+
+        ``own`` is the identity of the saving server, and ``identity`` is the identity of its row.
+        """
         has_owner = b"_main__:" in identity and is_of_script(name_in(identity))
-        # With ``python -m``, the alarm of a row without marks starts a key under the row's name.
+        # With ``python -m``, the alarm of an unmarked row starts a server under the row's class
+        # name. That does not prove who owns the row, so such a server writes no owner's marks.
         has_owner = has_owner and name_in(own) == self.of(cls).names[0]
         owner = self.of(cls).marks if has_owner else frozenset[str]()
         return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())
 
     def body(self, cls: type, identity: bytes, row: Row) -> Body:
-        """Return a row's body with this program's names of classes. Raises ``DecodeError``."""
+        """Return a row's contents, with class names translated to those of this program.
+
+        Raises ``DecodeError``.
+        """
         modules = {one: "__main__" for one in self.script if one not in sys.modules}
         modules |= dict.fromkeys(self._file_of(cls), cls.__module__)
         if b"_main__:" in row.state:
@@ -180,7 +191,7 @@ class RowNames:
         )
 
     def _writer(self, cls: type, identity: bytes, tag: str) -> str:
-        """Return the module that stands for the script which has saved a row."""
+        """Return the module name that this program uses for the script that saved a row."""
         marks = writer_marks(tag)
         if is_of_script(name_in(identity)) and marks == owner_marks(tag):
             return cls.__module__
@@ -188,10 +199,10 @@ class RowNames:
             return cls.__module__
         return next(iter(self._modules(marks)), "__main__")
 
-    # From a row to its class.
+    # Finding the class of a row.
 
     def _modules(self, marks: frozenset[str]) -> list[str]:
-        """Return the names that the file with these marks has in this program."""
+        """Return this program's module names for the file that ``marks`` identify."""
         if marks and self.indexed != len(sys.modules):
             count = len(sys.modules)
             names = [*sys.modules.copy(), *former_modules()]
@@ -201,11 +212,12 @@ class RowNames:
         return [module_name("__main__"), *found] if marks & marks_of(*self.script) else found
 
     def class_of(self, name: str, marks: frozenset[str]) -> type | None:
-        """Return the loaded class to which a row with this name and these marks belongs."""
+        """Return the loaded class of a row, given the row's class name and its file's marks."""
         module, _, qualname = name.partition(":")
 
         def modules() -> Iterator[str]:
-            yield module  # nearly always the right one, so the search for the others is put off
+            # The module in the row's name is nearly always right, so try it before searching.
+            yield module
             yield from self._modules(marks if module in MAIN else marks_of(module))
 
         for one in modules():
@@ -216,26 +228,29 @@ class RowNames:
         return None
 
     def as_known_here(self, due: Due) -> Due:
-        """Return an alarm with the identity that its key has in this program."""
+        """Return a due alarm with its class renamed to the name that this program uses."""
         cls = self.class_of(name_in(due.identity), due.marks) if due.identity else None
         if cls is None:
             return due
         return due._replace(identity=renamed(due.identity, self.of(cls).names[0]))
 
     def child_of(self, due: Due) -> KeyedChild:
-        """Return the key of an alarm. Raises ``DecodeError``."""
+        """Return the class and the key of the server whose alarm is due. Raises ``DecodeError``."""
         child: KeyedChild = decode(due.identity)
         if due.marks and not self.of(child[0]).owns(name_in(due.identity), due.marks):
             raise DecodeError(
-                "it belongs to another script; give each horde a name of its own. The keys of the "
-                "horde that you rename begin again with new states"
+                "the server's row belongs to another script; give each horde a name of its own. "
+                "The servers of the horde that you rename begin again with new states"
             )
         return child
 
-    # Queries, which a worker of the queue runs.
+    # Database queries, which run in a worker of the ``TableQueue``.
 
     def rows_of(self, table: Table, identity: bytes) -> list[bytes]:
-        """Return the identities of a key's rows. Without its class only the own name counts."""
+        """Return the identities of a server's existing rows.
+
+        If the class is not loaded, its other names are unknown, so only ``identity`` is tried.
+        """
         cls = self.class_of(name_in(identity), frozenset())
         if cls is None:
             return [identity] if table.load([identity]) != [None] else []
@@ -243,12 +258,15 @@ class RowNames:
         return [*self.owned(cls, identities, table.load(identities))]
 
     def remove(self, table: Table, identity: bytes) -> None:
-        """Delete the rows of a key, whatever they hold."""
+        """Delete all rows of a server, even if they cannot be read."""
         for one in reversed(self.rows_of(table, identity)):
             remove_row(table, one, self.class_of(name_in(identity), frozenset()))
 
     def keys(self, table: Table, cls: type, after: bytes | None, limit: int) -> list[bytes]:
-        """Return a page of the keys of a class, under its own name. It lists name after name."""
+        """Return a page of the identities of a class's servers, with this program's class name.
+
+        The listing goes through the names of the class one after another.
+        """
         names = self.of(cls).names
         first = names[0] if after is None else self._name_of_cursor(table, after)
         cursor = None if after is None else renamed(after, first)
@@ -265,7 +283,10 @@ class RowNames:
         return keys
 
     def used(self, table: Table, cls: type, page: list[bytes]) -> list[bytes]:
-        """Return those of some rows with one name that the keys of a class would load."""
+        """Return the identities in ``page`` whose rows a server of ``cls`` would load.
+
+        All identities in ``page`` have the same class name.
+        """
         own = self.of(cls).names[0]
         if not page or name_in(page[0]) == own:
             return page
@@ -276,7 +297,8 @@ class RowNames:
         return [one for one in page if self._owned(cls, groups[one], tags)[:1] == [one]]
 
     def _remember_cursor(self, identity: bytes, name: str) -> None:
-        self.cursors[identity] = name  # the caller may delete that row before the next page
+        # The name cannot be looked up later, because the caller may delete the row between pages.
+        self.cursors[identity] = name
         if len(self.cursors) > MAX_CURSORS:
             self.cursors.popitem(last=False)
 

@@ -1,9 +1,10 @@
-"""The names that one file has as a script and as a module, and the marks that identify a script.
+"""The module names of a script's file, and the *marks* that tell scripts apart.
 
-All scripts are called ``__main__``. So the tag of a row that uses this name is
-``VERSION-OWNER-WRITER``: it has the marks of the file that defines the key's class, and those of
-the script that the state means by ``__main__``. A mark is a digest of a name by which that file is
-imported. otpy 0.4 only compares tags, and writes no marks.
+Every script is called ``__main__``, so a row that uses this name must also say which file it means.
+A mark is a digest of a name by which a file can be imported. The tag of such a row has the form
+``VERSION-OWNER-WRITER``. ``OWNER`` has the marks of the file that defines the server's class, and
+``WRITER`` has the marks of the script to which ``__main__`` refers inside the state. otpy 0.4 only
+compares whole tags, and writes no marks.
 """
 
 import sys
@@ -11,13 +12,14 @@ from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
 
-MAIN = ("__main__", "__mp_main__")  # a script, and the same in a child of ``multiprocessing``
-MARK_LENGTH = 8  # a tag has room for four marks
-NO_MARKS = frozenset[str]()  # the rows of a backlog share this object
+# The module name of a script, and its name in a child of ``multiprocessing``.
+MAIN = ("__main__", "__mp_main__")
+MARK_LENGTH = 8  # hexadecimal digits, so that the column ``tag`` has room for four marks
+NO_MARKS = frozenset[str]()  # shared, to save memory when many due rows are read at once
 
 
 def import_names(module: str) -> list[str]:
-    """Return the names of a loaded module's file in programs that import it or use ``-m``."""
+    """Return the module names that a loaded file has when it is imported or run with ``-m``."""
     names = [module]
     if module in MAIN:
         script = sys.modules.get(module)
@@ -47,23 +49,23 @@ def _is_other_file(module: str, path: Path) -> bool:
 
 
 def marks_of(*names: str) -> frozenset[str]:
-    """Return the marks of a file with these names."""
+    """Return the marks that identify a file: a short digest of each of its module names."""
     plain = (name.removesuffix(".__main__").encode(errors="replace") for name in names)
     return frozenset(f"{crc32(name):08x}" for name in plain)
 
 
 def tag_suffix(owner: frozenset[str], writer: frozenset[str]) -> str:
-    """Return the end of a tag."""
+    """Return the part ``-OWNER-WRITER`` of a tag, or "" if there are no marks."""
     return f"-{''.join(sorted(owner))}-{''.join(sorted(writer))}" if owner or writer else ""
 
 
 def owner_marks(tag: str) -> frozenset[str]:
-    """Return the marks of the file that defines the class of a row."""
+    """Return the digests in ``tag`` that identify the file which defines the row's class."""
     return _marks(tag, 1)
 
 
 def writer_marks(tag: str) -> frozenset[str]:
-    """Return the marks of the script that has saved a row."""
+    """Return the digests in ``tag`` that identify the script which saved the row."""
     return _marks(tag, 2)
 
 

@@ -1,4 +1,4 @@
-"""The ways to their stores that the keys of one horde share on one node."""
+"""The access to storage that all durable servers of one horde share on one node."""
 
 from math import inf
 
@@ -18,7 +18,7 @@ from otpy.terms.errors import StoreRefused
 
 
 class Storage:
-    """The table's queue, if the horde has a table, and the turns of callbacks."""
+    """The queue for the horde's table, if any, and the limit on concurrent store callbacks."""
 
     def __init__(
         self,
@@ -35,22 +35,25 @@ class Storage:
         self.checks = None if self.queue is None else RowChecks(self.queue, check_validity)
         self.turns = Turns(concurrency, self.now)
         self.names = RowNames("" if table is None else table.horde)
-        self.saved_at = -inf  # when the latest save of any key succeeded
-        self.callback_saved_at = -inf  # the same without the table, which may be another database
+        self.saved_at = -inf  # when any server of the horde last saved successfully
+        # When a ``save_state`` callback last succeeded. This is kept apart from ``saved_at``,
+        # because the callbacks may use a different database than the horde's table.
+        self.callback_saved_at = -inf
 
     def store_of(self, child: KeyedChild, identity: bytes) -> Store | None:
-        """Return the store for a new process of a key, or None if its state is not saved."""
+        """Return the store for a server's new process, or None if the server is not durable."""
         if has_callbacks(child[0]):
             return CallbackStore(self.turns, self.liveness, child)
         return None if self.checks is None else TableStore(self.checks, child, identity, self.names)
 
     def has_row(self, identity: bytes) -> bool:
-        """Return whether the table has a row of a key, readable or not. Raises ``StoreError``."""
+        """Return whether a server has a row, even an unreadable one. Raises ``StoreError``."""
         if self.queue is None:
             return False
         try:
             return bool(self.queue.query(lambda table: self.names.rows_of(table, identity)))
-        except StoreRefused:  # the start of the key will say why
+        except StoreRefused:
+            # Let the server try to start, so that its start reports the refusal.
             return True
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""The SQL for the table of keys: what all databases share, and that of PostgreSQL and MySQL."""
+"""The SQL for the table ``otpy_keys``: the common parts, and the PostgreSQL and MySQL dialects."""
 
 import re
 import time
@@ -22,10 +22,12 @@ if TYPE_CHECKING:
     from otpy._stores.mysql_connection import Connection, Result
     from otpy._stores.postgres_query import Query
 
-FORMAT = 1  # the format of each row; the default of that column is the format of the table
-TIMEOUT = 5.0  # seconds for a request; a server gives up a second earlier
-LOAN_TIME = 0.02  # seconds for which a key waits for its own query, before a worker takes over
-CREATED = "created by otpy at"  # the table's comment, before the time in nanoseconds
+# The value of the column ``format`` in each row. The column's default gives the table's format.
+FORMAT = 1
+TIMEOUT = 5.0  # seconds for a request; the database's own timeout is a second shorter
+# Seconds for which a server waits on a borrowed connection, before a worker takes the query over.
+LOAN_TIME = 0.02
+CREATED = "created by otpy at"  # begins the table's comment; the time in nanoseconds follows
 TABLE = """CREATE TABLE otpy_keys (
     horde TEXT NOT NULL, class_name TEXT NOT NULL, key_text TEXT NOT NULL,
     state {bytes} NOT NULL, tag {hex} NOT NULL, saved_at {time} NOT NULL,
@@ -42,7 +44,8 @@ saved_at = CURRENT_TIMESTAMP, alarm = :alarm, failures = :failures, horde_id = :
 UPDATE = f"UPDATE otpy_keys {SET}"
 MATCHES = f"WHERE otpy_keys.id = :id AND otpy_keys.tag = :expected AND format = {FORMAT}"
 Rows = list[tuple[Any, ...]]
-UserRows = Mapping[str, RowChange]  # for the user's table, by the id of the change that they follow
+# The writes to users' tables, by the id of the ``Change`` with which each must be committed.
+UserRows = Mapping[str, RowChange]
 
 
 class RowRefused(StoreRefused):
@@ -50,7 +53,7 @@ class RowRefused(StoreRefused):
 
 
 class Contended(StoreError):
-    """A transaction was rolled back because another one has one of its rows."""
+    """A transaction was rolled back because it needed a row that another transaction has locked."""
 
 
 class Locked(StoreError):
@@ -58,7 +61,7 @@ class Locked(StoreError):
 
 
 class Change(NamedTuple):
-    """The values of one write. Without a ``tag`` it deletes the row."""
+    """The values of one write to ``otpy_keys``. If ``tag`` is None, the write deletes the row."""
 
     id: str
     expected: str | None
@@ -74,7 +77,10 @@ class Change(NamedTuple):
 
     @property
     def only_locks(self) -> bool:
-        """True if it serves only to write the user's row. All changes of its batch are like it."""
+        """True if the row in ``otpy_keys`` is only locked, while the user's row is written.
+
+        A batch never mixes such changes with ordinary ones.
+        """
         return self.tag == self.expected
 
     def statement(self) -> str:
@@ -89,15 +95,15 @@ class Dialect(ABC):
     columns: str  # the query for the names and defaults of the table's columns
     comment: str  # the query for a text that contains the table's comment
     alarm = "alarm"  # the expression for the alarm as text, in ISO 8601
-    saved_at = "saved_at"  # the same for the time of the last save
+    saved_at = "saved_at"  # the expression for the time of the last save as text
     after_cursor = "(alarm, id) > (:alarm, :id)"
-    by_alarm = ""  # the hint to read a range of the index of alarms
-    by_tag = ""  # the hint to read the tag of a row without its state
+    by_alarm = ""  # the hint that makes a query use the index of alarms
+    by_tag = ""  # the hint that makes a query read a row's tag without reading its state
     zone = ""  # the suffix of a time in UTC
     path = ""  # the path of SQLite's file
     has_unicode = True
     can_lend = False  # True if ``try_look_up`` can succeed
-    vendor: Vendor | None  # None if this stands in for the database that has the user's tables
+    vendor: Vendor | None  # None in a simulation, whose database lacks the user's tables
 
     @abstractmethod
     def ask(self, sql: str, **values: Any) -> Rows:
@@ -105,7 +111,7 @@ class Dialect(ABC):
 
     @abstractmethod
     def look_up(self, query: str) -> Rows:
-        """Do as ``ask``, for one query that selects columns of text by the ids of their rows."""
+        """Run one query that selects text columns by row id. This is a fast path of ``ask``."""
 
     def try_look_up(self, query: str) -> Rows | None:
         """Begin ``look_up``, but do not connect, raise, or wait for more than ``LOAN_TIME``.
@@ -116,11 +122,14 @@ class Dialect(ABC):
 
     @abstractmethod
     def write(self, changes: list[Change]) -> list[str]:
-        """Commit the changes whose rows are as expected and not locked; return their ids."""
+        """Commit the changes whose rows have the expected tags and are not locked.
+
+        Return the ids of the committed changes.
+        """
 
     @abstractmethod
     def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
-        """Do as ``write``. Each change is committed together with its row, or not at all."""
+        """Like ``write``, but commit each change atomically with its row in the user's table."""
 
     @abstractmethod
     def close(self) -> None: ...
@@ -138,7 +147,10 @@ class Dialect(ABC):
         return f"Its owner can run:\n{self.schema}"
 
     def creation(self) -> str | None:
-        """Return what tells this table from an earlier one, or None if it has no such comment."""
+        """Return the creation time in the table's comment, or None if the comment has none.
+
+        The time reveals a table that was dropped and created again.
+        """
         found = re.search(rf"{CREATED} \d+", str(self.ask(self.comment)))
         return None if found is None else found[0]
 
@@ -149,16 +161,20 @@ class Dialect(ABC):
                 report_vanished("otpy_keys")
                 raise StoreRefused(
                     "it has vanished; restore it before any node restarts. A restart creates an "
-                    "empty one, so all keys lose their states, alarms and tasks"
+                    "empty table, so all durable servers lose their states, alarms and saved "
+                    "tasks"
                 )
             try:
                 self.ask(self.commented(f"{CREATED} {time.time_ns()}"))
             except StoreError as error:
-                if not self.ask(self.columns):  # otherwise another node was faster
+                # If the table exists now, another node created it first, and all is well.
+                if not self.ask(self.columns):
                     raise type(error)(f"{error}. {self.advice()}") from None
         defaults: dict[str, str | None] = dict(found or self.ask(self.columns))
         if (version := defaults.get("format")) and version != str(FORMAT):
-            raise StoreRefused(f"it has the format {version}, but this otpy knows only {FORMAT}")
+            raise StoreRefused(
+                f"it has the format {version}, but this version of otpy knows only {FORMAT}"
+            )
         if not (version and {*Change._fields} - {"expected"} <= {*defaults}):
             raise StoreRefused(f"otpy has not made it; its columns are {', '.join(defaults)}")
 
@@ -168,13 +184,17 @@ def listed(ids: Iterable[str]) -> str:
     return "id IN ('" + "', '".join(ids) + "')"
 
 
-@lru_cache(maxsize=16)  # the statements of writes recur
+@lru_cache(maxsize=16)  # writes use the same few statements again and again
 def _for_driver(sql: str) -> Any:
     return re.sub(r":([a-z_]\w*)", r"%(\1)s", sql)
 
 
 class Postgres(Dialect):
-    """Each request is one message and leaves no state in the session, as a pooler needs it."""
+    """The PostgreSQL dialect.
+
+    Each request is one message and leaves no state in the session, so it works through a connection
+    pooler.
+    """
 
     schema = TABLE.format(bytes="BYTEA", hex='TEXT COLLATE "C"', time="TIMESTAMPTZ", end=INDEX)
     columns = """SELECT attname, pg_get_expr(adbin, adrelid) FROM pg_attribute
@@ -186,15 +206,16 @@ class Postgres(Dialect):
     zone = "+00"
     vendor = PostgresVendor()
     can_lend = True
-    # With outdated statistics, the planner would read the whole table for each batch, or collect
-    # and sort all due alarms for each page of them.
+    # Force index scans. With outdated statistics, the planner would read the whole table for each
+    # batch, or collect and sort all due alarms for each page.
     BEGIN = """SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = '4s';
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;"""
-    # The last statement fails on a standby. Here it can follow the query itself, which saves the
-    # empty one of ``BEGIN_ON_PRIMARY``, because ``ask`` repeats a look-up that has failed.
+    # ``SET TRANSACTION READ WRITE`` fails on a standby, whose rows may be stale. Placing it after
+    # the real query saves the empty query of ``BEGIN_ON_PRIMARY``. That is safe here, because a
+    # failed look-up is repeated through ``ask``.
     LOOK_UP = f"""{postgres.READ_COMMITTED}; SET LOCAL statement_timeout = '4s';
     SET LOCAL enable_seqscan = off; %s; SET TRANSACTION READ WRITE"""
-    # The short timeout begins after the wait for the table, so it concerns only single rows.
+    # The short ``lock_timeout`` is set after the table is locked, so it limits only waits for rows.
     HELD = f"""LOCK otpy_keys IN ROW EXCLUSIVE MODE; SET LOCAL lock_timeout = '100ms';
     WITH given ({", ".join(Change._fields)}) AS (
         SELECT j->>0, j->>1, decode(j->>2, 'base64'), j->>3, CAST(j->>4 AS timestamptz),
@@ -210,42 +231,50 @@ class Postgres(Dialect):
         ON CONFLICT (id) DO NOTHING RETURNING id)""".replace(":", "c.")
     DONE = "TABLE updated UNION ALL TABLE deleted UNION ALL TABLE inserted"
     WRITE = f"{CHANGED} {DONE}"
-    # A setting of the transaction tells the statements for the user's table which keys it has
-    # changed. The tag cannot, because an earlier attempt whose answer was lost had the same one.
+    # Record the ids of the changed rows in a transaction-local setting, which the statements for
+    # the user's table then test. They cannot test the new tag instead, because an earlier attempt
+    # whose answer was lost may have written the same tag.
     NOTE_IDS = """SELECT unnest(string_to_array(set_config('otpy_keys.saved',
     COALESCE(string_agg(id, ' '), ''), TRUE), ' ')) FROM ({}) done"""
     NOTE_ID = "set_config('otpy_keys.saved', id, TRUE)"
     IS_NOTED = "strpos(current_setting('otpy_keys.saved', TRUE), '{}') > 0"
-    # Row-level security may skip an update in silence. A query with a lock does not find such a row
-    # either, so the insert is tried, and fails.
+    # Row-level security may silently skip an update. With this lock clause, the test for an
+    # existing row misses the same row, so the insert is tried and fails with a visible error.
     UPDATABLE = "FOR KEY SHARE"
-    # This wait is far below ``deadlock_timeout``, so a deadlock ends otpy's transaction rather than
-    # the user's. The user's triggers and times get the settings that they have in other sessions.
+    # This ``lock_timeout`` is far below ``deadlock_timeout``, so a deadlock ends otpy's transaction
+    # rather than the user's. The other settings are reset, so that the user's triggers and
+    # timestamps behave as in any other session.
     FOR_ROWS = """SET LOCAL lock_timeout = '20ms'; SET LOCAL timezone TO DEFAULT;
     SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT"""
-    # A single write has a short wait already, and saves a statement in this way.
+    # Replaces ``FOR_ROWS`` for a single write, whose ``lock_timeout`` is short already. It runs in
+    # the RETURNING clause, which saves a statement.
     FOR_ONE_ROW = f"{NOTE_ID}, set_config('enable_seqscan', NULL, TRUE)"
-    # Planning that statement takes longer than the whole of a plain one. A plain one cannot skip a
-    # locked row, so it soon gives up, and leaves the change to that statement.
+    # A single write uses a plain statement, which runs in less time than it takes to plan
+    # ``WRITE``. A plain statement cannot skip a locked row, so it gives up quickly and ``WRITE`` is
+    # used instead.
     BEGIN_ONE = """SET LOCAL lock_timeout = '5ms';
     SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
     IF_NEW = "WHERE NOT EXISTS (SELECT FROM otpy_keys WHERE id = :id) ON CONFLICT (id) DO NOTHING"
     CONTENDED = ("55P03", "40P01")  # the SQLSTATEs of a lock's timeout and of a deadlock
-    # The classes of SQLSTATE that no single row causes. A trigger may raise any other.
+    # The classes of SQLSTATE that are not the fault of a single row. Every other class is blamed on
+    # a row, because a trigger may raise any code.
     GENERAL = ("08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX")
-    WRONG_TYPE = ("42804", "42846")  # these come from a single value all the same
-    VALUE = re.compile(r': ".*| ".*"(?= is out of range)')  # in an error
+    # Type mismatches. They are in a ``GENERAL`` class, but a single value can cause them.
+    WRONG_TYPE = ("42804", "42846")
+    # Matches a user's value in an error message, so that the value can be kept out of the log.
+    VALUE = re.compile(r': ".*| ".*"(?= is out of range)')
     SWITCHED_OFF = """SELECT name FROM pg_settings
     WHERE name IN ('fsync', 'synchronous_commit') AND setting = 'off'"""
     PERSISTENCE = "SELECT relpersistence FROM pg_class WHERE oid = to_regclass('otpy_keys')"
 
     def __init__(self, url: object) -> None:
         self._database = postgres.database_of(url)
-        self._sent: Query | None = None  # a look-up whose answer has not been taken
+        self._sent: Query | None = None  # a query that was sent, but whose answer is still unread
 
     def commented(self, comment: str) -> str:
         create = f"{self.schema}; COMMENT ON TABLE otpy_keys IS '{comment}'"
-        # A server without these roles need not allow PL/pgSQL.
+        # Revoke access only if the API roles exist, because revoking needs PL/pgSQL, which other
+        # databases may not allow.
         return f"{create}; {revoking('otpy_keys')}" if self.ask(API_ROLES) else create
 
     def advice(self) -> str:
@@ -297,10 +326,13 @@ class Postgres(Dialect):
     def _ask(
         self, sql: str, values: dict[str, Any], is_write: bool = False, more: Sequence[str] = ()
     ) -> list[Rows]:
-        self._finish()  # the periodic comparison of the table may come before ``look_up``
+        # Read any pending answer first, because ``Table._compare`` may run a query between
+        # ``try_look_up`` and ``look_up``.
+        self._finish()
         if (kept := self._database.connection) is not None and has_ended(kept.guard):
             self.close()
-        # A write that was repeated after its commit would seem to have lost against another one.
+        # Send the statement only once. If a committed write were repeated, it would find a changed
+        # tag and wrongly conclude that another process had saved first.
         return self._database.ask(
             _for_driver(sql), values, TIMEOUT, once=True, is_write=is_write, more=more
         )
@@ -326,7 +358,10 @@ class Postgres(Dialect):
         return self._write_all(sql, changes, self._guarded(changes, rows))
 
     def _guarded(self, changes: list[Change], rows: UserRows) -> list[Statement]:
-        """Return the statements for the user's table, each of which depends on its key's change."""
+        """Return the statements for the user's table.
+
+        Each statement takes effect only if the matching change to ``otpy_keys`` has succeeded.
+        """
         return [
             statement
             for one in changes
@@ -360,17 +395,21 @@ class Postgres(Dialect):
         texts = [one.sql % one.parameters for one in more]
         try:
             return self._ask(sql, values, is_write=True, more=texts)
-        except UnicodeEncodeError as error:  # the URL has set a client_encoding
-            raise RowRefused(f"it has a character that {error.encoding} lacks") from None
+        except UnicodeEncodeError as error:
+            # This can happen if the URL sets a ``client_encoding``.
+            raise RowRefused(
+                f"the row has a character that the connection's encoding {error.encoding} lacks"
+            ) from None
         except StoreError as error:
             cause: Any = error.__cause__
             if not (code := getattr(cause, "sqlstate", None)):
                 raise
             if code in self.CONTENDED:
                 raise Contended from error
-            # Further lines would show the state.
+            # Keep only the first line of the error, because the others would reveal the state.
             text = self.VALUE.sub("", str(error).partition("\n")[0])
-            is_policy = cause.diag.source_function == "ExecWithCheckOptions"  # row-level security
+            # PostgreSQL raises violations of row-level security in this function.
+            is_policy = cause.diag.source_function == "ExecWithCheckOptions"
             is_of_user_row = more and (code in self.WRONG_TYPE or is_policy)
             if is_of_user_row or not code.startswith(self.GENERAL):
                 raise RowRefused(text) from None
@@ -381,9 +420,11 @@ class Postgres(Dialect):
 
 
 class MySQL(Dialect):
-    """A batch takes two round trips: one locks the rows, and one changes them and commits.
+    """The dialect of MySQL and MariaDB.
 
-    So does a new row, because no single statement can skip a row that another one is inserting.
+    A batch takes two round trips: the first locks the rows, and the second changes them and
+    commits. A single insert also takes two, because no statement can skip a row that another
+    transaction is inserting.
     """
 
     END = ",\n    INDEX otpy_keys_alarm (horde_id, alarm, id)) ENGINE InnoDB COLLATE utf8mb4_bin"
@@ -395,40 +436,46 @@ class MySQL(Dialect):
     WHERE table_schema = DATABASE() AND table_name = 'otpy_keys'"""
     alarm = "CAST(alarm AS CHAR)"
     saved_at = "CAST(saved_at AS CHAR)"
-    after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"  # only this uses the index
+    # MySQL would not use the index for a comparison of tuples.
+    after_cursor = "(alarm > :alarm OR alarm = :alarm AND id > :id)"
     by_alarm = "FORCE INDEX (otpy_keys_alarm)"
     vendor = MySQLVendor()
-    BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"  # this level locks no gaps
-    # The first query also finds the rows that others are inserting. ``wait_timeout`` ends the
-    # transaction of a frozen node.
+    # READ COMMITTED takes no gap locks, which would block the inserts of other servers.
+    BEGIN = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"
+    # The first query reads uncommitted data, to find rows that other transactions are inserting.
+    # ``wait_timeout`` ends the transaction if this node freezes while it holds the locks.
     LOCK = """SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; {0};
     SET wait_timeout = 5, innodb_lock_wait_timeout = 1, time_zone = '+0:00';
     START TRANSACTION; {0}; {0} FOR UPDATE SKIP LOCKED"""
-    # Only MariaDB runs these comments. MySQL cannot wait less than a second for a lock.
+    # Only MariaDB executes the ``/*M! */`` parts. MySQL cannot wait less than a second for a lock.
     FOR_PROBES = "SET lock_wait_timeout = 1 /*M!, lock_wait_timeout = 0 */"
     FOR_ROWS = "SET time_zone = DEFAULT /*M!, innodb_lock_wait_timeout = 0 */"
     RESET = "SET wait_timeout = DEFAULT, lock_wait_timeout = 4, innodb_lock_wait_timeout = 1"
     BEGIN_ONE = f"{BEGIN} SET innodb_lock_wait_timeout = 1, time_zone = '+0:00';"
-    # One row, unless it is locked. An administrator could write even to a former primary.
+    # ``FREE_ROW`` selects one row unless it is locked. ``IS_EXPECTED`` also tests ``read_only``,
+    # because an administrator's account could otherwise write to a former primary.
     FREE_ROW = """(SELECT id AS free_id FROM otpy_keys WHERE id = :id LIMIT 1
     FOR UPDATE SKIP LOCKED) AS free STRAIGHT_JOIN otpy_keys FORCE INDEX (PRIMARY) ON id = free_id"""
     IS_EXPECTED = f"tag = :expected AND format = {FORMAT} AND CONCAT(@@read_only) IN ('0', 'OFF')"
     UPDATE_ONE = f"{BEGIN_ONE} UPDATE {FREE_ROW} {SET} WHERE {IS_EXPECTED}"
     DELETE_ONE = f"{BEGIN_ONE} DELETE otpy_keys FROM {FREE_ROW} WHERE {IS_EXPECTED}"
-    GENERAL = ("08", "25", "42", "70", "HY")  # the classes of SQLSTATE that no single row causes
-    # The numbers of errors.
+    # The classes of SQLSTATE that are not the fault of a single row.
+    GENERAL = ("08", "25", "42", "70", "HY")
+    # MySQL's error numbers.
     DUPLICATE = 1062
     CONTENDED = (1205, 1213)
     REFUSED = (1366, 1644, 3819)
-    REFUSED_VALUES = (1267, 1364, 3988)  # these too, if the user's table is written
+    # Errors that are blamed on a single row only when a user's table is written.
+    REFUSED_VALUES = (1267, 1364, 3988)
     NO_TABLE = 1146
-    VALUE = re.compile(r"(?<=entry|alue:) '.*'(?= for (key|column) )", re.DOTALL)  # in an error
+    # Matches a user's value in an error message, so that the value can be kept out of the log.
+    VALUE = re.compile(r"(?<=entry|alue:) '.*'(?= for (key|column) )", re.DOTALL)
     PACKET = 16 * 2**20  # bytes that the largest batch needs
-    PACKET_MARGIN = 16  # bytes of a packet beside the statements
+    PACKET_MARGIN = 16  # bytes of a packet that are reserved for the protocol's overhead
 
     def __init__(self, url: object) -> None:
         self._primary = mysql.primary_of(url)
-        self._packet = self.PACKET  # the server's ``max_allowed_packet``
+        self._packet = self.PACKET  # the database's ``max_allowed_packet``
 
     def check(self, may_create: bool) -> None:
         super().check(may_create)
@@ -442,19 +489,24 @@ class MySQL(Dialect):
 
     def _small_packet(self) -> str:
         return (
-            f"with max_allowed_packet = {self._packet} a state may be too large to save from half "
-            "that size on; set it to 16M or more"
+            f"with max_allowed_packet = {self._packet} a state of half that size or more may be "
+            "too large to save; set it to 16M or more"
         )
 
     def _check_size(self, message: str) -> None:
-        """Roll back a write for which the server would drop the connection, again and again."""
+        """Roll back and raise if ``message`` exceeds ``max_allowed_packet``.
+
+        MySQL would otherwise drop the connection at every retry of the write.
+        """
         if self._packet >= self.PACKET:
             return
         if len(message.encode(errors="surrogateescape")) + self.PACKET_MARGIN <= self._packet:
             return
         undo = f"ROLLBACK; {self.RESET}"
         if self.ask(f"{undo}; SELECT @@global.max_allowed_packet")[0][0] > self._packet:
-            raise StoreError("max_allowed_packet has grown, which needs a new connection")
+            raise StoreError(
+                "max_allowed_packet has grown, and otpy must reconnect to use the new limit"
+            )
         raise RowRefused(self._small_packet())
 
     def commented(self, comment: str) -> str:
@@ -493,7 +545,8 @@ class MySQL(Dialect):
             [(exists, is_held)] = probed[one.id].rows
             if is_held or not exists:
                 free.append(one)
-                # Even an insert of no rows fails if the table has a new column without a default.
+                # Omit the insert for an existing row. Even an insert of zero rows fails if the
+                # table has gained a column without a default.
                 more += rows[one.id].statements(may_be_new=not is_held)
         self._write(self._message(free, more), free, until, has_rows=True)
         return [one.id for one in free]
@@ -513,7 +566,8 @@ class MySQL(Dialect):
         ]
 
     def _connection(self) -> "Connection":
-        connection = self._primary.dialer.connection  # a new one would not be in the transaction
+        # Do not reconnect here, because a new connection would be outside the open transaction.
+        connection = self._primary.dialer.connection
         assert connection is not None
         return connection
 
@@ -547,7 +601,7 @@ class MySQL(Dialect):
             if state.startswith(self.GENERAL) and code not in of_one_row:
                 raise failure from None
             self.ask(f"ROLLBACK; {self.RESET}")
-            # The server shortens the duplicate value in its message.
+            # Match only the start of the id, because MySQL truncates the duplicate value.
             is_own = code == self.DUPLICATE and any(x.id[:48] in str(error) for x in changes)
             kind = Contended if is_own or code in self.CONTENDED else RowRefused
             raise kind(self.VALUE.sub("", str(failure))) from None

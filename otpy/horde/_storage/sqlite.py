@@ -1,4 +1,4 @@
-"""The table of keys in SQLite: in a file, and in memory for tests and simulations."""
+"""The table ``otpy_keys`` in SQLite: in a file, or in memory for tests and simulations."""
 
 import re
 import sqlite3
@@ -24,9 +24,10 @@ from otpy.horde._storage.sql import (
 )
 from otpy.terms.errors import StoreRefused
 
-# The name of the table in a statement that lists the ids of its rows, and names no index.
+# Matches the table's name in a statement that selects rows by id and has no index hint yet.
 TABLE_WITH_IDS = re.compile(r"otpy_keys(?= +(SET|WHERE) [^;]*?\bid IN \(')")
-MISSING = re.compile("no such|has no column")  # in the errors that no single row causes
+# Matches errors about a missing table or column, which are not the fault of a single row.
+MISSING = re.compile("no such|has no column")
 
 
 class Sqlite(SqliteFile, Dialect):
@@ -36,12 +37,14 @@ class Sqlite(SqliteFile, Dialect):
     request_timeout = TIMEOUT
     can_lend = True
     vendor: Vendor | None = SqliteVendor()
-    # In a row the tag stands behind the state, so SQLite would read all pages of that to reach it.
+    # A covering index for reading tags. In a row the tag comes after the state, so without the
+    # index SQLite would read all pages of the state to reach the tag.
     TAG_INDEX = "otpy_keys_tag"
 
     def __init__(self, path: str) -> None:
         super().__init__(path)
-        self._busy_timeout: tuple[sqlite3.Connection, float] | None = None  # as it was set last
+        # The busy timeout that was set last, with its connection, to avoid setting it again.
+        self._busy_timeout: tuple[sqlite3.Connection, float] | None = None
 
     def _wait_for_locks(self, connection: sqlite3.Connection, seconds: float) -> None:
         if self._busy_timeout != (connection, seconds):
@@ -65,9 +68,11 @@ class Sqlite(SqliteFile, Dialect):
         try:
             with self._connected() as connection:
                 connection.text_factory = partial(bytes.decode, errors="replace")
-                if has_rows:  # as Django has it; inside a transaction this has no effect
+                if has_rows:
+                    # Enforce foreign keys, as Django does. The pragma works only before BEGIN.
                     connection.execute("PRAGMA foreign_keys = ON")
-                # In memory, a reader would make a writer fail at once.
+                # An in-memory database takes the write lock even for reads, because there a
+                # concurrent reader would make a writer fail at once.
                 if only_reads and not isinstance(self, SqliteMemory):
                     connection.execute("BEGIN")
                     self._begin(connection, "PRAGMA schema_version")  # this takes the shared lock
@@ -80,7 +85,8 @@ class Sqlite(SqliteFile, Dialect):
             raise self._error(error) from error
 
     def ask(self, sql: str, **values: Any) -> Rows:
-        # If the table was small at the last ANALYZE, SQLite would read all of it for a list of ids.
+        # Name the index. If the table was small at the last ANALYZE, SQLite would otherwise scan
+        # the whole table for a list of ids.
         sql = TABLE_WITH_IDS.sub(f"otpy_keys {self.by_tag}", sql)
         with self._transaction(sql.startswith("SELECT")) as connection:
             try:
@@ -88,7 +94,8 @@ class Sqlite(SqliteFile, Dialect):
             except sqlite3.OperationalError as error:
                 if f"no such index: {self.TAG_INDEX}" not in str(error):
                     raise
-            # A backup without the index has been restored. The next connection creates it.
+            # A backup without the index was restored. Do without the index until the next
+            # connection creates it.
             return connection.execute(sql.replace(self.by_tag, ""), values).fetchall()
 
     def look_up(self, query: str) -> Rows:
@@ -102,7 +109,8 @@ class Sqlite(SqliteFile, Dialect):
         try:
             self._wait_for_locks(connection, 0.0)
             return connection.execute(query).fetchall()
-        except sqlite3.Error:  # ``ask`` waits for a lock, and explains any other error
+        except sqlite3.Error:
+            # The caller falls back to ``ask``, which waits for locks and reports other errors.
             return None
 
     def write(self, changes: list[Change]) -> list[str]:
@@ -119,9 +127,10 @@ class Sqlite(SqliteFile, Dialect):
 
 
 def _make(connection: sqlite3.Connection, change: Change) -> bool:
-    """Make a change if its row is as expected; return whether it is."""
+    """Apply ``change`` if its row has the expected tag, and return whether that was the case."""
     values = change._asdict()
-    if change.only_locks:  # the transaction has locked the whole database
+    if change.only_locks:
+        # A plain read is enough, because the transaction has locked the whole database.
         return bool(connection.execute(f"SELECT 1 FROM otpy_keys {MATCHES}", values).fetchall())
     is_new = " WHERE NOT EXISTS (SELECT 1 FROM otpy_keys WHERE id = :id)"
     sql = change.statement() + (is_new if change.expected is None else "")
@@ -141,15 +150,22 @@ def _write_row(connection: sqlite3.Connection, statement: Statement) -> None:
 class Memory(SqliteMemory, Sqlite):
     """A database in memory that somebody else keeps open, as Django does in tests."""
 
-    can_lend = False  # even a read must wait for its turn here
+    can_lend = False  # in memory, even a read may have to wait for the write lock
 
     def risks(self) -> list[str]:
         is_in_memory = "mode=memory" in self.path or self.path.startswith("file::memory:")
-        return ["it is in memory; give it a file"] if is_in_memory else []
+        return (
+            ["it is in memory, so all states are lost when the program ends; give it a file"]
+            if is_in_memory
+            else []
+        )
 
 
 class Twin(Memory):
-    """The database of a simulation. No request yields, so all nodes can share one connection."""
+    """The in-memory database of a simulation.
+
+    All simulated nodes can share one connection, because no request yields to the scheduler.
+    """
 
     vendor = None
 

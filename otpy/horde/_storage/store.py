@@ -1,8 +1,8 @@
-"""What a key needs of its store, which is the horde's table or the callbacks of its class.
+"""The interface of a durable server's store: the horde's table, or the callbacks of its class.
 
-A write succeeds only if the store still has the version that this process knows. So a process that
-has been replaced, for example during a split, learns of that at its next save. A write that raises
-may have succeeded all the same, and the next one finds that out.
+A write succeeds only if the store still has the version that this process knows. A process that has
+been replaced, for example during a network split, therefore finds out at its next save. A write
+that raises may still have succeeded, which the next write detects.
 """
 
 from abc import ABC, abstractmethod
@@ -15,15 +15,17 @@ from otpy.horde._storage._machines.gate import Alarm, Snapshot
 from otpy.horde._storage.job import Job
 from otpy.terms.errors import OtpyError, StoreError
 
-GIVEN_UP = "the store has not answered in the time that the process had to stop"
-DATA_ERRORS = ("IntegrityError", "DataError")  # PEP 249 gives each driver classes with these names
-Maybe = tuple[Any] | tuple[()]  # a state or none; None itself is a state
+GIVEN_UP = "the store has not answered before the server's time to stop ran out"
+# The errors for bad data. PEP 249 gives them the same class names in every driver.
+DATA_ERRORS = ("IntegrityError", "DataError")
+Maybe = tuple[Any] | tuple[()]  # ``(state,)`` or ``()``, because None is a valid state
 
 
 class Refused(OtpyError):
     """The store works, but cannot hold this state or cannot read this row.
 
-    ``advice`` is not part of the text, which several reports of one failure repeat.
+    ``advice`` is kept out of the error's text, because several reports of one failure repeat that
+    text, and the advice should appear only once.
     """
 
     def __init__(self, cause: str, advice: str | None = None) -> None:
@@ -32,12 +34,12 @@ class Refused(OtpyError):
 
     @property
     def with_advice(self) -> str:
-        """The text for the caller, and for one line of the log."""
+        """The cause followed by the advice, for the caller's error and for one log entry."""
         return str(self) if self.advice is None else f"{self}. {self.advice}"
 
 
 class Rejected(StoreError):
-    """A save has failed although the store can be read. That may or may not pass."""
+    """A save has failed although the store can be read. A retry may or may not succeed."""
 
     @property
     def is_violation(self) -> bool:
@@ -50,7 +52,7 @@ class Superseded(OtpyError):
 
 
 class Known(NamedTuple):
-    """The version that the store has, unless one of the ``attempts`` since has succeeded."""
+    """The last version known to be stored, and the later writes whose outcome is unknown."""
 
     version: Any
     attempts: tuple[Any, ...] = ()
@@ -66,7 +68,7 @@ class Loaded(NamedTuple):
 
 
 class Resumed(NamedTuple):
-    """What a hand-off has besides the latest state."""
+    """What a process inherits from its predecessor in addition to the latest state."""
 
     alarm: Alarm
     earlier_states: Sequence[Any] = ()
@@ -74,7 +76,7 @@ class Resumed(NamedTuple):
 
 
 class Store(ABC):
-    """The store of one process. The methods wait for it, and raise ``StoreError`` if it fails."""
+    """The store of one process. The methods block, and raise ``StoreError`` if the store fails."""
 
     is_table: ClassVar[bool]
 
@@ -82,7 +84,8 @@ class Store(ABC):
         self.known = known
         self.job: Job | None = None
         self.has_given_up = False
-        self.doubt: str | None = None  # why callers cannot be told that the latest save was theirs
+        # If set, the reason why it is unknown whether this process wrote the latest version.
+        self.doubt: str | None = None
 
     @abstractmethod
     def load(self) -> Loaded | None:
@@ -90,48 +93,61 @@ class Store(ABC):
 
     @abstractmethod
     def encoded(self, state: Any) -> bytes | None:
-        """Return the ``data`` of a snapshot. Raises ``Refused``."""
+        """Encode ``state`` for ``Snapshot.data``. Raises ``Refused``."""
 
     @abstractmethod
     def save(self, snapshot: Snapshot, live: Maybe) -> None:
-        """Save a snapshot, whose state may be at hand. Raises ``Refused`` and ``Superseded``."""
+        """Save a snapshot.
+
+        ``live`` holds the snapshot's state as an object, if that is still available. Raises
+        ``Refused`` and ``Superseded``.
+        """
 
     def save_same_state(self, snapshot: Snapshot, live: Maybe) -> None:
-        """Do as ``save`` for a snapshot that changes only the alarm or the books."""
+        """Like ``save``, for a snapshot in which only the alarm, tasks or receipts have changed."""
         self.save(snapshot, live)
 
-    def prepare(self, data: bytes | None) -> None:  # noqa: B027 - only the table needs it
+    def prepare(self, data: bytes | None) -> None:  # noqa: B027 - only TableStore overrides this
         """Run the user's code that a later save of this ``data`` needs. Raises ``Refused``."""
 
     def delete(self, books: Books) -> None:
-        """Remove the row, which has these books. Only the table can. Raises as ``save``."""
+        """Delete the server's row, after archiving the receipts in ``books``.
+
+        Only ``TableStore`` supports this. Raises the same errors as ``save``.
+        """
         raise NotImplementedError
 
     @abstractmethod
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
-        """Return the end of a hand-off."""
+        """Return what a successor needs to continue saving, as the last fields of a hand-off."""
 
     @abstractmethod
     def resume(self, knowledge: tuple[Any, ...]) -> Resumed | None:
-        """Go on from the end of a hand-off; return None if that is not about this store."""
+        """Continue from the result of a predecessor's ``knowledge``.
 
-    def use(self, module: Any) -> None:  # noqa: B027 - only callbacks need it
+        Return None if the predecessor used a different kind of store.
+        """
+
+    def use(self, module: Any) -> None:  # noqa: B027 - only CallbackStore overrides this
         """Note the instance of the user's class, which ``sys.change_code`` may replace."""
 
     def new_job(self, subject: Any) -> Job:
-        """Return a wait that ``give_up`` can end."""
+        """Return a new job, which ``give_up`` can cancel."""
         if self.has_given_up:
             raise StoreError(GIVEN_UP)
         job = self.job = Job(subject)
         return job
 
     def give_up(self) -> None:
-        """Wait no longer, because the process must stop; from any thread. A callback runs on."""
+        """Cancel the current job and all later jobs, because the process must stop.
+
+        Any thread may call this. A callback that is already running is not interrupted.
+        """
         self.has_given_up = True
         if (job := self.job) is not None:
             job.finish(StoreError(GIVEN_UP))
 
 
 def digest_of(data: bytes | None) -> bytes | None:
-    """Return a short form of an encoded state."""
+    """Return the hash by which encoded states are compared."""
     return None if data is None else blake2b(data, digest_size=16).digest()

@@ -1,4 +1,4 @@
-"""A row of the table as users and tools get it."""
+"""``StoredKey`` and ``StoredTask``: a durable server's row, decoded for users and tools."""
 
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -18,16 +18,21 @@ Status = Literal["pending", "running", "stuck", "failed"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredTask:
-    """A task, timer or request of a ``StoredKey``. It lacks the arguments, which may be secret.
+    """A saved task, timer or request of a durable server, as listed in ``StoredKey.tasks``.
 
-    - ``id``: what ``horde.start_task`` has returned, and ``otpy tasks`` takes.
-    - ``name``: the name of its function or request.
-    - ``status``: ``"pending"``; ``"running"`` if an attempt has begun and no end is saved;
-      ``"stuck"`` if it is still attempted but makes no progress; or ``"failed"`` if it is no longer
-      attempted. The last two are the problem ``horde_tasks``.
-    - ``attempts``: those that have failed or are still running, also of ``then`` and ``on_error``.
-    - ``next_attempt``: the earliest time of the next attempt; None if it is running or has failed.
-    - ``last_error``: the text of its latest error, or None.
+    The task's arguments are left out, because they may be secret.
+
+    - ``id``: the id that ``horde.start_task`` returned. You can pass it to ``otpy tasks``.
+    - ``name``: the name of the task's function or request.
+    - ``status``: ``"pending"`` if the task waits for its next attempt; ``"running"`` if an attempt
+      has begun and its end is not saved yet; ``"stuck"`` if otpy still attempts the task but it
+      makes no progress; or ``"failed"`` if otpy no longer attempts it. The node reports stuck and
+      failed tasks as ``horde_tasks``.
+    - ``attempts``: how many attempts have failed or are still running, including attempts to call
+      ``then`` or ``on_error``.
+    - ``next_attempt``: the earliest time of the next attempt, or None if the task is running or has
+      failed.
+    - ``last_error``: the text of the task's latest error, or None.
     """
 
     id: str
@@ -40,15 +45,17 @@ class StoredTask:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StoredKey:
-    """A key as it was last saved. ``horde.stored_states`` yields these.
+    """A durable server as it was last saved. ``horde.stored_states`` yields these objects.
 
-    - ``key``: the key without its class, such as ``"ann"``.
-    - ``state``: a copy of the saved state. With ``hand_off``, it is what that has returned.
-    - ``alarm``: the time of the alarm, or of its next attempt; None without an alarm.
-    - ``failures``: the attempts of the alarm that have failed, or are still running.
+    - ``key``: the server's key, without the class, such as ``"ann"``.
+    - ``state``: a copy of the saved state. If the class defines ``hand_off``, this is the value
+      that ``hand_off`` returned.
+    - ``alarm``: when the server's alarm is due or will be retried, or None if no alarm is set.
+    - ``failures``: how many attempts to handle the alarm have failed or are still running.
     - ``saved_at``: the time of the last save, by the database's clock.
-    - ``tasks``: a ``StoredTask`` for each unfinished task, the oldest first.
-    - ``is_deleting``: True if the key has deleted itself, and only waits for these tasks.
+    - ``tasks``: a ``StoredTask`` for each unfinished saved task, the oldest first.
+    - ``is_deleting``: True if the server has deleted itself, and its row remains only until its
+      saved tasks have finished.
     """
 
     key: Any
@@ -63,7 +70,10 @@ class StoredKey:
 def stored_key(
     names: RowNames, columns: Columns, cls: type | None, with_state: bool = True
 ) -> StoredKey:
-    """Decode a row of ``cls``, which is None if it is not loaded. Raises ``RowRefused``."""
+    """Decode a row.
+
+    ``cls`` is the row's class, or None if the class is not loaded. Raises ``RowRefused``.
+    """
     key = key_in(columns)
     body = body_in(names, columns, cls)
     try:
@@ -82,7 +92,7 @@ def stored_key(
 
 
 def body_in(names: RowNames, columns: Columns, cls: type | None) -> Body:
-    """Return the body of a row, whose values are still encoded. Raises ``RowRefused``."""
+    """Return a row's contents, with the user's values still encoded. Raises ``RowRefused``."""
     row = _row(columns.format, columns.state, columns.tag, columns.alarm, columns.failures)
     if isinstance(row, RowRefused):
         raise row
@@ -113,19 +123,23 @@ def _status(task: Task) -> Status:
 
 
 def class_in(names: RowNames, columns: Columns) -> Any:
-    """Return the class of a row. Raises ``RowRefused``, also if this node has not loaded it."""
+    """Return the class of a row.
+
+    Raises ``RowRefused`` if the row is damaged, or if no class on this node uses the row.
+    """
     if (cls := columns.owner(names)) is not None:
         return cls
-    _part_of_identity(columns, 1)  # raises if the name is damaged or unknown
-    # The name leads to a class whose keys have other rows, which a deletion must not touch.
+    _part_of_identity(columns, 1)  # raises if the class name is damaged or unknown
+    # A class with this name exists, but its servers use other rows. Returning that class could make
+    # a caller delete the wrong row.
     raise RowRefused(
-        f"no class on this node uses the rows of {columns.name()}; if one should, put "
-        f'@formerly("{columns.name()}") above it'
+        f"no class on this node uses the rows of {columns.name()}; if a class should use them, "
+        f'put @formerly("{columns.name()}") above that class'
     )
 
 
 def key_in(columns: Columns) -> Any:
-    """Return the key of a row, which needs no class. Raises ``RowRefused``."""
+    """Return the key of a row, even if its class is not loaded. Raises ``RowRefused``."""
     return _part_of_identity(columns, 2)
 
 

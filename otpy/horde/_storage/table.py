@@ -1,7 +1,7 @@
-"""The table ``otpy_keys``, in which a horde with ``store=`` keeps the states and alarms of keys.
+"""The table ``otpy_keys``, in which a horde with ``store=`` saves its durable servers.
 
-A row's ``id`` consists of the digests of the horde, the class and the identity. So no collation
-can confuse two keys, and the rows of a class are one range of the primary key.
+A row's ``id`` consists of the digests of the horde, the class and the identity. No collation can
+therefore confuse two keys, and the rows of a class form one range of the primary key.
 
 The ``id`` is made from the oldest name of the class, so a class that was renamed with ``@formerly``
 keeps its rows.
@@ -44,13 +44,14 @@ from otpy.runtime.framework import JOINED
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.plain import class_name
 
-MAX_STATE = 4 * 2**20  # bytes
-COMPARE_INTERVAL = 5.0  # seconds between two checks that the table is still the same
+MAX_STATE = 4 * 2**20  # the maximum size of an encoded state, in bytes
+COMPARE_INTERVAL = 5.0  # seconds between two checks that the table has not been recreated
 SEARCHED_ALARMS = 1000  # how many of the earliest alarms are searched for a failing one
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-LAST_TIME = 253_402_300_799.99997  # the end of 9999
+LAST_TIME = 253_402_300_799.99997  # the end of the year 9999, in seconds since 1970
 EXPECTED = "sqlite:///FILE, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
-PARTS = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, msgspec.Raw])  # a type code, class and key
+# Splits an identity into a type code, the encoded class and the encoded key.
+PARTS = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, msgspec.Raw])
 
 
 class Row(NamedTuple):
@@ -65,22 +66,22 @@ class Write(NamedTuple):
     child: KeyedChild
     expected: str | None  # the tag that the row must have, or None if there must be no row
     row: Row | None  # None deletes the row
-    is_troubled: bool = False  # True if it has a task that is a problem
-    user_row: RowChange | None = None  # for the user's table, in the same transaction
+    is_troubled: bool = False  # True if the server has a failed or stuck task
+    user_row: RowChange | None = None  # a write to the user's table in the same transaction
 
 
 class Due(NamedTuple):
-    identity: bytes  # empty if it is damaged
-    alarm: float  # 0.0 if it is damaged, and ``load`` then refuses the row
+    identity: bytes  # empty if the column is damaged
+    alarm: float  # 0.0 if the column is damaged, in which case ``load`` refuses the row
     text: str  # the class and the key, for messages
     cursor: tuple[Any, Any]
-    marks: frozenset[str]  # of the script that defines the class
+    marks: frozenset[str]  # the digests that identify the script which defines the class
     tag: Any
     failures: int
 
     @property
     def class_id(self) -> str:
-        """The beginning of the row's id, which all keys of its class share."""
+        """The prefix of the row's id, which all rows of the same class share."""
         return str(self.cursor[1])[:32]
 
 
@@ -94,15 +95,18 @@ class Table:
         self.risks: Risks | None = Risks(horde)
         self._dialect: Dialect | None = None
         self._horde_id = _digest(horde.encode(errors="surrogatepass"), 16)
-        # The ``horde_id`` of rows with troubled tasks, by which the index of alarms finds them.
+        # Rows with failed or stuck tasks get this ``horde_id``, so that the index of alarms can
+        # find them without reading the other rows.
         self.troubled_id = f"{self._horde_id}-troubled"
-        # Where this object or a copy has found the table, with its ``Dialect.creation``.
+        # The table's creation time, by the path of each database in which the table has been seen.
+        # Copies of this object share the dict.
         self._seen: dict[str, str | None] = {}
         self._compared_at = 0.0
-        self.user_tables: dict[UserRow, UserTable] = {}  # those that were found; copies share this
+        # The users' tables that have been looked up. Copies of this object share the dict.
+        self.user_tables: dict[UserRow, UserTable] = {}
 
     def again(self) -> "Table":
-        """Return the same table with a connection of its own."""
+        """Return a copy of this object that opens its own connection."""
         other = copy(self)
         other._dialect = None
         return other
@@ -131,7 +135,7 @@ class Table:
             raise kind(f"the table otpy_keys cannot be used: {error}") from None
 
     def _compare(self, dialect: Dialect) -> None:
-        """Report a table that a new node has created again before this one has missed it."""
+        """Report if the table was dropped and recreated without this node noticing the gap."""
         creation = dialect.creation()
         first = self._seen.setdefault(dialect.path, creation)
         if creation not in (None, first):
@@ -145,9 +149,9 @@ class Table:
         return self._prefix(PARTS.decode(identity)[1]) + _digest(identity, 40)
 
     def load(self, identities: Sequence[bytes]) -> list[Row | StoreError | None]:
-        """Return the row of each key, None if it has none, or why it cannot be read."""
+        """Return for each identity its row, None if it has no row, or the error of a bad row."""
         ids = [self._id(one) for one in identities]
-        # Large states are read one by one, because hundreds of them would never arrive in time.
+        # Large states are read one by one, because a query for hundreds of them would time out.
         fits = f"length(state) <= {4 * MAX_STATE // len(ids)}" if len(ids) > 1 else "TRUE"
         with self._request() as sql:
             columns = f"id, {fits}, format, CASE WHEN {fits} THEN state END, tag, {sql.alarm}"
@@ -166,12 +170,18 @@ class Table:
         return [[*map(found.get, group)] for group in groups]
 
     def can_lend(self) -> bool:
-        """Return whether ``try_tags`` may be called: the table is open, and nothing else is due."""
+        """Return whether ``try_tags`` may be called.
+
+        That requires an open connection on which no periodic check of the table is due.
+        """
         is_compared = time.monotonic() - self._compared_at < COMPARE_INTERVAL
         return is_compared and self._dialect is not None and self._dialect.can_lend
 
     def try_tags(self, ids: Sequence[str]) -> list[str | None] | None:
-        """Begin ``tags`` for one group. If this returns None, that call must be the next one."""
+        """Try to read the tags of the rows ``ids``, waiting only briefly.
+
+        If this returns None, the next call must be ``tags`` for the same ids.
+        """
         sql = self._dialect
         rows = None if sql is None else sql.try_look_up(_tags_query(sql, ids))
         if rows is None:
@@ -222,7 +232,7 @@ class Table:
         return found
 
     def remove(self, identity: bytes) -> None:
-        """Delete the row of a key, whatever it holds."""
+        """Delete a server's row, regardless of its tag and its contents."""
         with self._request() as sql:
             sql.ask(f"DELETE FROM otpy_keys WHERE id = '{self._id(identity)}'")
 
@@ -234,7 +244,7 @@ class Table:
         troubled: bool = False,
         since: float | None = None,
     ) -> list[Due]:
-        """Return a page of the alarms up to a time, the earliest first."""
+        """Return a page of the alarms that are due by ``until``, the earliest first."""
         with self._request() as sql:
             values = {"horde": self.troubled_id if troubled else self._horde_id}
             where = "horde_id = :horde AND alarm <= :until"
@@ -249,14 +259,18 @@ class Table:
             )
 
     def due_among(self, until: float, identities: Sequence[bytes]) -> list[Due]:
-        """Return the alarms up to a time that some keys have."""
+        """Return the alarms of the servers ``identities`` that are due by ``until``."""
         with self._request() as sql:
-            # With a plain comparison, the planner might walk through the whole index of alarms.
+            # COALESCE keeps the planner on the primary key. With a plain comparison, it might scan
+            # the whole index of alarms.
             where = f"COALESCE(alarm <= :until, FALSE) AND {listed(map(self._id, identities))}"
             return _due(sql, "", until, where, {})
 
     def failing(self, until: float, attempts: int, since: float = 0.0) -> str | None:
-        """Describe one of the earliest alarms between two times that has had so many attempts."""
+        """Describe an alarm that has been tried at least ``attempts`` times, or return None.
+
+        Only the earliest alarms between ``since`` and ``until`` are searched.
+        """
         with self._request() as sql:
             earliest = (
                 f"SELECT * FROM (SELECT class_name, key_text, failures FROM otpy_keys "
@@ -274,12 +288,15 @@ class Table:
         return next((f"{cls} {key}, with {count} attempts" for cls, key, count in rows), None)
 
     def find(self, groups: Sequence[Sequence[bytes]]) -> list[list[Row | StoreError | None]]:
-        """Load several identities for each key, all in one request."""
+        """Like ``load``, for several servers that each have a group of possible identities."""
         rows = iter(self.load([one for group in groups for one in group]))
         return [[next(rows) for _ in group] for group in groups]
 
     def keys(self, cls: type | str | bytes, after: bytes | None, limit: int) -> list[bytes]:
-        """Return a page of the identities of a class, or of its encoding, in a stable order."""
+        """Return a page of the identities of a class's servers, in a stable order.
+
+        ``cls`` may be given in its encoded form.
+        """
         prefix = self._prefix(cls if isinstance(cls, bytes) else encode_key(cls))
         where = f"id > '{prefix if after is None else self._id(after)}' AND id < '{prefix}g'"
         query = f"SELECT identity, id FROM otpy_keys WHERE {where} ORDER BY id LIMIT {limit:d}"
@@ -316,7 +333,7 @@ def _due(sql: Dialect, hint: str, until: float, rest: str, values: dict[str, str
 
 
 def _intact(identity: object, id_: object) -> bytes:
-    """Return the identity in a row, or no bytes if it does not match the row's id."""
+    """Return ``identity``, or empty bytes if it is damaged and does not match the row's id."""
     return identity if type(identity) is bytes and _digest(identity, 40) == str(id_)[-40:] else b""
 
 
@@ -327,7 +344,7 @@ def _digest(value: bytes, digits: int) -> str:
 def _row(format_: Any, state: Any, tag: Any, alarm: Any, failures: Any) -> Row | RowRefused:
     row = Row(state, tag, None if alarm is None else _seconds(alarm), failures)
     checks = {
-        f"the format {format_}, but this otpy knows only {FORMAT}": format_ == FORMAT,
+        f"the format {format_}, but this version of otpy knows only {FORMAT}": format_ == FORMAT,
         "a damaged state": type(state) is bytes,
         "a damaged tag": type(tag) is str and tag.isascii(),
         "a damaged alarm": alarm is None or row.alarm is not None,
@@ -355,13 +372,13 @@ def _seconds(timestamp: Any) -> float | None:
 
 
 def _readable(text: str, sql: Dialect) -> str:
-    """Return a name for operators, with escapes if the database could not store it."""
+    """Return ``text`` for a human-readable column, escaped if the database could not store it."""
     is_storable = text.isprintable() and (sql.has_unicode or text.isascii())
     return (text if is_storable else ascii(text))[:MAX_TEXT]
 
 
 class FrameworkStore(Protocol):
-    """A store that makes its own table, as Django's ``DatabaseStore`` does."""
+    """A store that supplies its own ``Table`` object, as Django's ``DatabaseStore`` does."""
 
     def _otpy_table(self, horde: str) -> Table: ...
 
@@ -372,7 +389,7 @@ def table_at(store: object, horde: str) -> Table:
         from otpy.horde._storage.sqlite import twin_of
 
         return Table(horde, partial(twin_of, node.user), 1)
-    if make := getattr(type(store), "_otpy_table", None):  # Django's database
+    if make := getattr(type(store), "_otpy_table", None):  # a ``FrameworkStore``, as for Django
         return cast(Table, make(store, horde))
     folder = os.getcwd()
     if address.is_function(store):
@@ -385,7 +402,10 @@ def table_at(store: object, horde: str) -> Table:
 
 
 def _dialect_at(store: object, folder: str, function: object = None) -> Dialect:
-    """Return the database at a URL. One on a server gets later URLs from ``function``, if any."""
+    """Return the dialect for the URL ``store``.
+
+    If ``function`` is given, PostgreSQL and MySQL call it to get the URL for later connections.
+    """
     url = address.unquoted(store) if isinstance(store, str) else ""
     path = address.sqlite_path(store)
     if path and not (path.endswith(":memory:") or "mode=memory" in url or "\0" in path):

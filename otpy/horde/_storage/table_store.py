@@ -1,7 +1,7 @@
-"""The saves of one key in the horde's table.
+"""Saves one durable server in the horde's table, ``otpy_keys``.
 
-A version is the tag of a write, or None while the key has no row. So after a failed write, the row
-says whether that write has arrived.
+The version is the row's tag, or None while the server has no row. Each process writes tags of its
+own, so after a seemingly failed write, the row's tag shows whether the write was committed.
 """
 
 import threading
@@ -31,19 +31,19 @@ from otpy.horde._unsendable import cause_and_advice
 from otpy.terms.errors import NotSendable, StoreError
 from otpy.terms.plain import class_name
 
-# Seconds between the attempts before a locked row is reported. In a user's table, brief locks are
-# part of every day.
+# The pauses, in seconds, between attempts to write a locked row before the lock is reported. Brief
+# locks are normal in a user's table.
 LOCK_PAUSES = (0.02, 0.04, 0.08, 0.16, 0.3, 0.4)
 
 
 class MovingBooks(NamedTuple):
-    """Unsaved books in a hand-off."""
+    """The encoded tasks and receipts that a process hands to its successor."""
 
     body: bytes
 
 
 class TableStore(Store):
-    """The row of one process."""
+    """The store of one process whose state is saved in ``otpy_keys``."""
 
     is_table = True
 
@@ -56,12 +56,15 @@ class TableStore(Store):
         self.child = child
         self.names = names
         self.own_identity = identity
-        self.identity = identity  # that of the row, which may have another name of the class
-        self.row_id = ""  # made from that when it is first needed
-        self.unused: tuple[bytes, ...] = ()  # further rows of the key, under yet other names
-        self.vacant: tuple[bytes, ...] = ()  # further identities that its first row may get
-        self.tag = ""  # the tag of this process's attempts on the known version
-        self.early: EarlyWrite | None = None  # until this process has taken its outcome
+        self.identity = identity  # the row's identity, which may use another name of the class
+        self.row_id = ""  # computed from ``identity`` on first use
+        # Further rows of this server, under other names of its class, which it does not load.
+        self.unused: tuple[bytes, ...] = ()
+        # While the server has no row: the other identities under which a program could create it.
+        self.vacant: tuple[bytes, ...] = ()
+        self.tag = ""  # the tag that this process's latest attempt to save has used
+        # A save that the stopping horde has begun for this process, until its outcome is read.
+        self.early: EarlyWrite | None = None
         self.early_lock = threading.RLock()
         rows = self.queue.node.own(ClassRows)[child[0]]
         self.user_row = KeyRow(rows[0], child[1]) if rows else None
@@ -94,12 +97,13 @@ class TableStore(Store):
             self._save(snapshot, self._row_change(snapshot.data))
 
     def save_same_state(self, snapshot: Snapshot, live: Maybe) -> None:
-        """Do as ``save``, but go on without a row that is refused, since no request has changed it.
+        """Like ``save``, but skip the user's row if it is refused, since the state is unchanged.
 
-        A new key saves its first state before a request with an id, and that state may well lack
-        what the table requires.
+        A new server saves its initial state before it handles a request with an id, and that state
+        may well lack values that the user's table requires.
         """
-        is_row_known = not self.known.attempts  # or one of them may have written another state's
+        # An attempt with an unknown outcome may have written the user's row for a different state.
+        is_row_known = not self.known.attempts
         try:
             self.save(snapshot, live)
         except Refused as error:
@@ -108,8 +112,9 @@ class TableStore(Store):
             self._save(snapshot, None)
             self.names.warn(
                 f"unfit {class_name(self.child[0])}",
-                f"has saved an unchanged state of {class_name(self.child[0])} without its row: "
-                f"{error}. If that is the state from init, let the function return None for it",
+                f"has saved an unchanged state of {class_name(self.child[0])} without its row in "
+                f"your table: {error}. If this is the state from init, change your horde.Row: let "
+                "the function return None for that state",
             )
 
     def _save(self, snapshot: Snapshot, change: RowChange | None) -> None:
@@ -133,7 +138,7 @@ class TableStore(Store):
         return table
 
     def _columns(self, snapshot: Snapshot) -> tuple[bytes, Alarm, bool]:
-        """Return the body of a snapshot's row, when to wake it, and whether a task is troubled."""
+        """Return the column ``state``, the next wake-up, and whether a task is failed or stuck."""
         books = snapshot.books
         at, failures = snapshot.alarm
         data = packed(Body(snapshot.data or b"", at, books))
@@ -145,23 +150,25 @@ class TableStore(Store):
         return data, Alarm(at, failures), is_troubled
 
     def early_write(self, waiting: Callable[[], Snapshot | None]) -> EarlyWrite | None:
-        """Prepare a write, which the caller must queue; for the horde's server.
+        """Prepare a save on behalf of this process, for the horde's supervisor to queue.
 
-        ``waiting`` returns the snapshot, or None if the process may be writing. The lock holds back
-        a write that begins later.
+        ``waiting`` returns the snapshot to save, or None if the process may already be writing. If
+        the process begins a write meanwhile, ``early_lock`` makes it wait.
         """
         with self.early_lock:
             snapshot = waiting()
             if snapshot is None or self.known.attempts:
                 return None
             data, change = (snapshot.data, None) if self.user_row is None else self.user_row.latest
-            if data != snapshot.data:  # only the key's own process may run the user's function
+            if data != snapshot.data:
+                # The user's row is not computed yet, and only the server's own process may run the
+                # user's function.
                 return None
             self.early = EarlyWrite(snapshot, self._attempt(*self._columns(snapshot), change))
             return self.early
 
     def _settle_early_write(self) -> Snapshot | None:
-        """Wait for the early write, if there is one; return the snapshot that it has saved."""
+        """Wait for any save that ``early_write`` has begun, and return the snapshot it saved."""
         with self.early_lock:
             early = self.early
         if early is None:
@@ -170,7 +177,8 @@ class TableStore(Store):
             early.wait(self.new_job(None))
         self.early = None
         if early.job.result is not True:
-            return None  # the next write finds out why, and whether only the answer was lost
+            # The next write finds out whether this write failed or only its answer was lost.
+            return None
         self.known = Known(self.tag)
         self.vacant = ()
         return early.snapshot
@@ -188,7 +196,8 @@ class TableStore(Store):
         self._settle_early_write()
         if books.receipts:
             self.archive(books.receipts)
-        for identity in self.unused:  # or the key would go on with one of those
+        # Delete the rows under other class names too, or the next start would load one of them.
+        for identity in self.unused:
             self._ask("query", methodcaller("remove", identity))
         self._write(None, NO_ALARM, False, self._row_change(None))
 
@@ -200,7 +209,11 @@ class TableStore(Store):
         return self._is_foreign(next((tag for tag in tags if tag is not None), None))
 
     def check_with_ids(self, ids: list[str]) -> tuple[bool, list[str]]:
-        """Return whether the existing row is outdated, and the ids that the archive lacks."""
+        """Check the server's existing row and look for archived receipts, in one query.
+
+        Return whether another process has changed the row, and the request ids that have no
+        receipt.
+        """
         receipts = archive.row_ids(self.queue.table, self.identity, ids)
         own, *tags = self.checks.tags([self._row_id(), *receipts])
         missing = [id_ for id_, tag in zip(ids, tags, strict=True) if tag is None]
@@ -214,7 +227,8 @@ class TableStore(Store):
         return tag not in (self.known.version, *self.known.attempts)
 
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
-        # otpy 0.4 ignores the names. It cannot read books, and leaves such a key to a newer node.
+        # A node of otpy 0.4 ignores ``names``. It cannot decode ``MovingBooks``, so it leaves a
+        # server with tasks or receipts to a newer node.
         books = (
             None if latest.books.is_empty else MovingBooks(packed(Body(b"", None, latest.books)))
         )
@@ -240,7 +254,7 @@ class TableStore(Store):
     def _attempt(
         self, data: bytes | None, alarm: Alarm, is_troubled: bool, change: RowChange | None
     ) -> Write:
-        """Return the next write, and note its tag among the attempts."""
+        """Build the next write, and remember its tag in case the database's answer is lost."""
         marks = self.names.suffix(self.child[0], self.own_identity, self.identity, data or b"")
         version, attempts = self.known
         number = self.tag[:32]
@@ -266,8 +280,11 @@ class TableStore(Store):
             if found is None and row is None:
                 break
             if found is None or found.tag not in self.known.attempts:
-                raise Superseded(f"its row was {'deleted' if found is None else 'changed'}")
-            self.known = Known(found.tag)  # only the answer to an earlier attempt was lost
+                raise Superseded(
+                    f"its row was {'deleted' if found is None else 'changed'} by another process"
+                )
+            # An earlier attempt was committed and only its answer was lost, so continue from there.
+            self.known = Known(found.tag)
         self.known = Known(row and row.tag)
         self.vacant = ()
         if self.user_row is not None:
@@ -282,7 +299,7 @@ class TableStore(Store):
         return self._ask("write", write)
 
     def _find(self) -> Row | None:
-        """Read the row under all names of the class, and note which one it has."""
+        """Look for the server's row under every name of its class, and remember where it is."""
         identities = self.names.identities(self.child[0], self.own_identity)
         found = self._ask("find", identities)
         rows = self.names.owned(self.child[0], identities, found)

@@ -1,4 +1,4 @@
-"""The queries that read the saved tasks of keys without their processes."""
+"""Queries that read saved tasks and delete rows without starting the durable servers."""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -14,22 +14,23 @@ from otpy.horde._storage.trouble import log_dropped
 from otpy.terms.errors import StoreError
 from otpy.terms.texts import shown
 
-REMOVE_ATTEMPTS = 5  # a process of the key may save it between the read of its tag and the deletion
-COUNTED_ROWS = 1_000  # troubled keys that are counted in the index
-COUNTED_BYTES = 2**20  # their rows are read up to the one that reaches this sum
+# A deletion is retried, because a running server may save between reading the tag and deleting.
+REMOVE_ATTEMPTS = 5
+COUNTED_ROWS = 1_000  # the most servers with failed or stuck tasks that a report counts
+COUNTED_BYTES = 2**20  # bytes of rows after which a report stops reading to count tasks
 
 
 class Trouble(NamedTuple):
-    """One of a horde's troubled tasks, and how many there are."""
+    """An example of a horde's failed or stuck tasks, and their total number."""
 
     key: str | None  # None if no example was found
     task: Task | None  # None if the row cannot be read
     total: int
-    is_exact: bool  # False if there may be more
+    is_exact: bool  # False if ``total`` is only a lower bound
 
 
 def books_in(row: Row | StoreError | None) -> Books | None:
-    """Return the books of a row, or None if they cannot be read."""
+    """Return the saved tasks and receipts in a row, or None if they cannot be read."""
     if not isinstance(row, Row):
         return NO_BOOKS if row is None else None
     try:
@@ -39,7 +40,7 @@ def books_in(row: Row | StoreError | None) -> Books | None:
 
 
 def request_ids(table: Table, identities: Sequence[bytes]) -> list[list[str] | None]:
-    """Return the saved requests that each of some rows has, or None where that is unknown."""
+    """Return the ids of the saved requests in each row, with None for an unreadable row."""
     return [
         None if books is None else [x.request_id for x in books.tasks.values() if x.receiver]
         for books in map(books_in, table.load(identities))
@@ -47,7 +48,10 @@ def request_ids(table: Table, identities: Sequence[bytes]) -> list[list[str] | N
 
 
 def first_troubled(table: Table) -> Trouble | None:
-    """Return a troubled task with the count of all, from a bounded read. None if there is none."""
+    """Return an example and a count of the failed or stuck tasks, or None if there are none.
+
+    Only a limited number of rows is read, so the count may be a lower bound.
+    """
     with table._request() as sql:
         found = sql.ask(
             f"SELECT id FROM otpy_keys {sql.by_alarm} WHERE horde_id = :horde AND "
@@ -64,17 +68,17 @@ def first_troubled(table: Table) -> Trouble | None:
     by_id = {id_: (f"{cls} {key}", _troubled_in(state)) for id_, cls, key, state in rows}
     keys = [by_id[id_] for id_ in read if id_ in by_id]
     tasks = [(key, task) for key, troubled in keys for task in troubled]
-    unread = len(ids) - len(read)  # each of these keys has at least one troubled task
-    if not tasks:  # the keys that were read have recovered since the first query
+    unread = len(ids) - len(read)  # each unread row has at least one failed or stuck task
+    if not tasks:  # the tasks in the rows that were read have recovered since the first query
         return Trouble(None, None, unread, is_exact=False) if unread else None
     is_exact = len(read) == len(found) and all(task for _, task in tasks)
     return Trouble(*tasks[0], len(tasks) + unread, is_exact)
 
 
 def _within_budget(sql: Dialect, ids: list[str]) -> list[str]:
-    """Return the first ids, up to the one whose state reaches ``COUNTED_BYTES``."""
+    """Return as many of the first ids as it takes for their states to reach ``COUNTED_BYTES``."""
     taken = total = 0
-    # MySQL reads a state to tell its length, so the steps begin small.
+    # MySQL has to read a whole state to measure it, so the first queries cover only a few rows.
     while step := ids[taken : 4 * taken + 4]:
         query = f"SELECT id, length(state) FROM otpy_keys WHERE {listed(step)}"
         lengths: dict[str, int] = dict(sql.ask(query))
@@ -87,13 +91,13 @@ def _within_budget(sql: Dialect, ids: list[str]) -> list[str]:
 
 
 def _troubled_in(state: object) -> list[Task | None]:
-    """Return the troubled tasks of a row. A single None stands for those of a damaged row."""
+    """Return the failed or stuck tasks in a row, or ``[None]`` if the row is damaged."""
     books = books_in(Row(state, "", None, 0)) if type(state) is bytes else None
     return [None] if books is None else [x for x in books.tasks.values() if x.is_troubled]
 
 
 def remove_row(table: Table, identity: bytes, cls: type | None) -> None:
-    """Delete a row whose key cannot do that itself. Its receipts stay."""
+    """Delete the row of a server that cannot delete itself, after archiving its receipts."""
     books = books_in(table.load([identity])[0]) or NO_BOOKS
     if books.receipts and (error := archive.add(table, [(identity, books.receipts)])[0]):
         raise error
@@ -103,7 +107,7 @@ def remove_row(table: Table, identity: bytes, cls: type | None) -> None:
 
 
 def _remove(table: Table, identity: bytes, cls: Any, key: Any) -> None:
-    """Delete a row together with that in the user's table, if its class has one."""
+    """Delete a server's row in ``otpy_keys``, and its row in the user's table if it has one."""
     row = cls and row_of(cls)
     if row is None or (change := table.user_table(row).change(key, None)) is None:
         return table.remove(identity)
@@ -114,4 +118,7 @@ def _remove(table: Table, identity: bytes, cls: Any, key: Any) -> None:
             raise outcome
         if outcome or tag is None:
             return None
-    raise StoreError("the row in the table otpy_keys keeps changing, or has an unknown format")
+    raise StoreError(
+        "the server's row in the table otpy_keys was not deleted, because it keeps changing or "
+        "has an unknown format"
+    )

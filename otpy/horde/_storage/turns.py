@@ -1,9 +1,10 @@
-"""The option ``store_concurrency``: the calls of ``load_state`` and ``save_state`` take turns.
+"""Limits how many ``load_state`` and ``save_state`` callbacks run at once (``store_concurrency``).
 
-A limit that the user has given is exact. The default one has two exceptions:
+A callback needs a *turn* to run. A limit that the user has set is strict, but the default limit has
+two exceptions:
 
-- A callback does not count while it calls a key, because that key may need a turn.
-- In a stop it grows as far as is needed to save all keys in time.
+- A callback does not count while it calls another durable server, which may need a turn to answer.
+- While the horde stops, the limit grows as far as is needed to save all servers in time.
 """
 
 import threading
@@ -24,23 +25,24 @@ PLANNED_SHARE = 0.75  # the share of a stop's remaining time in which the saves 
 
 
 class DefaultLimit(int):
-    """A limit that the user has not chosen."""
+    """Marks the default of ``store_concurrency``, which otpy may exceed, unlike a user's limit."""
 
 
 STORE_CONCURRENCY: int = DefaultLimit(16)
 
 
 class Turn(NamedTuple):
-    """A callback that runs."""
+    """The permission of one running callback to use the store."""
 
     turns: "Turns"
     job: Job
 
     @contextmanager
     def lent(self) -> Generator[None]:
-        """Let another callback run meanwhile.
+        """Let another callback use this turn for the duration of the ``with`` block.
 
-        This one does not wait to go on afterwards, because it may hold a lock that others need.
+        Afterwards the lender continues without waiting for a free turn, because it may hold a lock
+        that other callbacks need.
         """
         token = LENDABLE_TURN.set(None)
         self.turns.count_calls(self.job, 1)
@@ -55,13 +57,16 @@ LENDABLE_TURN = ContextVar[Turn | None]("otpy_store_turn", default=None)
 
 
 def lending() -> AbstractContextManager[None]:
-    """Lend the caller's turn, if it has one, while it waits for a key."""
+    """Let another store callback run while the current callback, if any, calls a server."""
     turn = LENDABLE_TURN.get()
     return nullcontext() if turn is None else turn.lent()
 
 
 class Turns:
-    """The callbacks of one horde on one node. Any process of the node may use this."""
+    """The running and waiting store callbacks of one horde.
+
+    Any process of the node may use this.
+    """
 
     def __init__(self, limit: int, now: Callable[[], float]) -> None:
         self.limit = limit
@@ -69,8 +74,8 @@ class Turns:
         self.now = now
         self.lock = threading.RLock()
         self.waiting: OrderedDict[Job, None] = OrderedDict()
-        self.running: dict[Job, float] = {}  # and since when, the oldest first
-        self.calling = Counter[Job]()  # the open calls of running callbacks to keys
+        self.running: dict[Job, float] = {}  # when each running callback began, the oldest first
+        self.calling = Counter[Job]()  # how many calls to servers each callback is waiting for
         self.last_duration = 0.0
         self.last_ended_at = -inf
 
@@ -100,7 +105,7 @@ class Turns:
         self._give_turns()
 
     def count_calls(self, job: Job, more: int) -> None:
-        """Note that a callback begins or ends a call to a key."""
+        """Record that a callback begins (``more`` is 1) or ends (-1) a call to a server."""
         with self.lock:
             if job in self.running:
                 self.calling[job] += more
@@ -109,13 +114,14 @@ class Turns:
         self._give_turns()
 
     def finish_within(self, seconds: float, keys: int) -> None:
-        """Raise the default limit if so many keys would not be saved in time."""
+        """Raise the default limit as far as is needed to save ``keys`` servers in ``seconds``."""
         if self.is_exact or not self.waiting:
             return
         now = self.now()
         with self.lock:
             oldest = next(iter(self.running.values()), now)
-        # One callback that hangs says nothing about the others, as long as those end.
+        # Estimate how long a callback takes. A single hanging callback does not raise the estimate,
+        # as long as other callbacks keep finishing.
         duration = max(self.last_duration, now - max(oldest, self.last_ended_at))
         if duration > 0:
             rounds = max(1.0, PLANNED_SHARE * seconds // duration)

@@ -9,9 +9,10 @@
 | ending   | the owner is to stop the child                                     | yes   |
 | ended    | the child does not run, and will not run again                     | yes   |
 
-An entry travels as a tuple. After its first ``ENTRY_FIELDS`` fields come the specification with the
-names of its fields (``specs.py``) and the ``Facts``. An entry that otpy 0.2 has written or
-passed on lacks these two. It may outlive that node by any number of rolling deploys.
+An entry is sent as a tuple. Its first ``ENTRY_FIELDS`` fields are followed by the child
+specification with field names (``specs.py``) and by the ``Facts``. An entry that a node of otpy 0.2
+has written or forwarded lacks those two, and may outlive that node by any number of rolling
+deploys.
 """
 
 from collections.abc import Iterable
@@ -27,8 +28,10 @@ State = Literal["free", "assigned", "running", "given_up", "ending", "ended"]
 STATES: tuple[State, ...] = ("free", "assigned", "running", "given_up", "ending", "ended")
 FINAL = ("ending", "ended")
 ENTRY_FIELDS = 7
-AGE_TICKS = 20  # ticks per second: children that are added within one tick are of the same age
-# The parts of ``name_epoch``. A row has room for 63 bits.
+# The resolution of a child's age, in ticks per second. Children added within one tick are equally
+# old.
+AGE_TICKS = 20
+# The widths of the three parts of ``name_epoch``. A registry's epoch has room for 63 bits.
 AGE_BITS = 38
 EPOCH_BITS = 16
 SCORE_BITS = 8
@@ -38,18 +41,20 @@ class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The fields of an entry that otpy 0.2 does not have."""
 
     born: float = 0.0  # when the child was added, in seconds since 1970; 0 if otpy 0.2 added it
-    ran: bool = False  # True once it has started, or a lost owner may have started it
-    names: tuple[bytes, ...] = ()  # the names that it has taken in registries, see ``claim``
-    failure: str | None = None  # why it does not run, although it has an owner
-    kept: bytes | None = None  # the hand-off of a child that was given up
-    moved: tuple[str, str] | None = None  # its last node and why it has left, until it starts
+    ran: bool = False  # True once the child has started, or may have started on a lost node
+    names: tuple[bytes, ...] = ()  # the child's names in registries, as digests from ``claim``
+    failure: str | None = None  # why the child is not running although it has an owner
+    kept: bytes | None = None  # the handed-off state of a child that has failed too often
+    # The node that the child has left and the reason, until the child starts again.
+    moved: tuple[str, str] | None = None
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
-    """A child. ``data`` belongs to the state: a hand-off, or the reason of an end.
+    """The replicated record of one child.
 
-    ``spec`` and ``data`` are encoded, so a node that cannot read them can still pass them on. Such
-    a node declines the child, and ``declined`` has the supervisors that did.
+    Depending on ``state``, ``data`` is the child's hand-off or the reason why the child ended.
+    ``spec`` and ``data`` are encoded, so a node that cannot decode them can still forward them.
+    Such a node declines to run the child, and adds its supervisor to ``declined``.
     """
 
     spec: bytes
@@ -63,24 +68,31 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def is_new(self) -> bool:
-        """True until the first start, whose failure goes to the caller of ``start_child``."""
+        """True until the child has started once.
+
+        A failure of the first start is reported to the caller of ``start_child``.
+        """
         return not self.facts.ran
 
     @property
     def was_lost(self) -> bool:
-        """True from the loss of the child's node until its next start."""
+        """True if the child's node was lost, and the child has not started elsewhere yet."""
         return self.facts.moved is not None and self.facts.moved[1] == "node_lost"
 
     @property
     def hand_off(self) -> bytes | None:
-        """The state that waits for the next start of the child."""
+        """The handed-off state with which the child will next start, if any."""
         if self.state == "given_up":
             return self.facts.kept
         return None if self.state in FINAL else self.data
 
     @property
     def keeps_names(self) -> bool:
-        """True unless the child fails and has no state to lose; a newcomer may then replace it."""
+        """True if the child's names stay reserved for it.
+
+        A new child may take the names of a child that was given up, or that is failing and has no
+        state to lose.
+        """
         return self.state != "given_up" and (self.facts.failure is None or self.data is not None)
 
 
@@ -89,19 +101,19 @@ _decode = msgspec.msgpack.Decoder(Facts).decode
 
 
 def written(entry: Entry, named: bytes | None) -> tuple[Any, ...]:
-    """Return the tuple as which an entry travels."""
+    """Return the tuple that represents ``entry`` in the replicated map."""
     return (*msgspec.structs.astuple(entry)[:ENTRY_FIELDS], named, _encode(entry.facts))
 
 
 def has_facts(value: Any) -> bool:
-    """Return whether the tuple of an entry has not passed through a node of otpy 0.2."""
+    """Return whether an entry's tuple includes the ``Facts``, which otpy 0.2 drops."""
     return len(value) > ENTRY_FIELDS + 1
 
 
 def read(value: Any, known: Facts | None = None) -> Entry | None:
-    """Return the entry that travelled as this tuple, or None if it is not valid.
+    """Decode a tuple from the replicated map, or return None if it is not a valid entry.
 
-    ``known`` are the facts of an earlier entry of the child, for a tuple that has none.
+    ``known`` has the facts of the child's previous entry, which are used if the tuple has none.
     """
     if not is_tuple(value):
         return None
@@ -131,25 +143,29 @@ def read(value: Any, known: Facts | None = None) -> Entry | None:
 
 
 def score(spec: bytes, node: str) -> bytes:
-    """Return the place of a node in a child's order of nodes; the highest comes first."""
+    """Return a node's score for a child, for rendezvous hashing. The highest score wins."""
     return blake2b(spec + node.encode(), digest_size=8).digest()
 
 
 def place(spec: bytes, members: Iterable[Pid]) -> Pid | None:
-    """Return the first of the members in a child's order, or None if there is none."""
+    """Return the member with the highest ``score`` for a child, or None without members."""
     return max(members, key=lambda one: (score(spec, one.node), one), default=None)
 
 
 def claim(registry: str, key: Any) -> bytes:
-    """Return what stands for a key of a registry in an entry; ``key`` is in its stored form."""
+    """Return the digest by which an entry records a registered name.
+
+    ``key`` is the name in the form in which the registry stores it.
+    """
     return blake2b(repr((registry, key)).encode("utf-8", "replace"), digest_size=12).digest()
 
 
 def name_epoch(spec: bytes, node: str, born: float, epoch: int = 0) -> int:
-    """Return the epoch with which a child registers its names on a node.
+    """Return the epoch, or priority, with which a child registers its names on a node.
 
-    In a conflict a registry then prefers the older of two children. Of two copies of one child it
-    prefers the copy that the supervisors prefer, or else each would end another one.
+    The epoch makes a registry prefer the older of two children in a conflict. Of two copies of one
+    child, the registry prefers the same copy as the supervisors do. Otherwise the registry could
+    end one copy, and the supervisors the other.
     """
     latest = (1 << AGE_BITS) - 1
     age = latest - min(latest, max(0, int(born * AGE_TICKS)))

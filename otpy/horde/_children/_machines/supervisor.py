@@ -1,21 +1,22 @@
-"""The rules for which children of a horde run on one node, and where the others go.
+"""The rules for which children of a horde run on this node, and where the other children go.
 
-Each child has one entry (``entries.py``), under a key that it keeps for life. The entry says which
-supervisor owns the child, and in which state it is. Rules:
+Each child has one entry (``entries.py``), under a key that never changes. The entry says which
+supervisor owns the child, and in which state the child is. Rules:
 
-1. A supervisor runs exactly the children whose entries name it as their owner. It compares both
-   after every change and at intervals, so a missed event costs a moment and never a child.
-2. One supervisor chooses the next owner, and raises the epoch: the one that has let the child go.
-   If that one has ended or has been out of reach for too long, the oldest one chooses. So two nodes
-   that disagree about the members do not both start the child.
-3. Every choice follows the distribution and ``max_children``. A child for which there is no place
-   stays free.
+1. A supervisor runs exactly the children whose entries name it as their owner. It compares the
+   entries with its running children after every change and at intervals, so a missed event causes
+   only a delay.
+2. Only the supervisor that has released a child chooses the next owner and raises the epoch. If
+   that supervisor has ended or has been unreachable for too long, the oldest supervisor chooses. So
+   two nodes that disagree about the members do not both start the child.
+3. Every choice follows the distribution and ``max_children``. A child for which no node has room
+   stays without an owner.
 4. A hand-off stays in the entry until the child has started with it.
-5. A supervisor that cannot read a child *declines* it, and is passed over until it can.
+5. A supervisor that cannot decode a child *declines* it, and is not chosen again until it can.
 6. With a quorum, a supervisor starts a child that has run before only when a majority has seen that
-   it owns the child. Two majorities have a node in common, so of two supervisors that both believe
-   to own a child, the later one learns of the other in time. It then leaves the child to the other.
-7. Of two children that need the same name, one is ended permanently.
+   it owns the child. Any two majorities share a node. So if two supervisors both believe that they
+   own a child, the later supervisor finds out in time, and leaves the child to the earlier.
+7. If two children need the same name, one of them is ended permanently.
 """
 
 from collections.abc import Callable, Iterable
@@ -44,7 +45,10 @@ class Start:
 
 @dataclass(slots=True)
 class Stop:
-    """Stop a child, then call ``stopped``; without a quorum call ``hold`` with its hand-off."""
+    """Stop a child, and then call ``Children.stopped``.
+
+    For "no_quorum", call ``Children.hold`` with the child's hand-off instead.
+    """
 
     key: Key
     why: Literal["terminated", "owned_elsewhere", "no_quorum"]
@@ -52,7 +56,7 @@ class Stop:
 
 @dataclass(slots=True)
 class Choose:
-    """Ask the user's distribution for one of the nodes, and call ``chosen``."""
+    """Let the user's distribution pick one of ``nodes``, and then call ``Children.chosen``."""
 
     key: Key
     nodes: list[str]
@@ -60,7 +64,7 @@ class Choose:
 
 @dataclass(slots=True)
 class Dropped:
-    """Report that a child starts, or has started, without the state that it was to get."""
+    """Report that a child's handed-off state is lost, so that the child runs without it."""
 
     key: Key
     why: str
@@ -71,7 +75,11 @@ Effect = Start | Stop | Choose | Dropped
 
 @dataclass(slots=True)
 class View:
-    """The supervisors at one moment. ``known`` also has those that are briefly out of reach."""
+    """The supervisors that accept children at one moment.
+
+    ``able`` has the reachable supervisors, and ``known`` also has those that are briefly
+    unreachable.
+    """
 
     able: list[Pid]
     known: list[Pid]
@@ -79,11 +87,12 @@ class View:
 
 
 class Children(Table):
-    """The machine of the supervisor ``me``.
+    """The state machine that decides which children the supervisor ``me`` runs.
 
-    ``distribution`` and the limit ``room`` apply to children that move or are taken over. The
-    server places and limits new ones. ``is_on_demand`` returns whether a child is added again
-    whenever somebody needs it, unlike one of ``start_child``.
+    ``distribution`` and ``room``, the limit on children, apply only to children that move or are
+    taken over. New children are placed and limited outside this class. ``is_on_demand`` returns
+    whether a child is added again whenever a request needs it, which a child of ``start_child`` is
+    not.
     """
 
     def __init__(
@@ -98,20 +107,26 @@ class Children(Table):
         self.distribution = distribution
         self.is_on_demand = is_on_demand
         self.room = UNLIMITED if room is None else room
-        self.local: dict[Key, bool] = {}  # the children here; True for those that are to stop
-        self.here: dict[Key, Entry] = {}  # the latest own entries of the children that run here
+        self.local: dict[Key, bool] = {}  # for each child on this node, whether it is being stopped
+        # For each child that runs on this node, the entry that was written when it started.
+        self.here: dict[Key, Entry] = {}
         self.inherited: dict[Key, int] = {}  # the hash of the hand-off that a child started with
-        self.wanted_on: dict[Key, str] = {}  # where the distribution wants children that move
-        self.agreed: int | None = None  # the latest own event that a majority has seen
-        self.fence = 0  # own events up to this one are from before the last loss of the quorum
-        self.unconfirmed: dict[Key, Pid | None] = {}  # with the owner that they were taken from
+        # The node that the user's distribution chose for a moving child.
+        self.wanted_on: dict[Key, str] = {}
+        # The number of this node's latest change to the map that a majority has seen.
+        self.agreed: int | None = None
+        # This node's changes up to this number date from before it last lost the quorum.
+        self.fence = 0
+        # The children whose start waits for a majority, each with the owner it was taken from, if
+        # any.
+        self.unconfirmed: dict[Key, Pid | None] = {}
 
-    # Requests.
+    # Requests to the supervisor.
 
     def add(
         self, key: Key, spec: bytes, owner: Pid, named: bytes | None = None, time: float = 0.0
     ) -> None:
-        """Add a child, to be started by ``owner``. ``time`` is that of the wall clock."""
+        """Add a child that ``owner`` is to start. ``time`` is the current wall-clock time."""
         old = self.entry(key)
         self.named.pop(key, None)
         self.tombstones.pop(key, None)
@@ -130,7 +145,11 @@ class Children(Table):
         data: bytes | None,
         origin: tuple[str, str] | None = None,
     ) -> None:
-        """Add a child that has run without an entry: as its own, or with an ``origin`` as free."""
+        """Create an entry for a child that has so far run without one.
+
+        This supervisor becomes the owner. If ``origin`` gives the node that the child has left and
+        the reason, the child has no owner yet.
+        """
         self.add(key, spec, self.me, named, time)
         entry = replace(self.entries[key][1], data=data, facts=Facts(time, True, moved=origin))
         self._put(key, entry if origin is None else replace(entry, owner=None, state="free"))
@@ -144,7 +163,7 @@ class Children(Table):
         if entry is None or entry.state in FINAL:
             return False
         facts = Facts(entry.facts.born, entry.facts.ran)
-        if entry.state == "given_up":  # nothing runs, so its owner has nothing to do
+        if entry.state == "given_up":  # the child is not running, so its owner need not stop it
             self._put(key, Entry(b"", entry.epoch + 1, entry.owner, "ended", facts=facts))
         else:
             ending = Entry(entry.spec, entry.epoch + 1, entry.owner, "ending", facts=facts)
@@ -152,7 +171,10 @@ class Children(Table):
         return True
 
     def revive(self, key: Key) -> bool:
-        """Let a child start again that was given up; return whether there is such a child."""
+        """Allow a child that has failed too often to start again.
+
+        Return False if the child was not given up.
+        """
         entry = self.entry(key)
         if entry is None or entry.state != "given_up":
             return False
@@ -164,7 +186,7 @@ class Children(Table):
         return True
 
     def join(self) -> None:
-        """Let all members know of this supervisor, unless they do."""
+        """Announce this supervisor in the replicated map, unless it is listed already."""
         if self.me not in self.joined:
             self.map.put((LEAVING, self.me), self.me in self.leaving or self.room)
             self._read_supervisor(self.me)
@@ -175,9 +197,9 @@ class Children(Table):
         self._read_supervisor(self.me)
 
     def set_members(self, nodes: tuple[str, ...] | None, time: float) -> None:
-        """Let only these nodes have children, or all of them; all supervisors will learn it.
+        """Restrict children to ``nodes`` throughout the horde. None allows all nodes.
 
-        Of two concurrent calls the later one counts, by the nodes' clocks.
+        Of two concurrent calls the later call wins, according to the nodes' clocks.
         """
         self.map.put(MEMBERS, (nodes, time))
         self.listed = nodes
@@ -197,7 +219,7 @@ class Children(Table):
             self._put(key, self.here[key])
 
     def waits(self, key: Key, failure: str) -> None:
-        """Record why a child does not run, which its runner will try to start again."""
+        """Record why a child is not running while it waits for its next restart."""
         self.here.pop(key, None)
         entry = self._mine(key)
         if entry is not None and (entry.state, entry.facts.failure) != ("assigned", failure):
@@ -205,7 +227,7 @@ class Children(Table):
             self._put(key, replace(entry, state="assigned", pid=None, facts=facts))
 
     def secure(self, key: Key, data: bytes) -> None:
-        """Record the hand-off of a child that is slow to stop, because this node may end first."""
+        """Publish a slow child's hand-off early, in case this node ends before the child does."""
         if (entry := self._mine(key)) is not None:
             self._put(key, replace(entry, data=data))
 
@@ -227,9 +249,9 @@ class Children(Table):
             self._put(key, replace(entry, state="given_up", pid=None, data=data, facts=facts))
 
     def release(self, key: Key, data: bytes | None, members: Iterable[Pid]) -> bool:
-        """Pass on a child that has stopped with the hand-off ``data``.
+        """Give a stopped child and its hand-off ``data`` to another supervisor.
 
-        Returns False if another supervisor has taken the child over meanwhile.
+        Return False if another supervisor has taken the child over meanwhile.
         """
         wanted_on = self.wanted_on.get(key)
         self.stopped(key)
@@ -243,9 +265,10 @@ class Children(Table):
         return True
 
     def hold(self, key: Key, data: bytes | None) -> bool:
-        """Keep the hand-off of a child that has stopped without a quorum; returns as ``release``.
+        """Keep the hand-off of a child that was stopped because this node lost the quorum.
 
-        The epoch stays, so that a takeover on the other side wins.
+        The epoch is not raised, so that a takeover on the majority's side of the split wins. Return
+        False if another supervisor has taken the child over already.
         """
         self.stopped(key)
         entry = self._mine(key)
@@ -255,7 +278,7 @@ class Children(Table):
         return True
 
     def decline(self, key: Key, members: Iterable[Pid]) -> None:
-        """Leave a child to the others, because this node cannot read it."""
+        """Leave a child to the other nodes, because this node cannot decode it."""
         self.stopped(key)
         entry = self.entry(key)
         if entry is not None and (entry.state == "free" or self._mine(key) is not None):
@@ -263,11 +286,11 @@ class Children(Table):
             self._pass_on(key, replace(entry, declined=declined), self.able(members))
 
     def accept(self, key: Key) -> None:
-        """Take back that this supervisor has declined a free child, because it can read it now."""
+        """Undo ``decline`` for a child without an owner, because this node can now decode it."""
         entry = self.entry(key)
         if entry is not None and entry.state == "free":
             declined = tuple(one for one in entry.declined if one != self.me)
-            # With a higher epoch, it wins against what others have declined meanwhile.
+            # Raise the epoch, so that this entry wins over concurrent declines by other nodes.
             self._put(key, replace(entry, epoch=entry.epoch + 1, declined=declined))
 
     def stopped(self, key: Key) -> None:
@@ -276,17 +299,17 @@ class Children(Table):
             table.pop(key, None)
 
     def stays(self, key: Key) -> None:
-        """Record that a child that was to move runs on."""
+        """Record that a child has refused to move, and keeps running on this node."""
         self.wanted_on.pop(key, None)
         if key in self.local:
             self.local[key] = False
 
-    # Two children with one name.
+    # Conflicts between two children that need the same name.
 
     def contest(self, key: Key, holder: Key, reason: bytes | None = None) -> Key | None:
-        """End a child of this node or the one that holds its name; return the loser.
+        """End either the local child ``key`` or the ``holder`` of its name, and return the loser.
 
-        The holder runs, so it loses only against an older child that brings a hand-off.
+        The holder is already running, so it loses only to an older child that has a hand-off.
         """
         mine = self._mine(key)
         other = self.entry(holder)
@@ -297,7 +320,7 @@ class Children(Table):
         return loser if self.terminate(loser, reason if loser == key else None) else None
 
     def replaced(self, key: Key, names: Iterable[bytes]) -> list[Key]:
-        """Return the failing children whose names a child has taken with its start."""
+        """Return the failing children whose ``names`` the newly started child ``key`` has taken."""
         return [
             other
             for name in names
@@ -305,16 +328,17 @@ class Children(Table):
             if other != key and not self.entries[other][1].keeps_names
         ]
 
-    # Placing.
+    # Choosing the owner of a child.
 
     def candidates(self, entry: Entry, able: Iterable[Pid]) -> list[Pid]:
-        """Return those of the supervisors that have room for a child, and have not declined it."""
+        """Return the ``able`` supervisors that have room for a child and have not declined it."""
         return [one for one in able if one not in entry.declined and self._spare(one) > 0]
 
     def _spare(self, supervisor: Pid) -> float:
         room = self.joined.get(supervisor)
         if type(room) is not int:
-            room = self.room  # its announcement has not arrived yet
+            # The supervisor's ``max_children`` has not arrived yet, so assume this node's limit.
+            room = self.room
         return float("inf") if room == UNLIMITED else room - self.load(supervisor)
 
     def best(self, spec: bytes, supervisors: list[Pid], by_load: bool) -> Pid | None:
@@ -326,7 +350,10 @@ class Children(Table):
         )
 
     def _pass_on(self, key: Key, entry: Entry, able: list[Pid], node: str | None = None) -> None:
-        """Give a child to the best supervisor, or to the one on ``node``; else leave it free."""
+        """Assign a child to the best supervisor, or leave it without an owner if none can take it.
+
+        With a distribution function, only the supervisor on ``node`` is considered.
+        """
         candidates = self.candidates(entry, able)
         if self.distribution == "function":
             candidates = [one for one in candidates if one.node == node]
@@ -342,7 +369,10 @@ class Children(Table):
         )
 
     def chosen(self, key: Key, node: str, members: Iterable[Pid], gone: Gone) -> bool:
-        """Give a free child to the node that the user's distribution has chosen, if that can be."""
+        """Assign an ownerless child to the node that the user's distribution has chosen.
+
+        Return False if the choice is no longer valid.
+        """
         entry = self.entry(key)
         view = self._view(members, gone)
         if entry is None or entry.state != "free" or not self._decides(key, entry, view):
@@ -354,7 +384,7 @@ class Children(Table):
         return False
 
     def misplaced(self, members: Iterable[Pid]) -> list[Key]:
-        """Return the children that run here and belong elsewhere by a built-in distribution."""
+        """Return the local children that the built-in distribution would place on another node."""
         able = self.able(members)
         spare = {one: self._spare(one) for one in able if one != self.me}
         moving = sum(self.local.values())
@@ -378,19 +408,19 @@ class Children(Table):
         return found
 
     def settled(self) -> list[Key]:
-        """Return the children that run here and are not to stop."""
+        """Return the children that run on this node and are not being stopped."""
         return [key for key in self.here if self.local.get(key) is False and self._mine(key)]
 
     def homeless(self, members: Iterable[Pid]) -> list[Key]:
-        """Return the free children that no supervisor within reach can take."""
+        """Return the children without an owner that no reachable supervisor can take."""
         able = self.able(members)
         free = self.owned.get(None, ())
         return [key for key in free if not self.candidates(self.entries[key][1], able)]
 
-    # Comparing.
+    # Comparing the entries with the children that are running.
 
     def unsettled(self, members: Iterable[Pid], gone: Gone) -> list[Key]:
-        """Return the children that may need work, although their entries have not changed."""
+        """Return the children to reconcile even though their entries have not changed."""
         present = set(members)
         mine = self.owned.get(self.me, {})
         keys = [key for key in mine if key not in self.local]
@@ -433,7 +463,8 @@ class Children(Table):
 
     def _view(self, members: Iterable[Pid], gone: Gone) -> View:
         present = list(members)
-        # A supervisor of otpy 0.2 is no member, so nobody may wait for its choice.
+        # Leave out supervisors of otpy 0.2, whose value is False. They are not members, so no node
+        # may wait for them to choose an owner.
         joined = [one for one, room in self.joined.items() if room is not False]
         away = [one for one in joined if one not in present and not gone(one)]
         return View(self.able(present), self.able([*present, *away]), gone)
@@ -448,14 +479,17 @@ class Children(Table):
         return self.me == min(known, default=None)
 
     def _with_origin(self, key: Key, entry: Entry) -> Entry:
-        """Return a free entry with the node that has let it go, which otpy 0.2 does not note."""
+        """Return an ownerless entry with ``facts.moved`` filled in, which otpy 0.2 does not set."""
         author = self.entries[key][0].replica
         if entry.facts.moved is not None or not self.lacks_facts(key) or author in entry.declined:
             return entry
         return replace(entry, facts=replace(entry.facts, moved=(author.node, "stopped")))
 
     def _place(self, key: Key, entry: Entry, view: View, effects: list[Effect]) -> Pid | None:
-        """Find an owner for a child that has none; return the lost one if a majority must agree."""
+        """Find an owner for a child that has none, or whose owner is lost.
+
+        Return the lost owner if a majority must first confirm the takeover.
+        """
         lost = entry.owner
         if (lost is not None and not view.gone(lost)) or not self._decides(key, entry, view):
             return None
@@ -466,10 +500,13 @@ class Children(Table):
             entry = self._with_origin(key, entry)
         else:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
-                effects.append(Dropped(key, f"{lost.node} ended before it had handed it over"))
+                effects.append(
+                    Dropped(key, f"the node {lost.node} ended before it had handed the state over")
+                )
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
-            # The lost owner may have started the child, so a failed start must no longer end it.
+            # The lost owner may have started the child. Treat the next start as a restart, which is
+            # retried if it fails.
             ran = entry.facts.ran or not self.is_on_demand(key)
             entry = replace(entry, facts=replace(entry.facts, ran=ran, failure=None, moved=moved))
             if self.agreed is not None:
@@ -490,7 +527,7 @@ class Children(Table):
     def _own(
         self, key: Key, taken_from: Pid | None, view: View, may: May, effects: list[Effect]
     ) -> None:
-        """Do what the entry of a child asks of its owner, if that is this supervisor."""
+        """Start, end or pass on a child as its entry requires, if this supervisor owns it."""
         entry = self.entries[key][1]
         if entry.owner != self.me or entry.state == "ended":
             return
@@ -506,7 +543,7 @@ class Children(Table):
                 self._own(key, None, view, may, effects)
         elif may == "start" and (entry.is_new or not 0 <= self.room <= len(self.local)):
             late = [one.hand_off for one in self.losers(key) if one.hand_off is not None]
-            if late:  # it was taken over while its hand-off was on the way
+            if late:  # the child was taken over while its hand-off was still in transit
                 entry = replace(entry, data=entry.data or late[0])
                 effects += self._dropped(key, hash(entry.data))
                 self._put(key, entry)
@@ -520,21 +557,25 @@ class Children(Table):
         return not entry.is_new and self._spare(self.me) < 0
 
     def _assert(self, key: Key, entry: Entry, effects: list[Effect]) -> None:
-        """Write the entry of a child that runs here again, if others have written it, too."""
+        """Rewrite the entry of a local child, to override other nodes' concurrent writes."""
         losers = self.losers(key)
         if entry.state in FINAL:
             return
         effects += self._dropped(key, self.inherited.get(key))
         here = self.here.get(key)
-        if here is not None and entry.pid != here.pid:  # it was taken away and given back
+        if here is not None and entry.pid != here.pid:
+            # The child was assigned to another node and back, while it kept running here.
             self._put(key, replace(here, epoch=entry.epoch))
         elif losers:
             self._put(key, entry)
 
     def _dropped(self, key: Key, kept: int | None) -> list[Effect]:
-        """Return a report if a losing entry has a hand-off other than the one with this hash."""
+        """Return a report if a hand-off is lost because its entry has lost a conflict.
+
+        ``kept`` is the hash of the hand-off that the child does get.
+        """
         if any(one.hand_off is not None and hash(one.hand_off) != kept for one in self.losers(key)):
-            return [Dropped(key, "it had been taken over before its hand-off arrived")]
+            return [Dropped(key, "the child had been taken over before its hand-off arrived")]
         return []
 
     def _is_confirmed(
@@ -546,7 +587,10 @@ class Children(Table):
         may: May,
         effects: list[Effect],
     ) -> bool:
-        """Return whether no other supervisor can run a child; ask the majority if one could."""
+        """Return whether it is certain that no other supervisor runs the child (rule 6).
+
+        If not, give the child to the rival, or wait until a majority has seen this node's entry.
+        """
         if self.agreed is None or (entry.is_new and taken_from is None):
             return True
         if may == "start":

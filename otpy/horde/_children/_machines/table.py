@@ -2,13 +2,15 @@
 
 Rules:
 
-1. Of two concurrent entries the one in a final state wins, then the higher epoch, then the order of
-   the owners. All nodes choose the same one.
-2. An end is written into the entry, because a takeover that had not received it would win against a
-   deleted entry. The oldest supervisor deletes such an entry after ``REMEMBERED_TIME``.
-3. Only a member that knew a child can take it over. So only the ends of the children that are older
-   than the absence of a member are kept for longer: in the map while the member counts as away, and
-   then as a bare key on each node. That number is bounded, however many children end later.
+1. Of two concurrent entries, an entry in a final state wins. Next the higher epoch decides, and
+   then the owners' scores. All nodes thus choose the same entry.
+2. An ended child keeps its entry for a while, because a concurrent takeover would win against a
+   deleted entry and revive the child. The oldest supervisor deletes the entry after
+   ``REMEMBERED_TIME``.
+3. An unreachable member may return, and revive an ended child that it knew. So the end of a child
+   that existed when a member was lost is remembered for longer: in the map while the member counts
+   as away, and then as a *tombstone*, a bare key on each node. Children that were added later need
+   no tombstones, so the number of tombstones is bounded.
 """
 
 from collections.abc import Iterable
@@ -32,41 +34,51 @@ from otpy.horde._members._machines.liveness import GONE, LEAVING, LOST
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
-REMEMBERED_TIME = 60.0  # seconds
-TOMBSTONE_TIME = 24 * 3600.0  # seconds for which an ended child's key is kept for a lost member
-MAX_TOMBSTONES = 100_000  # keys
-MEMBERS = ("members", None)  # the key of the list of nodes that may have children
+REMEMBERED_TIME = 60.0  # seconds for which the entry of an ended child stays in the map
+# Seconds for which an ended child is remembered, so that a returning member cannot revive it.
+TOMBSTONE_TIME = 24 * 3600.0
+MAX_TOMBSTONES = 100_000  # the most ended children that a node remembers for lost members
+MEMBERS = ("members", None)  # the map's key for the list of nodes that may run children
 UNLIMITED = -1
-LOAD = ("free", "assigned", "running", "ending")  # the states of the entries in ``owned``
+# The states in which an entry is listed in ``Table.owned``, and counts toward its owner's load.
+LOAD = ("free", "assigned", "running", "ending")
 Keys = dict[Key, None]
 
 
 class Table:
-    """The table of the supervisor ``me``. Other threads may read it; only its server writes."""
+    """The entries as the supervisor ``me`` knows them.
+
+    Any thread may read the table, but only the supervisor's process writes it.
+    """
 
     def __init__(self, replicated: ReplicatedMap, me: Pid) -> None:
         self.map = replicated
         self.me = me
         self.entries: dict[Key, tuple[Version, Entry]] = {}
-        self.named: dict[Key, bytes] = {}  # specifications with the names of their fields
-        self.last_pid: dict[Key, Pid] = {}  # also of a child that has stopped since
+        self.named: dict[Key, bytes] = {}  # each child's specification, encoded with field names
+        self.last_pid: dict[Key, Pid] = {}  # each child's latest pid, even if the child has stopped
         self.by_pid: dict[Pid, Key] = {}
         self.owned: dict[Pid | None, Keys] = {}
-        self.claims: dict[bytes, tuple[Key, ...]] = {}  # the children that have taken a name
+        # For each name, the children that have taken it.
+        self.claims: dict[bytes, tuple[Key, ...]] = {}
         self.failing: Keys = {}
-        self.joined: dict[Pid, Any] = {}  # the values under ``LEAVING``; False from otpy 0.2
+        # What each supervisor has announced: its ``max_children``, True if it is stopping, or False
+        # if it runs otpy 0.2.
+        self.joined: dict[Pid, Any] = {}
         self.leaving: dict[Pid, None] = {}
         self.listed: tuple[str, ...] | None = None  # the nodes that may have children; None for all
         self.now = float("-inf")  # the time of the last call of ``forget``
-        self.last_loss = float("-inf")  # when the member was lost that has been away the shortest
+        self.last_loss = float("-inf")  # the latest time at which a member became unreachable
         self.known_since: dict[Key, float] = {}
         self.ended_at: dict[Key, float] = {}
-        self.tombstones: dict[Key, tuple[float, float]] = {}  # when added, and until when
+        # For each ended child that a lost member may know: when it was added, and when to forget
+        # it.
+        self.tombstones: dict[Key, tuple[float, float]] = {}
 
-    # Reading.
+    # Reading entries.
 
     def entry(self, key: Key) -> Entry | None:
-        """Return the entry that counts."""
+        """Return a child's entry, or None. Of concurrent entries, this is the winner."""
         found = self.entries.get(key)
         return None if found is None else found[1]
 
@@ -84,14 +96,14 @@ class Table:
         return len(self.owned.get(owner, ()))
 
     def losers(self, key: Key) -> list[Entry]:
-        """Return the entries of a child that are concurrent with the one that counts."""
+        """Return a child's concurrent entries that have lost to its current entry."""
         if len(self.map.entries[key]) == 1:
             return []
         others = [one for one in self.map.versions(key) if one != self.entries[key][0]]
         return [entry for one in others if (entry := read(one.value))]
 
     def able(self, members: Iterable[Pid]) -> list[Pid]:
-        """Return those of the supervisors that take children."""
+        """Return the ``members`` that are not stopping, and that ``set_members`` allows."""
         listed = self.listed
         return [
             one
@@ -99,10 +111,13 @@ class Table:
             if one not in self.leaving and (listed is None or one.node in listed)
         ]
 
-    # Names.
+    # The children's names in registries.
 
     def is_reserved(self, name: bytes, key: Key) -> bool:
-        """Return whether a name is kept for another child than this one, which may be away."""
+        """Return whether ``name`` is reserved for a child other than ``key``.
+
+        A name stays reserved while its child is moving or restarting.
+        """
         claimants = self.claims.get(name, ())
         mine = self.entry(key) if key in claimants else None
         for other in claimants:
@@ -114,7 +129,10 @@ class Table:
         return False
 
     def holder_of(self, name: bytes, pid: Pid) -> Key | None:
-        """Return the child that holds a name with its process ``pid``, or with a descendant."""
+        """Return the child that holds ``name``.
+
+        ``pid`` is the registered process, which is the child itself or one of its descendants.
+        """
         if (key := self.by_pid.get(pid)) is not None:
             return key
         for key in self.claims.get(name, ()):
@@ -128,14 +146,14 @@ class Table:
         return not has_facts(self.entries[key][0].value)
 
     def learn_names(self, key: Key, names: tuple[bytes, ...]) -> None:
-        """Note the names of a child whose entry lacks the facts."""
+        """Record the registered names of a child whose entry, from otpy 0.2, does not list them."""
         version, entry = self.entries[key]
         self._set(key, (version, replace(entry, facts=replace(entry.facts, names=names))))
 
-    # Changes.
+    # Applying changes of the replicated map.
 
     def changed(self, keys: Iterable[Key]) -> None:
-        """Read entries again that changes of other nodes have named."""
+        """Update the table for the ``keys`` that other nodes have changed in the map."""
         for key in keys:
             if not is_tuple(key):
                 self._read(key)
@@ -211,7 +229,8 @@ class Table:
         after = _names(new)
         if before == after:
             return
-        for name in after:  # other threads must find a name that stays at every instant
+        # Apply only the differences, so that other threads never miss a name that the child keeps.
+        for name in after:
             if name not in before:
                 self.claims[name] = (*self.claims.get(name, ()), key)
         for name in before:
@@ -239,12 +258,12 @@ class Table:
         if old.state == "ended" and known_to_lost and len(self.tombstones) < MAX_TOMBSTONES:
             self.tombstones[key] = (old.facts.born, self.last_loss + TOMBSTONE_TIME)
 
-    # Forgetting.
+    # Removing ended children and supervisors.
 
     def forget(self, now: float, members: Iterable[Pid], lost_at: float | None) -> None:
         """Delete the entries of children that ended a while ago. Called about once per second.
 
-        ``lost_at`` is when the latest of the members was lost that are still away.
+        ``lost_at`` is the latest time at which a member was lost that is still unreachable.
         """
         if self.now == float("-inf"):
             self.ended_at = dict.fromkeys(self.ended_at, now)
@@ -271,7 +290,7 @@ class Table:
             self._remove(key)
 
     def forget_supervisor(self, pid: Pid) -> None:
-        """Remove the keys of a supervisor that has ended."""
+        """Remove an ended supervisor's records from the replicated map."""
         self.map.delete((LEAVING, pid))
         self.map.delete((LOST, pid))
         self.map.delete((GONE, pid))

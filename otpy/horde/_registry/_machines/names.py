@@ -2,15 +2,16 @@
 
 Each key has at most one row ``(pid, value, epoch)``. Rules:
 
-1. A key is free if it has no row, or if the process in its row has ended or is out of reach. A
-   process that takes over such a key gets a higher epoch. A child of a horde brings an epoch of
-   its own (``entries.name_epoch``).
-2. Of two concurrent rows the one with the higher epoch wins, then the one whose node has the higher
-   hash with this key. No clock counts, so all nodes choose the same row. With a rule of the user
-   the node of that row asks it, and until then each node keeps the row that it had.
-3. Only the node of a process removes its row while the process lives, and only that node notifies
-   it that it has lost a conflict, once.
-4. A row that was removed although its process lives is written again by the node of the process.
+1. A key is free if it has no row, or if the process in its row has ended or is unreachable. A
+   process that takes over such a key gets a higher epoch. A child of a horde brings an epoch of its
+   own (``entries.name_epoch``).
+2. Of two concurrent rows, the row with the higher epoch wins. A hash of the key and the node breaks
+   a tie. No clock is involved, so all nodes choose the same row. If the user has given a
+   ``resolve`` function, the node of the winning row calls it for the final decision, and until then
+   each node keeps the row that it had.
+3. While a process lives, only its own node removes its row. Only that node notifies the process of
+   a lost conflict, and does so once.
+4. If the row of a living process is removed nevertheless, the node of that process writes it again.
 """
 
 from collections.abc import Callable
@@ -22,13 +23,13 @@ from otpy.crdt._machines.replicated_map import Key, ReplicatedMap, Version, late
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
-META = "meta"  # the first part of the keys of metadata
+META = "meta"  # metadata is stored in the map under ``(META, key)``
 Row = tuple[Pid, Any, int]
 
 
 @dataclass(slots=True)
 class Registered:
-    """A key has a new process, or with ``update`` only a new value."""
+    """A process has registered a key. If ``update`` is True, only the key's value has changed."""
 
     key: Key
     pid: Pid
@@ -38,7 +39,7 @@ class Registered:
 
 @dataclass(slots=True)
 class Unregistered:
-    """A process has lost a key."""
+    """A process is no longer registered under a key."""
 
     key: Key
     pid: Pid
@@ -46,7 +47,7 @@ class Unregistered:
 
 @dataclass(slots=True)
 class Conflict:
-    """A process of this node has lost a key to ``winner``; notify it."""
+    """The local process ``pid`` has lost a key to ``winner``, and must be notified."""
 
     key: Key
     pid: Pid
@@ -56,7 +57,10 @@ class Conflict:
 
 @dataclass(slots=True)
 class Undecided:
-    """Let the user's rule choose between two rows, and call ``decided`` with the loser."""
+    """Asks the user's ``resolve`` function to choose between two rows.
+
+    The loser must then be passed to ``Names.decided``.
+    """
 
     key: Key
     first: Row
@@ -67,7 +71,7 @@ Event = Registered | Unregistered | Conflict | Undecided
 
 
 class Keys(dict[Key, None]):
-    """Several keys of one process, or none."""
+    """The keys of one process. The class distinguishes a set of keys from a single key."""
 
 
 NONE = Keys()
@@ -85,10 +89,11 @@ def rank(key: Key, row: Row) -> tuple[int, bytes, Pid]:
 
 
 class Names:
-    """The machine; ``is_here`` returns whether a process belongs to this node.
+    """The state machine of a registry on one node.
 
-    Without ``reports`` the events ``Registered`` and ``Unregistered`` are left out. With ``asks``
-    the user's rule decides conflicts.
+    ``is_here`` returns whether a process belongs to this node. If ``reports`` is False, the events
+    ``Registered`` and ``Unregistered`` are left out. If ``asks`` is True, the user's ``resolve``
+    function decides conflicts.
     """
 
     def __init__(
@@ -104,20 +109,23 @@ class Names:
         self.asks = asks
         self.undecided: dict[Key, None] = {}
         self.rows: dict[Key, Row] = {}
-        self.held: dict[Pid, Any] = {}  # by process: its key, or ``Keys``
-        self.meta: dict[Key, tuple[Any, float]] = {}  # with the time of the write
-        self.unregistered = 0  # keys that processes of this node have given up so far
-        self.new: list[Pid] = []  # processes of this node that had no key before
-        self.events: list[Event] = []  # what has happened since the driver took them
+        self.held: dict[Pid, Any] = {}  # each process's only key, or ``Keys`` if it has several
+        self.meta: dict[Key, tuple[Any, float]] = {}  # each metadata value, and when it was written
+        self.unregistered = 0  # how many keys the processes of this node have unregistered so far
+        self.new: list[Pid] = []  # local processes that have just registered their first key
+        self.events: list[Event] = []  # the events that the registry's server has yet to handle
 
-    # Processes of this node.
+    # Operations of the processes on this node.
 
     def register(
         self, key: Key, pid: Pid, value: Any, reachable: Callable[[Pid], bool], epoch: int = 0
     ) -> Pid | None:
-        """Register a process with at least this epoch; return the one that has the key, or None."""
+        """Register ``pid`` under ``key``, with an epoch of at least ``epoch``.
+
+        Return None on success, or the process that already has the key.
+        """
         if key not in self.rows and key in self.map.entries:
-            self._row_changed(key)  # it has just arrived, and was not read yet
+            self._row_changed(key)  # another node's row has just arrived, and is not applied yet
         old = self.rows.get(key)
         if old is not None and reachable(old[0]):
             return old[0]
@@ -170,10 +178,10 @@ class Names:
         self.map.delete((META, key))
         self.meta.pop(key, None)
 
-    # Other nodes.
+    # Changes from other nodes.
 
     def changed(self, keys: list[Key]) -> None:
-        """Read keys again that changes of other nodes have named."""
+        """Update the table for the ``keys`` that other nodes have changed in the map."""
         for key in dict.fromkeys(keys):
             if is_tuple(key) and len(key) == 2:
                 self._meta_changed(key)
@@ -191,7 +199,7 @@ class Names:
         old = self.rows.get(key)
         versions = self.map.entries.get(key, ())
         if old is None and len(versions) == 1 and _is_row(versions[0].value):
-            row = self.rows[key] = versions[0].value  # the usual case
+            row = self.rows[key] = versions[0].value  # the usual case: a new key without a conflict
             self._hold(row[0], key)
             if self.reports:
                 self.events.append(Registered(key, row[0], row[1]))
@@ -228,16 +236,17 @@ class Names:
         return max(rows, key=lambda row: rank(key, row))
 
     def _rival(self, key: Key, winner: Row) -> Row | None:
-        """Return the second row of a conflict that the user's rule has to decide."""
+        """Return the best row that competes with ``winner``, if ``resolve`` decides conflicts."""
         if not self.asks:
             return None
         rows = [row for row in self._rows(key) if row[0] != winner[0]]
         return max(rows, key=lambda row: rank(key, row), default=None)
 
     def decided(self, key: Key, loser: Pid) -> None:
-        """Remove the row that has lost by the user's rule."""
+        """Remove the row of the process that the user's ``resolve`` function has rejected."""
         self.undecided.pop(key, None)
-        if len({row[0] for row in self._rows(key)}) > 1:  # else one of the processes has ended
+        # If one of the two processes has ended meanwhile, the survivor keeps the key.
+        if len({row[0] for row in self._rows(key)}) > 1:
             self._delete(key, loser)
         self._row_changed(key)
 
@@ -253,7 +262,7 @@ class Names:
             self._delete(key, pid)
             self._row_changed(key)
 
-    # The table.
+    # Updating ``rows`` and its index by process.
 
     def _put(self, key: Key, row: Row) -> None:
         self.map.put(key, row)
@@ -293,7 +302,7 @@ class Names:
 
 
 def _equal(one: Any, other: Any) -> bool:
-    """Return whether two values are equal and of the same type, because 1 is not True."""
+    """Return whether two values are equal and of one type, so that 1 differs from True."""
     return type(one) is type(other) and bool(one == other)
 
 

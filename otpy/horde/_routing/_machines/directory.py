@@ -1,25 +1,28 @@
-"""The directory of keys: which supervisor may start a key, and where the running ones are.
+"""The directory of a horde: which supervisor may start the server of a key, and where servers run.
 
-Each key belongs to one of ``SHARDS`` shards, and each shard has an *owner*: the first supervisor in
-the shard's order of nodes. The owner starts a new key on its own node, and asks nobody. When a
-shard gets another owner, its running keys stay where they are, and the new owner keeps a list of
-them. This is the partitioned directory of Orleans. Rules:
+Each key belongs to one of ``SHARDS`` shards. Each shard ranks the nodes by a hash, and the
+supervisor on the first node is the shard's *owner*. The owner starts a new server on its own node,
+without asking any other node. When a shard changes owner, its running servers stay where they are,
+and the new owner keeps a list of them. This is the partitioned directory of Orleans. Rules:
 
-1. A supervisor *claims* its shards from every other one that may run keys. A shard is *ready* when
-   all have *granted* it. A grant lasts until the two meet anew, so a node that is frozen or briefly
-   out of reach delays only its own shards.
+1. A supervisor *claims* its shards from every other supervisor that may run servers. A shard is
+   *ready* when all of them have *granted* it. A grant lasts until the two supervisors reconnect, so
+   a node that is frozen or briefly unreachable delays only its own shards.
 2. A supervisor grants only shards that it does not want, and forgets the grants for a shard when it
-   stops wanting it. So of two supervisors that know each other, at most one has a shard ready.
-3. It also waits until the claim names all supervisors that it knows itself. So a node that has just
-   joined overlooks nobody. If a supervisor goes before it has granted a shard, it may have waited
-   for that reason, so the shard is claimed anew from all others.
-4. A grant lists the keys of its sender in those shards, and a *release* follows when they leave.
-   Both count only when the receiver's map has what the sender's had, because a key that has left
-   may be in that map now.
-5. After a long split a key may be on two nodes. It is then *contested*, until one releases it.
-6. A supervisor that was frozen for long claims its shards anew, because others may have taken them.
+   stops wanting that shard. So of two supervisors that know each other, at most one has a shard
+   ready.
+3. A supervisor grants a claim only if the claim names every supervisor that it knows itself, so a
+   node that has just joined cannot overlook any. A supervisor that disappears before it has granted
+   a shard may have been waiting for that reason, so the shard is claimed again from all others.
+4. A grant lists the servers that its sender runs in those shards, and a *release* follows when they
+   leave that node. The receiver applies both only when its replicated map has caught up with the
+   sender's map, because a server that has left may now be recorded in the map.
+5. After a long network split, a server may run on two nodes. Its key is then *contested* until one
+   of the nodes releases it.
+6. A supervisor that was frozen for a long time claims its shards again, because others may have
+   taken them.
 
-A set of shards is an int with one bit for each.
+A set of shards is an int with one bit for each shard.
 """
 
 from collections import deque
@@ -34,8 +37,10 @@ from otpy.terms.node_messages import NodeMessage
 from otpy.terms.pid import Pid
 
 SHARDS = 1024  # all releases must agree on this number, on ``shard_of`` and on ``owners_among``
-REPEAT_TIME = 10.0  # seconds after which a claim without a usable answer is sent again
-SHORTEST_FREEZE = 2.0  # seconds; ``advance`` is called at least once a second
+REPEAT_TIME = 10.0  # seconds after which an unanswered claim for shards is sent again
+# The shortest gap between calls of ``advance``, in seconds, that can count as a freeze of this
+# node. Normally ``advance`` is called at least once a second.
+SHORTEST_FREEZE = 2.0
 Identities = dict[bytes, None]
 
 
@@ -45,7 +50,10 @@ def shard_of(identity: bytes) -> int:
 
 
 def owners_among(servers: Mapping[Pid, str]) -> list[Pid]:
-    """Return the owner of each shard, given the node of each supervisor; empty if there is none."""
+    """Return the owner of each shard, given each supervisor's node.
+
+    Without any supervisor, the list is empty.
+    """
     pids = sorted(servers)
     digests = [shake_128(servers[pid].encode()).digest(8 * SHARDS) for pid in pids]
     scores = [unpack(f">{SHARDS}Q", digest) for digest in digests]
@@ -53,7 +61,10 @@ def owners_among(servers: Mapping[Pid, str]) -> list[Pid]:
 
 
 class Claim(NodeMessage, frozen=True, tag="claim"):
-    """Ask for shards. ``known`` are the supervisors of which the sender knows."""
+    """Asks another supervisor to give up ``shards``.
+
+    ``known`` lists the supervisors that the sender knows.
+    """
 
     number: int
     shards: bytes
@@ -61,7 +72,10 @@ class Claim(NodeMessage, frozen=True, tag="claim"):
 
 
 class Grant(NodeMessage, frozen=True, tag="grant"):
-    """Answer the claim with this number. ``seen`` is the vector of the sender's map."""
+    """Agrees to the claim ``number``, and lists the sender's servers in the claimed shards.
+
+    ``seen`` is the version vector of the sender's replicated map.
+    """
 
     seen: list[tuple[Pid, int]]
     identities: list[bytes]
@@ -69,7 +83,7 @@ class Grant(NodeMessage, frozen=True, tag="grant"):
 
 
 class Release(NodeMessage, frozen=True, tag="release"):
-    """Say that keys have left the sender."""
+    """Notifies a shard's owner that these servers no longer run on the sender's node."""
 
     seen: list[tuple[Pid, int]]
     identities: list[bytes]
@@ -80,41 +94,42 @@ Sends = list[tuple[Pid, NodeMessage]]
 
 @dataclass(slots=True)
 class Other:
-    """Another supervisor, since this one has last met it."""
+    """What this supervisor knows about one peer. The record is reset when the two reconnect."""
 
     meeting: object
-    granted: int = 0  # the shards that it has granted
-    keys: Identities = field(default_factory=Identities)  # its keys in those shards
-    asked: int = 0  # the shards of the open claim to it
-    number: int = 0  # the number of that claim
-    since: float = 0.0  # when that was sent, or the inbox has last moved
+    granted: int = 0  # the shards that the peer has granted to this supervisor
+    # The servers that the peer runs in the granted shards.
+    keys: Identities = field(default_factory=Identities)
+    asked: int = 0  # the shards in the claim that the peer has not answered yet
+    number: int = 0  # the number of the unanswered claim
+    since: float = 0.0  # when the claim was sent, or ``inbox`` last made progress
     inbox: deque[Grant | Release] = field(default_factory=deque[Grant | Release])
-    claim: Claim | None = None  # its claim, while that waits
-    given: int = 0  # the shards whose keys it was told
+    claim: Claim | None = None  # the peer's own claim, until this supervisor grants it
+    given: int = 0  # the shards that this supervisor has granted to the peer
 
     def keep_only(self, shards: int) -> None:
-        """Forget its grants and its keys outside these shards."""
+        """Forget the peer's grants and servers outside ``shards``."""
         if self.granted & ~shards:
             self.granted &= shards
             self.keys = dict.fromkeys(_within(shards, self.keys))
 
     def start_over(self) -> None:
-        """Forget all its answers, so that it gets a new claim."""
+        """Forget all answers of the peer, so that it is sent a new claim."""
         self.inbox.clear()
         self.granted = 0
         self.asked = 0
         self.keys = {}
 
     def is_stuck(self, now: float) -> bool:
-        """Return whether it is within reach, and its inbox has waited too long for the map."""
+        """Return whether a reachable peer's messages have waited too long for map updates."""
         return bool(self.inbox) and self.meeting is not None and now - self.since > REPEAT_TIME
 
 
 class Directory:
-    """The machine of the supervisor ``me``, whose own keys ``here`` returns.
+    """The directory as the supervisor ``me`` sees it. ``here`` returns the servers on this node.
 
-    The others take its shards at the earliest ``timeout`` seconds after they last heard of it.
-    Other threads may read ``servers`` and call ``owner`` and ``hosts``.
+    Other supervisors take over this supervisor's shards no sooner than ``timeout`` seconds after
+    they last heard from it. Other threads may read ``servers`` and call ``owner`` and ``hosts``.
     """
 
     def __init__(
@@ -124,20 +139,21 @@ class Directory:
         here: Callable[[], Iterable[bytes]],
         timeout: float,
     ) -> None:
-        self.longest_gap = max(timeout, SHORTEST_FREEZE)  # seconds between calls of ``advance``
+        # A gap of this many seconds between calls of ``advance`` means that the node was frozen.
+        self.longest_gap = max(timeout, SHORTEST_FREEZE)
         self.valid_until = float("inf")
         self.me = me
         self.map = replicated
         self.here = here
-        self.servers: dict[Pid, str] = {}  # the servers that own shards, with their nodes
+        self.servers: dict[Pid, str] = {}  # the supervisors that own shards, with their nodes
         self.owners: list[Pid] = []
-        self.known: set[Pid] = set()  # this supervisor and the others
+        self.known: set[Pid] = set()  # all known supervisors, including this one
         self.others: dict[Pid, Other] = {}
         self.wanted = 0  # the shards that this supervisor owns
-        self.ready = 0  # those of them that all others have granted
+        self.ready = 0  # the owned shards that every peer has granted
         self.contested: Identities = {}
-        self.left: list[bytes] = []  # own keys whose releases are not sent yet
-        self.count = 0  # numbers the claims
+        self.left: list[bytes] = []  # servers that have left this node and still need a ``Release``
+        self.count = 0  # the number of the latest claim
 
     def owner(self, identity: bytes) -> Pid | None:
         """Return the owner of a key's shard."""
@@ -145,11 +161,14 @@ class Directory:
         return owners[shard_of(identity)] if owners else None
 
     def hosts(self, identity: bytes) -> list[Pid]:
-        """Return the other supervisors that have a key of an own shard."""
+        """Return the other supervisors that run this server, if this supervisor owns its shard."""
         return [pid for pid, other in list(self.others.items()) if identity in other.keys]
 
     def is_ready(self, identity: bytes, now: float) -> bool:
-        """Return whether ``hosts`` is complete for a key, and no other node may start it."""
+        """Return whether every peer has granted the key's shard to this supervisor.
+
+        If so, ``hosts`` is complete for the key, and no other node may start its server.
+        """
         return now < self.valid_until and bool(self.ready >> shard_of(identity) & 1)
 
     def awaited(self, identity: bytes) -> list[Pid]:
@@ -157,15 +176,15 @@ class Directory:
         shard = shard_of(identity)
         return [pid for pid, other in self.others.items() if not other.granted >> shard & 1]
 
-    # Events. ``advance`` must follow.
+    # Events. Call ``advance`` after each of these methods.
 
     def follow(
         self, servers: dict[Pid, str], others: Mapping[Pid, object]
     ) -> dict[Pid, Identities]:
-        """Adopt a view of the cluster; return the supervisors that are gone, with their keys.
+        """Update the horde's membership, and return the departed supervisors with their servers.
 
-        ``others`` must grant shards. Each has a value that differs from meeting to meeting, or None
-        while it is out of reach.
+        ``others`` has the supervisors whose grants are needed. Each maps to a token that changes at
+        every reconnection, or to None while that supervisor is unreachable.
         """
         gone = {pid: self.others.pop(pid) for pid in list(self.others) if pid not in others}
         for lost in gone.values():
@@ -179,7 +198,7 @@ class Directory:
         return {pid: lost.keys for pid, lost in gone.items()}
 
     def _reopen_claims(self, lost: Other) -> None:
-        """Forget all grants for the shards that a supervisor has not granted before it went."""
+        """Forget all grants of the shards that the departed peer never granted (rule 3)."""
         for other in self.others.values():
             other.keep_only(lost.granted)
 
@@ -196,10 +215,10 @@ class Directory:
         self.wanted = sum(1 << at for at, owner in enumerate(self.owners) if owner == self.me)
         for other in self.others.values():
             other.keep_only(self.wanted)
-            other.asked = 0  # a new claim replaces the open one
+            other.asked = 0  # a new claim will replace the unanswered claim
 
     def receive(self, sender: Pid, message: Claim | Grant | Release, now: float) -> None:
-        """Keep a message of another supervisor."""
+        """Store another supervisor's message, for ``advance`` or ``messages`` to process."""
         other = self.others.get(sender)
         if other is None:
             return
@@ -210,10 +229,10 @@ class Directory:
             other.since = now
         other.inbox.append(message)
 
-    # Steps.
+    # Processing the stored messages.
 
     def advance(self, now: float) -> None:
-        """Apply the grants and releases for which the map is complete, and update ``ready``."""
+        """Apply the grants and releases that the map has caught up with, and update ``ready``."""
         was_frozen = now >= self.valid_until
         self.valid_until = now + self.longest_gap
         self.ready = self.wanted
@@ -245,7 +264,10 @@ class Directory:
         self.contested.update((key, None) for key in keys if key in listed)
 
     def messages(self, now: float) -> Sends:
-        """Return the messages that are due. The changes of the map must be sent before them."""
+        """Return the messages to send now.
+
+        The caller must send the replicated map's changes first.
+        """
         sends: Sends = []
         left, self.left = self.left, []
         for pid, other in self.others.items():

@@ -1,21 +1,25 @@
-"""The routes from one node to the processes of keys, with the requests that wait for them.
+"""The routes from one node to the servers in hordes, with the requests that wait on each route.
 
-A route finds its process in three steps: a node of the horde *locates* it, the router monitors it,
-and the process answers a *greeting*. Rules:
+A route connects in three steps: a node of the horde *locates* the server's process, the router
+monitors that process, and the process answers a handshake, the *greeting*. Rules:
 
-1. A cast stays here until the process has acknowledged it, which it does just before it handles it.
-   If the process ends, it has therefore not handled the other casts. They go to its successor.
-2. A cast names its predecessor, and the process takes it only if it took that one last. So the
-   casts can be sent to the same process again after a lost connection.
-3. If another process follows one whose connection was lost, the unacknowledged casts may have been
-   handled. They are dropped and reported.
-4. A caller gets the pid when all earlier casts of this node are acknowledged. It then sends its
-   request itself.
-5. With the limit "drop_oldest", only a cast that has not been sent can be dropped. So few are sent
-   ahead. ``targets.py`` applies the other limits before a cast gets here.
-6. A deletion learns that the key fails, and does not wait behind casts that it will never take.
-7. A process cannot see the callers that wait here. While it is silent, it gets *reminders* of them,
-   because they decide whether it goes on repeating a save that the database objects to.
+1. A cast stays in the route until the process acknowledges it, just before handling it. If the
+   process ends, it has therefore not handled the unacknowledged casts, and they go to its
+   successor.
+2. Each cast has the number of the previous cast, and the process accepts it only directly after
+   that previous cast. Casts can thus safely be sent to the same process again after a lost
+   connection.
+3. If the server has a different process after a lost connection, the old process may have handled
+   the unacknowledged casts. They are dropped and reported.
+4. A caller gets the pid when all earlier casts of this node are acknowledged. The caller then sends
+   its request directly.
+5. With ``overflow="drop_oldest"``, only unsent casts can be dropped, so few casts are sent at a
+   time. ``targets.py`` applies the other overflow policies before a cast gets here.
+6. A caller that deletes a server is told if the server keeps failing, so that the deletion does not
+   wait behind casts that will never be handled.
+7. A process cannot see the callers that wait in a route, so it is sent *reminders* while it does
+   not answer. The process needs them to decide whether to keep retrying a save that the database
+   rejects.
 """
 
 from collections import OrderedDict, deque
@@ -33,26 +37,33 @@ from otpy.terms.values import is_tuple
 Key = tuple[str, bytes]  # the name of the horde, and the encoded class and key
 QueueLimit = tuple[float, str]  # ``max_queue`` and ``overflow``
 NO_LIMIT: QueueLimit = (float("inf"), "wait")
-MAX_UNACKNOWLEDGED = 1_000  # casts that are on their way to one process
-MAX_IDLE_ROUTES = 10_000  # idle routes that keep their targets for later casts
-SENT_SHARE = 0.1  # the share of ``max_queue`` that may be on its way with "drop_oldest"
+MAX_UNACKNOWLEDGED = 1_000  # the most casts that may be in flight to one process
+MAX_IDLE_ROUTES = 10_000  # the most idle routes that stay connected for later casts
+SENT_SHARE = 0.1  # the share of ``max_queue`` that may be in flight with "drop_oldest"
 PAUSES = Doubling(0.05, 2.0)  # seconds between two attempts to locate a process
 SILENCE_TIMEOUT = 5.0  # seconds without an acknowledgement, after which casts are sent again
-CAST_TIMEOUT = 300.0  # seconds for which a cast waits for its key to have a process
-REMINDER_INTERVAL = 0.25  # seconds of silence before a reminder, and between two of them
-# A reminder is a cast with this predecessor. No cast has that number, so otpy 0.5 ignores it.
+CAST_TIMEOUT = 300.0  # seconds after which a cast is dropped if its server has no process
+REMINDER_INTERVAL = 0.25  # seconds between reminders to a silent process that callers are waiting
+# A reminder is sent as a cast whose ``previous`` is this number. No real cast has the number, so
+# otpy 0.5 ignores reminders.
 REMINDER = -1
-START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)  # by priority
+# If the waiting requests differ on whether to start the server, the first value in this order wins.
+START_ORDER: tuple[Start, ...] = ("deletion", True, "alarm", False)
 
 
 @dataclass(slots=True, eq=False)
 class Target:
-    """A monitored process. ``ended`` is set if its end was reported, not a lost connection."""
+    """The monitored process of a server.
+
+    ``ended`` is True if the process is known to have exited, and stays False if only the connection
+    was lost.
+    """
 
     pid: Pid
     number: int
     ended: bool = False
-    overflowed: bool = False  # its node was asked to end it, because of the limit "exit"
+    # True once the process's node has been asked to end it because of ``overflow="exit"``.
+    overflowed: bool = False
 
 
 @dataclass(slots=True)
@@ -66,37 +77,38 @@ class QueuedCast:
 
 @dataclass(slots=True)
 class Waiter:
-    """A caller that needs the pid."""
+    """A caller that waits for the pid of a server."""
 
     caller: Any
-    after: int  # the number of the latest cast before it
+    after: int  # casts up to this number must be acknowledged before the caller gets the pid
     start: Start
 
 
 @dataclass(slots=True, eq=False)
 class Route:
-    """The way to the process of one key."""
+    """The router's connection to one server, with the casts and callers that are waiting."""
 
     key: Key
     child: Any  # ``(class, key)``
     limit: QueueLimit
     target: Target | None = None
-    ready: bool = False  # the target has answered the latest greeting
-    previous: int = 0  # the cast that the target will have taken before the next one
-    heard: float = 0.0  # when it answered last, or was sent something while it owed no answer
-    reminded: float = 0.0  # when it was sent the latest reminder
+    ready: bool = False  # True once the process has answered the latest handshake
+    previous: int = 0  # the number of the cast that precedes the next cast to be sent
+    heard: float = 0.0  # when the process last answered, or the wait for its answer began
+    reminded: float = 0.0  # when the process was last reminded of waiting callers
     queued: deque[QueuedCast] = field(default_factory=deque[QueuedCast])
     sent: deque[QueuedCast] = field(default_factory=deque[QueuedCast])
     waiters: list[Waiter] = field(default_factory=list[Waiter])
-    last: Target | None = None  # the target before this one
-    in_doubt: bool = False  # the connection was lost since ``sent`` left
+    last: Target | None = None  # the server's previous process
+    in_doubt: bool = False  # True if the connection was lost while ``sent`` was in flight
     asked: str | None = None  # the node that is locating the process
     asked_start: Start = False
-    tried: list[str] = field(default_factory=list[str])  # nodes that could not
+    # The nodes that have been asked and could not locate the process.
+    tried: list[str] = field(default_factory=list[str])
     pause: float = 0.0
-    due: float = 0.0  # the time of the next attempt
-    cause: str | None = None  # why it has no process
-    no_host: bool = False  # no node could locate it at the last attempt
+    due: float = 0.0  # the time of the next attempt to locate the process
+    cause: str | None = None  # why the server has no process, for messages
+    no_host: bool = False  # True if no node could locate the process at the last attempt
 
     @property
     def has_casts(self) -> bool:
@@ -111,7 +123,7 @@ class Route:
 
 @dataclass(slots=True)
 class Locate:
-    """Ask a node for the process, which is not ``dead``."""
+    """Ask ``node`` for the server's process. ``dead`` is a pid that is known to have ended."""
 
     route: Route
     node: str
@@ -121,7 +133,7 @@ class Locate:
 
 @dataclass(slots=True)
 class Watch:
-    """Monitor the target of a route."""
+    """Monitor the process to which a route leads."""
 
     route: Route
     target: Target
@@ -129,14 +141,14 @@ class Watch:
 
 @dataclass(slots=True)
 class Unwatch:
-    """Stop monitoring the target of a route that is dropped."""
+    """Stop monitoring a process, because its route has been dropped."""
 
     target: Target
 
 
 @dataclass(slots=True)
 class Post:
-    """Send a process a cast, or without a ``body`` a greeting."""
+    """Send a cast to a process. If ``body`` is None, send the handshake instead."""
 
     target: Target
     number: int
@@ -146,7 +158,7 @@ class Post:
 
 @dataclass(slots=True)
 class Remind:
-    """Let a process know that a caller waits behind the casts that it has not taken."""
+    """Notify a process that a caller is waiting behind its unacknowledged casts."""
 
     route: Route
     target: Target
@@ -163,7 +175,7 @@ class Answer:
 
 @dataclass(slots=True)
 class Dropped:
-    """Report casts that are given up."""
+    """Report casts that the router no longer tries to deliver."""
 
     route: Route
     count: int
@@ -172,7 +184,7 @@ class Dropped:
 
 @dataclass(slots=True)
 class Lost:
-    """Report requests that the limit has refused or dropped, and end the process ``ends``."""
+    """Report requests that were lost to ``max_queue``, and end the process ``ends``, if any."""
 
     route: Route
     count: int
@@ -184,10 +196,10 @@ Effects = list[Effect]
 
 
 class Routes:
-    """The machine of a router.
+    """The state machine of a node's router.
 
-    ``nodes(key)`` returns the nodes that may run its horde, and ``limit(child)`` the limit of a key
-    whose process has not stated one yet.
+    ``nodes(key)`` returns the nodes that may run the key's horde. ``limit(child)`` returns the
+    mailbox limit to assume until the server's process has reported its own limit.
     """
 
     def __init__(
@@ -197,10 +209,11 @@ class Routes:
         self.limit = limit
         self.routes: dict[Key, Route] = {}
         self.busy: dict[Route, None] = {}  # the routes with casts or waiters
-        self.idle: OrderedDict[Route, Target] = OrderedDict()  # the others, the oldest first
-        self.count = 0  # numbers the casts and the targets
+        # The routes on which nothing waits, the least recently used first.
+        self.idle: OrderedDict[Route, Target] = OrderedDict()
+        self.count = 0  # the latest number given to a cast or a target
 
-    # Requests of this node.
+    # Requests from the processes of this node.
 
     def cast(self, key: Key, child: Any, body: bytes, now: float) -> Effects:
         """Queue a cast."""
@@ -215,7 +228,7 @@ class Routes:
         return effects + self._advance(route, now)
 
     def lost(self, key: Key, child: Any, count: int, now: float) -> Effects:
-        """Handle requests that found the limit reached."""
+        """Handle ``count`` requests that were refused or dropped because of ``max_queue``."""
         route = self._route(key, child)
         lost = Lost(route, count)
         target = route.target
@@ -227,7 +240,7 @@ class Routes:
     def find(
         self, key: Key, child: Any, caller: Any, is_repeated: bool, start: Start, now: float
     ) -> Effects:
-        """Let a caller wait for the process. The limit refuses no request that is repeated."""
+        """Let a caller wait for the server's pid. ``max_queue`` never refuses a retried request."""
         route = self._route(key, child)
         size, overflow = route.limit
         if start and not is_repeated and admission(route.length, size, overflow) == "refuse":
@@ -236,11 +249,16 @@ class Routes:
         return self._advance(route, now)
 
     def discard(self, key: Key, now: float) -> Effects:
-        """Drop the queued casts of a failing key that is deleted, or they would create it again."""
+        """Drop the queued casts to a failing server that is being deleted.
+
+        The casts would otherwise create the server again.
+        """
         route = self.routes.get(key)
         if route is None or not route.queued:
             return []
-        dropped = Dropped(route, len(route.queued), "the key fails, and is deleted")
+        dropped = Dropped(
+            route, len(route.queued), "the server keeps failing, and is being deleted"
+        )
         route.queued.clear()
         return [dropped, *self._advance(route, now)]
 
@@ -263,9 +281,10 @@ class Routes:
         return [*effects, Watch(route, target), *self._greet(route, now)]
 
     def absent(self, route: Route, now: float) -> Effects:
-        """Handle the answer that the key has no process, and that none was started."""
+        """Handle the answer that the server is not running and was not started."""
         self._answered(route, None)
-        if route.has_casts:  # they create the key, and the callers follow them
+        if route.has_casts:
+            # The casts will create the server, so the callers go on waiting behind them.
             for waiter in route.waiters:
                 waiter.start = bool(waiter.start)
             return self._advance(route, now)
@@ -273,12 +292,15 @@ class Routes:
         return effects + self._advance(route, now)
 
     def pending(self, route: Route, cause: str, now: float) -> Effects:
-        """Handle the answer that the process is not there yet."""
+        """Handle the answer that the server is still starting or moving."""
         self._answered(route, cause)
         return self._advance(route, now)
 
     def failed(self, route: Route, cause: str, failure: Any, now: float) -> Effects:
-        """Handle a failed start. The callers get ``failure``, or go on waiting if that is None."""
+        """Handle a failed start of the server.
+
+        The callers get ``failure``. If ``failure`` is None, they go on waiting.
+        """
         self._answered(route, cause)
         self._pause(route, now)
         effects: Effects = []
@@ -302,16 +324,17 @@ class Routes:
         route.no_host = False
         route.tried.clear()
 
-    # Messages of a target.
+    # Messages from a server's process.
 
     def acknowledged(
         self, route: Route, taken: int, greeting: bool, limit: QueueLimit, now: float
     ) -> Effects:
-        """Handle the message that the target has taken all casts up to ``taken``."""
+        """Handle a process's acknowledgement of all casts up to the number ``taken``."""
         route.heard = now
         route.pause = 0.0
         route.limit = limit
-        if greeting:  # it has seen all that was sent before the greeting
+        if greeting:
+            # Earlier casts cannot arrive after the handshake, so resend the unacknowledged ones.
             self._take_back(route)
             route.ready = True
             route.previous = taken
@@ -321,7 +344,7 @@ class Routes:
         return self._advance(route, now)
 
     def down(self, route: Route, reason: Any, now: float) -> Effects:
-        """Handle the end of the target, or the loss of its connection."""
+        """Handle the exit of the server's process, or the loss of the connection to its node."""
         target = route.target
         effects = list[Effect]()
         assert target is not None
@@ -333,9 +356,10 @@ class Routes:
         elif target.overflowed and is_tuple(reason) and reason and is_word(reason[0], MAILBOX_FULL):
             effects = [Lost(route, route.length)] if route.has_casts else []
             self._take_back(route)
-            route.queued.clear()  # or its successor would begin with a full mailbox
+            route.queued.clear()  # otherwise the next process would begin with a full mailbox
         elif route.in_doubt:
-            effects = self._drop_doubtful(route)  # its acknowledgements may have been lost
+            # The process may have handled casts whose acknowledgements were lost.
+            effects = self._drop_doubtful(route)
         else:
             self._take_back(route)
         if ended and not route.ready:
@@ -345,10 +369,10 @@ class Routes:
         route.ready = False
         return effects + self._advance(route, now)
 
-    # Time.
+    # Timeouts and retries.
 
     def tick(self, wanted: Callable[[Any], bool], now: float) -> Effects:
-        """Repeat what is due, and forget the callers that are no longer ``wanted``."""
+        """Run the retries that are due, and forget callers for which ``wanted`` returns False."""
         effects: Effects = []
         for route in list(self.busy):
             route.waiters = [one for one in route.waiters if wanted(one.caller)]
@@ -368,10 +392,10 @@ class Routes:
             while casts and now - casts[0].since > CAST_TIMEOUT:
                 casts.popleft()
                 count += 1
-        why = f"the key had no process for {CAST_TIMEOUT:g} s ({route.cause})"
+        why = f"the server had no process for {CAST_TIMEOUT:g} s ({route.cause})"
         return [Dropped(route, count, why)] if count else []
 
-    # Steps.
+    # Moving a route forward after an event.
 
     def _advance(self, route: Route, now: float) -> Effects:
         effects: Effects = []
@@ -444,7 +468,10 @@ class Routes:
         count = len(route.sent)
         route.sent.clear()
         route.in_doubt = False
-        why = "the connection to its process was lost, which may have handled them"
+        why = (
+            "the connection to the server's node was lost, and the server may have handled them "
+            "already"
+        )
         return [Dropped(route, count, why)] if count else []
 
     def _pause(self, route: Route, now: float) -> None:

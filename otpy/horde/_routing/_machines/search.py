@@ -1,39 +1,46 @@
-"""The search for the process of a key: a question goes from server to server until one answers.
+"""The search for a server's process: supervisors are asked in turn until one knows the answer.
 
-A caller runs it itself. For a router, the gateway of a node of the horde does.
+A caller runs its own search. For a router, the gateway on one of the horde's nodes runs the search.
 
-| answer                        | meaning                                                       |
-|-------------------------------|---------------------------------------------------------------|
-| ``("found", pid)``            | the process runs                                              |
-| ``("ask", server, servers)``  | another server knows; ``servers`` are the owners of shards    |
-| ``("absent",)``               | there is none, and none was to be created                     |
-| ``("pending", why)``          | not yet: ask again                                            |
-| ``("failed", why, failure)``  | it did not start; ``failure`` is None if that may pass        |
+| answer | meaning |
+|---|---|
+| ``("found", pid)`` | the server runs as ``pid`` |
+| ``("ask", server, servers)`` | ask the supervisor ``server``; ``servers`` own the shards |
+| ``("absent",)`` | the server does not run, and was not to be started |
+| ``("pending", why)`` | the server is not ready yet, so ask again |
+| ``("failed", why, failure)`` | the start failed; ``failure`` is None if a retry may succeed |
 """
 
 from typing import Any, Literal
 
 from otpy.terms.pid import Pid
 
-# Whether a key without a process starts. For an alarm or a deletion, only one with a row does.
+# Whether to start a server that is not running. With "alarm" or "deletion", the server is started
+# only if it has a saved row.
 Start = bool | Literal["alarm", "deletion"]
 Answer = tuple[Any, ...]
-MAX_HOPS = 4  # servers that are asked in a row; two may point at each other while a key moves
+# The most supervisors that one search asks. Two may refer to each other while a server moves.
+MAX_HOPS = 4
 STARTING = "its process is starting or moving"
 ABSENT = ("absent",)
 NO_ANSWER = ("failed", STARTING, None)
-CRASHED = ("crashed",)  # the failure of a deletion whose process has ended before it could act
-TICK_INTERVAL = 0.05  # seconds between two checks of the keys for which somebody waits
-TICK_INTERVAL_PER_KEY = 0.0002  # further seconds, so that the checks take a small share of the time
+# The result of a deletion if the server crashed before it could delete itself.
+CRASHED = ("crashed",)
+TICK_INTERVAL = 0.05  # seconds between two checks of the servers for which requests wait
+# Extra seconds for each such server, so that checking many servers takes a small share of the time.
+TICK_INTERVAL_PER_KEY = 0.0002
 
 
 def tick_interval(keys: int) -> float:
-    """Return the seconds until the next check of so many keys that wait."""
+    """Return the seconds until the next check, if requests wait for ``keys`` servers."""
     return TICK_INTERVAL + keys * TICK_INTERVAL_PER_KEY
 
 
 class Search:
-    """One search for a pid other than ``dead``. It is over when ``server`` is None."""
+    """One search for a server's process, ignoring the pid ``dead``.
+
+    ``server`` is the supervisor to ask next, or None when the search is over.
+    """
 
     __slots__ = ("answer", "hops", "owners", "question", "server")
 
@@ -41,11 +48,12 @@ class Search:
         self.server = first
         self.question = ("locate", identity, dead, start)
         self.answer: Answer = NO_ANSWER
-        self.owners: list[Pid] = []  # as the last server that passed the question on knew them
+        # The owners of the shards, according to the latest "ask" answer.
+        self.owners: list[Pid] = []
         self.hops = 0
 
     def answered(self, answer: Answer) -> None:
-        """Handle the answer of ``server``, which is ``NO_ANSWER`` if that has ended."""
+        """Handle a supervisor's answer. Pass ``NO_ANSWER`` if the supervisor has ended."""
         self.hops += 1
         if answer[0] == "ask":
             self.server = answer[1] if self.hops < MAX_HOPS else None

@@ -1,7 +1,7 @@
-"""What otpy saves in a key's row beside the state: unfinished tasks, and the latest receipts.
+"""A durable server's *books*: the unfinished tasks and recent receipts saved with its state.
 
-Nothing here is changed in place, so a snapshot keeps the books as they were. Times are seconds
-since 1970. The order of the fields of ``Task`` and ``Receipt`` is a stored format.
+All values here are immutable, so later changes do not affect the books in a snapshot. Times are
+seconds since 1970. ``Task`` and ``Receipt`` are stored by position, so do not reorder their fields.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,76 +10,92 @@ from functools import cached_property
 from msgspec import Struct
 from msgspec.structs import replace
 
-TROUBLE = 3  # attempts in a row that were blocked or did not finish, and make a task a problem
-Sender = tuple[str, bytes]  # the horde of a key that has sent a request, and its row's identity
+# A task is reported as stuck after this many consecutive blocked or unfinished attempts.
+TROUBLE = 3
+# The server that sent a saved request: the name of its horde, and the identity of its row.
+Sender = tuple[str, bytes]
 
 
 class Task(Struct, frozen=True, array_like=True):
-    """A function to run, or a request to send. A timer is a task that begins with its outcome."""
+    """A saved task: a function to run, or a request to send to another server.
+
+    A timer is a task whose ``outcome`` is set from the start, so only the delivery remains to be
+    done.
+    """
 
     id: str
     name: str
     work: bytes  # the encoded function with its arguments, or the receiver with the request
-    then: bytes | None  # the encoded request that gets the result
+    then: bytes | None  # the encoded request that delivers the result to the server
     on_error: bytes | None
-    at: float | None  # of the next attempt; None once it has failed for good
-    receiver: bytes | None = None  # the same for all requests to one key
-    began: float | None = None  # when the first attempt did
+    at: float | None  # the time of the next attempt; None if the task has failed for good
+    receiver: bytes | None = None  # identifies the server to which a saved request goes
+    began: float | None = None  # the time of the first attempt
     failures: int = 0  # attempts that have ended with an error
-    unfinished: int = 0  # attempts since the last one that has ended
-    blocks: int = 0  # attempts in a row that lacked their code or their receiver
-    outcome: tuple[bool, bytes] | None = None  # whether it has succeeded; the result or the error
-    deliveries: int = 0  # attempts to give the outcome to the key
-    error: str | None = None  # the text of the latest one
-    refusals: int = 0  # each makes a request need a new id
+    unfinished: int = 0  # consecutive attempts that began, but whose end was never saved
+    blocks: int = 0  # consecutive attempts that could not find the task's code or receiver
+    outcome: tuple[bool, bytes] | None = None  # (True, encoded result) or (False, encoded error)
+    deliveries: int = 0  # attempts to deliver the outcome to ``then`` or ``on_error``
+    error: str | None = None  # the text of the latest error
+    # How often the task has failed for good. This is part of ``request_id``, so that a retry is not
+    # answered from the receipt of the failed request.
+    refusals: int = 0
     # A node of otpy 0.5 ignores the following fields, and drops them when it saves the row.
-    frames: str | None = None  # the end of the traceback of its final failure
-    is_unhandled: bool = False  # True while it is certain that a request has not been handled
-    trace: str | None = None  # the ``traceparent`` header of the callback that has added it
+    frames: str | None = None  # the end of the traceback of the task's final failure
+    # True while it is certain that the receiver has not handled the saved request.
+    is_unhandled: bool = False
+    trace: str | None = None  # the ``traceparent`` header of the callback that added the task
 
     @property
     def request_id(self) -> str:
-        """The id under which the receiver keeps its receipt."""
+        """The id with which a saved request is sent, so that the receiver recognizes a retry."""
         return f"task {self.id} {self.refusals}"
 
     @property
     def size(self) -> int:
-        """The bytes that depend on the user's values."""
+        """The size in bytes of the task's encoded work, follow-up requests and outcome."""
         parts = self.work, self.then, self.on_error, self.outcome and self.outcome[1]
         return sum(len(part) for part in parts if part)
 
     @property
     def is_troubled(self) -> bool:
-        """True if it has failed or makes no progress. The latest attempt may still be running."""
+        """True if the task has failed for good or makes no progress.
+
+        The latest attempt is not counted as unfinished, because it may still be running.
+        """
         ended = max(self.unfinished, self.deliveries) - 1
         return self.at is None or max(self.blocks, ended) >= TROUBLE
 
 
 class Receipt(Struct, frozen=True, array_like=True):
-    """The proof that a request with an id was handled."""
+    """The record that a request with an id was handled, from which a retry is answered."""
 
     at: float
     fingerprint: bytes
-    sender: Sender | None  # of a saved request
-    reply: bytes | None = None  # None until there is one; empty if it cannot be stored
+    sender: Sender | None  # the server that sent a saved request; None for a plain call
+    # The encoded reply. None until the server replies, and empty if the reply cannot be stored.
+    reply: bytes | None = None
 
 
 class Books(Struct, frozen=True, eq=False, dict=True):
-    """The books of one key. Tasks are in the order in which they were added."""
+    """The saved tasks and the receipts of one durable server, with the oldest task first."""
 
     tasks: Mapping[str, Task] = {}
     receipts: Mapping[str, Receipt] = {}
-    is_deleting: bool = False  # True if the key is deleted as soon as it has no tasks
-    edits: int = 0  # counts the changes that callbacks have made; it is not stored
+    is_deleting: bool = False  # True if the server is to be deleted once its tasks are done
+    edits: int = 0  # how often callbacks have changed the tasks or receipts; not stored
 
     @property
     def is_empty(self) -> bool:
-        """True if the row needs only the state."""
+        """True if there are no tasks, no receipts and no pending deletion to save."""
         return not (self.tasks or self.receipts or self.is_deleting)
 
     @cached_property
     def lines(self) -> list[list[Task]]:
-        """The tasks that have not failed. Requests to one key stand in one line, others alone."""
+        """The tasks that have not failed, grouped into queues that run in order.
+
+        The undelivered requests to one receiver share a queue. Every other task has its own.
+        """
         lines: dict[object, list[Task]] = {}
         for task in self.tasks.values():
             if task.at is not None:
@@ -89,24 +105,24 @@ class Books(Struct, frozen=True, eq=False, dict=True):
 
     @property
     def wakes_at(self) -> float | None:
-        """When the key needs a process."""
+        """The time at which the server must next run, for a task or for its deletion."""
         if self.is_deleting and not self.tasks:
             return 0.0
         return min((line[0].at or 0.0 for line in self.lines), default=None)
 
     def with_tasks(self, changed: Iterable[Task] = (), removed: Iterable[str] = ()) -> "Books":
-        """Return the books with these changes."""
+        """Return a copy with the ``changed`` tasks added or replaced, and without ``removed``."""
         tasks = {**self.tasks, **{task.id: task for task in changed}}
         for id_ in removed:
             del tasks[id_]
         return replace(self, tasks=tasks)
 
     def with_receipt(self, id_: str, receipt: Receipt) -> "Books":
-        """Return the books with a new or completed receipt."""
+        """Return a copy in which the request ``id_`` has this receipt."""
         return replace(self, receipts={**self.receipts, id_: receipt}, edits=self.edits + 1)
 
     def edited(self) -> "Books":
-        """Return the books with the mark that a callback has changed them."""
+        """Return a copy whose ``edits`` counts one more change by a callback."""
         return replace(self, edits=self.edits + 1)
 
 

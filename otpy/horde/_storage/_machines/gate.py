@@ -1,10 +1,11 @@
-"""The changes of a key that are not saved yet, and the gate at which everything waits for them.
+"""The *gate*, which holds a durable server's replies back until its changes are saved.
 
-Each message that changes the state, the alarm or the books leaves a snapshot. A *waiter*, such as a
-reply, stands behind the latest snapshot, and passes when that one is saved. They pass in order.
+Each message that changes the state, the alarm, the tasks or the receipts produces a *snapshot*. A
+*waiter* is an output, such as a reply, that must not leave before the save. Each waiter is attached
+to the latest snapshot, and waiters are released in order when their snapshot is saved.
 
-One save may cover many snapshots. The earlier ones are kept all the same, because a later message
-may crash, or make a state that the store refuses.
+One save may cover many snapshots. The earlier snapshots are still kept as a fallback, because a
+later message may crash the server or produce a state that the store refuses.
 """
 
 from dataclasses import dataclass, field
@@ -16,7 +17,7 @@ Waiters = list[Any]
 
 
 class Alarm(NamedTuple):
-    """When a key is woken, in seconds since 1970, and how many attempts have not finished."""
+    """The time of a server's alarm, in seconds since 1970, and its unfinished attempts."""
 
     at: float | None = None
     failures: int = 0
@@ -27,18 +28,22 @@ NO_ALARM = Alarm()
 
 @dataclass(slots=True, eq=False)
 class Snapshot:
-    """The state after a message. ``data`` and ``digest`` are None if it cannot be encoded."""
+    """A server's state after one message.
+
+    ``data`` and ``digest`` are None if the state cannot be encoded.
+    """
 
     data: bytes | None
     digest: bytes | None
     alarm: Alarm
-    is_awaited: bool  # True if a caller waits for each of its changes, and can get an error
+    # True if every change in this snapshot has a waiting caller, who can be told of a failed save.
+    is_awaited: bool
     books: Books = NO_BOOKS
     waiters: Waiters = field(default_factory=Waiters)
 
 
 class Gate:
-    """The gate of one process."""
+    """The unsaved snapshots of one process, with the replies that wait for their save."""
 
     __slots__ = ("saved_alarm", "saved_books", "saved_digest", "unsaved")
 
@@ -49,21 +54,24 @@ class Gate:
         self.unsaved: list[Snapshot] = []
 
     def waiters(self) -> Waiters:
-        """Return all that waits."""
+        """Return the replies and other outputs that wait for a save, the oldest first."""
         return [waiter for snapshot in self.unsaved for waiter in snapshot.waiters]
 
     def is_due(self, wall: float) -> bool:
-        """Return whether the saved alarm or a saved task is due at a time."""
+        """Return whether the saved alarm or a saved task is due at the wall-clock time ``wall``."""
         times = self.saved_alarm.at, self.saved_books.wakes_at
         return any(at is not None and at <= wall for at in times)
 
     def has_saved(self, digest: bytes | None, alarm: Alarm, books: Books) -> bool:
-        """Return whether nothing is unsaved, and the store has all three."""
+        """Return whether the given values are the saved ones, and no snapshot awaits a save."""
         is_same = digest == self.saved_digest and alarm == self.saved_alarm
         return is_same and books is self.saved_books and digest is not None and not self.unsaved
 
     def add(self, new: Snapshot, room: int) -> None:
-        """Keep a snapshot if it has a change. Without room, it replaces the one before it."""
+        """Keep the snapshot ``new``, unless nothing has changed since the previous snapshot.
+
+        If ``room`` snapshots are unsaved already, ``new`` replaces the last of them.
+        """
         last = self.unsaved[-1] if self.unsaved else None
         digest = self.saved_digest if last is None else last.digest
         alarm = self.saved_alarm if last is None else last.alarm
@@ -78,14 +86,17 @@ class Gate:
             self.unsaved.append(new)
 
     def enter(self, waiters: Waiters) -> Waiters:
-        """Put waiters behind the snapshots so far; return them if there are none."""
+        """Hold ``waiters`` back until the latest snapshot is saved.
+
+        If everything is saved already, return them for immediate release.
+        """
         if not self.unsaved:
             return waiters
         self.unsaved[-1].waiters += waiters
         return []
 
     def open_up_to(self, saved: Snapshot) -> Waiters:
-        """Forget a saved snapshot and those before it; return their waiters."""
+        """Record a successful save, and return the waiters that may now be released."""
         count = self.unsaved.index(saved) + 1
         passing = [waiter for snapshot in self.unsaved[:count] for waiter in snapshot.waiters]
         del self.unsaved[:count]
@@ -95,7 +106,7 @@ class Gate:
         return passing
 
     def take_waiters(self) -> Waiters:
-        """Remove and return all waiters. The snapshots stay."""
+        """Remove and return all replies that wait for a save, but keep the snapshots."""
         waiters = self.waiters()
         for snapshot in self.unsaved:
             snapshot.waiters = []
