@@ -27,14 +27,15 @@ KEY_TYPES = (str, int, bytes, UUID, type(None))
 CALLBACKS = ("load_state", "save_state")
 # The first element of a server's hand-off. The state and the result of ``Store.knowledge`` follow.
 HAND_OFF = "otpy key 1"
-# Begins the exit reason if loading the state failed, but may work later.
+# The first element of a server's exit reason if loading its state failed, but a retry may work.
 LOAD_FAILED = "load_failed"
-UNREADABLE = "unreadable_row"  # begins the exit reason if the saved row cannot be read at all
+# The first element of a server's exit reason if its saved row is unreadable, so no retry can help.
+UNREADABLE = "unreadable_row"
 IGNORED = "ignore"  # the exit reason if ``init`` has returned ``IGNORE``
 DELETED = (SHUTDOWN, "deleted")  # the reason with which ``horde.delete`` stops a process
 # The exit reason if a server has no saved row, and the request must not create the server.
 NO_ROW = (SHUTDOWN, "no_row")
-TAKEN = "$horde_taken"  # begins the message with which a server acknowledges a ``Posted``
+TAKEN = "$horde_taken"  # the first element of a server's acknowledgement of a cast
 MAX_TEXT = 200  # the most characters of a key that a message shows
 
 

@@ -160,7 +160,7 @@ class Moves:
 
     @property
     def is_filling_batch(self) -> bool:
-        """True if passing on the stopped children can wait for a full batch or the next check."""
+        """True if the stopped children should wait, to be sent to other nodes in a larger batch."""
         return self.armed and bool(self.waiting) and 0 < len(self.over) < BATCH
 
     def take_over(self) -> list[Move]:

@@ -223,8 +223,8 @@ class Supervision:
             self._redistribute(MOVES_AT_ONCE)
         self.must_compare_all = True
         self._reconcile()
-        # The check may accept children that this node had declined. It runs after reconciling, so
-        # that the other nodes learn of the acceptance before the children are placed.
+        # ``check`` may announce that this node can now decode a child. It runs after reconciling,
+        # so that the other nodes hear the announcement before the child is given an owner.
         self.reports.check(members, now, self._why_unreadable)
         self.reports.check_quorum(self.member.liveness)
 

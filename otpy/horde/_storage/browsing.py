@@ -45,7 +45,8 @@ QUERIES = (
     "request_ids",
 )
 Cursor = tuple[str, int]  # the last id of a page, and the row limit of the next page
-# A ``Cursor`` preceded by the last alarm of the page, or by the time at which the listing begins.
+# Where a listing of tasks continues: the last row's alarm (or a start time), the last row's id, and
+# the row limit of the next page.
 TaskCursor = tuple[str | float, str, int]
 Page = tuple[Rows, Cursor | None]  # the last page has no cursor
 

@@ -62,7 +62,10 @@ class ClassNames(NamedTuple):
     marks: frozenset[str]
 
     def owns(self, name: str, marks: frozenset[str]) -> bool:
-        """Return whether a row belongs to this class, given its class name and its file's marks."""
+        """Return whether a row that was saved under the class name ``name`` belongs to this class.
+
+        For a ``__main__`` name, ``marks`` are the digests that identify the script's file.
+        """
         if name == self.names[0]:
             return True
         return name in self.names and (not is_of_script(name) or bool(marks & self.marks))
@@ -169,8 +172,8 @@ class RowNames:
         ``own`` is the identity of the saving server, and ``identity`` is the identity of its row.
         """
         has_owner = b"_main__:" in identity and is_of_script(name_in(identity))
-        # With ``python -m``, the alarm of an unmarked row starts a server under the row's class
-        # name. That does not prove who owns the row, so such a server writes no owner's marks.
+        # With ``python -m``, an alarm can start a server under the row's ``__main__`` name although
+        # the row names no script. Such a server must not record its own file as the row's owner.
         has_owner = has_owner and name_in(own) == self.of(cls).names[0]
         owner = self.of(cls).marks if has_owner else frozenset[str]()
         return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())
@@ -202,7 +205,7 @@ class RowNames:
     # Finding the class of a row.
 
     def _modules(self, marks: frozenset[str]) -> list[str]:
-        """Return this program's module names for the file that ``marks`` identify."""
+        """Return this program's module names for the file that the digests ``marks`` identify."""
         if marks and self.indexed != len(sys.modules):
             count = len(sys.modules)
             names = [*sys.modules.copy(), *former_modules()]
@@ -212,7 +215,10 @@ class RowNames:
         return [module_name("__main__"), *found] if marks & marks_of(*self.script) else found
 
     def class_of(self, name: str, marks: frozenset[str]) -> type | None:
-        """Return the loaded class of a row, given the row's class name and its file's marks."""
+        """Return the loaded class of a row that was saved under the class name ``name``, or None.
+
+        For a ``__main__`` name, ``marks`` are the digests that identify the script's file.
+        """
         module, _, qualname = name.partition(":")
 
         def modules() -> Iterator[str]:

@@ -14,7 +14,7 @@ from zlib import crc32
 
 # The module name of a script, and its name in a child of ``multiprocessing``.
 MAIN = ("__main__", "__mp_main__")
-MARK_LENGTH = 8  # hexadecimal digits, so that the column ``tag`` has room for four marks
+MARK_LENGTH = 8  # hexadecimal digits in a file's digest; the column ``tag`` has room for four
 NO_MARKS = frozenset[str]()  # shared, to save memory when many due rows are read at once
 
 
@@ -55,7 +55,11 @@ def marks_of(*names: str) -> frozenset[str]:
 
 
 def tag_suffix(owner: frozenset[str], writer: frozenset[str]) -> str:
-    """Return the part ``-OWNER-WRITER`` of a tag, or "" if there are no marks."""
+    """Return the end of a row's tag, which says which script files ``__main__`` stands for.
+
+    ``owner`` identifies the file of the server's class, and ``writer`` the script that saves the
+    row.
+    """
     return f"-{''.join(sorted(owner))}-{''.join(sorted(writer))}" if owner or writer else ""
 
 

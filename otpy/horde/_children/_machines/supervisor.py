@@ -500,9 +500,7 @@ class Children(Table):
             entry = self._with_origin(key, entry)
         else:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
-                effects.append(
-                    Dropped(key, f"the node {lost.node} ended before it had handed the state over")
-                )
+                effects.append(Dropped(key, f"{lost.node} ended before it had handed it over"))
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
             # The lost owner may have started the child. Treat the next start as a restart, which is
@@ -575,7 +573,7 @@ class Children(Table):
         ``kept`` is the hash of the hand-off that the child does get.
         """
         if any(one.hand_off is not None and hash(one.hand_off) != kept for one in self.losers(key)):
-            return [Dropped(key, "the child had been taken over before its hand-off arrived")]
+            return [Dropped(key, "it had been taken over before its hand-off arrived")]
         return []
 
     def _is_confirmed(
@@ -587,9 +585,11 @@ class Children(Table):
         may: May,
         effects: list[Effect],
     ) -> bool:
-        """Return whether it is certain that no other supervisor runs the child (rule 6).
+        """Return whether it is certain that no other supervisor runs the child.
 
-        If not, give the child to the rival, or wait until a majority has seen this node's entry.
+        If another supervisor also claims the child, assign the child to that supervisor. Otherwise
+        the answer is False until a majority has seen that this supervisor owns the child (rule 6
+        above).
         """
         if self.agreed is None or (entry.is_new and taken_from is None):
             return True

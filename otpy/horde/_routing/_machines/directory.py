@@ -198,7 +198,11 @@ class Directory:
         return {pid: lost.keys for pid, lost in gone.items()}
 
     def _reopen_claims(self, lost: Other) -> None:
-        """Forget all grants of the shards that the departed peer never granted (rule 3)."""
+        """Forget all grants of the shards that the departed peer never granted.
+
+        That peer may have been waiting because it knew of a supervisor that this node has
+        overlooked.
+        """
         for other in self.others.values():
             other.keep_only(lost.granted)
 
@@ -232,7 +236,11 @@ class Directory:
     # Processing the stored messages.
 
     def advance(self, now: float) -> None:
-        """Apply the grants and releases that the map has caught up with, and update ``ready``."""
+        """Apply the peers' stored messages, and update the set of shards that are ``ready``.
+
+        A message is applied only when this node's replicated map has caught up with its sender's
+        map.
+        """
         was_frozen = now >= self.valid_until
         self.valid_until = now + self.longest_gap
         self.ready = self.wanted
