@@ -1,7 +1,8 @@
-"""A server's answers to searches: where a key runs, who knows that, or why its asker must wait.
+"""How a horde server answers the question of where a key runs.
 
-The server starts a missing key of its own shards. ``_routing/_machines/search.py`` lists the
-answers.
+The answer names the key's process, another horde server to ask, or the reason why the asker must
+wait. If the key belongs to one of this server's shards and runs nowhere, the server starts it.
+``_routing/_machines/search.py`` lists the answers.
 """
 
 from contextlib import suppress
@@ -35,32 +36,32 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.reasons import SHUTDOWN
 from otpy.terms.values import is_tuple
 
-ANSWER_TIME = 1.0  # seconds after which an asker is told why it waits
-LASTING_REFUSALS = ("max_children", "not_a_member")  # callers do not wait for these to pass
+ANSWER_TIME = 1.0  # seconds after which a process that waits for a key is told the reason
+LASTING_REFUSALS = ("max_children", "not_a_member")  # these fail a call without a retry
 TICK = ("$askers",)
 
 
 class Answers:
-    """The questions to one server, whose process calls all methods."""
+    """Answers the searches for keys. Only the horde server's process calls the methods."""
 
     def __init__(self, host: KeyHost) -> None:
         self.host = host
         self.horde = host.horde
         self.node = host.node
         self.askers = host.askers
-        self.adders: dict[Ref, bytes] = {}  # the processes that add keys with entries
+        self.adders: dict[Ref, bytes] = {}  # the key of each running ``_add``, by its monitor
         self.adding: set[bytes] = set()
         self.is_ticking = False
 
     def ask(self, from_: From, identity: bytes, dead: Pid | None, start: Start) -> None:
-        """Handle a question."""
+        """Take a question for the pid of a key, and answer it now or when the key has started."""
         asker = Asker(from_, dead, start, self.node.clock.now())
         self.askers.setdefault(identity, []).append(asker)
         self.check(identity)
         self._arm()
 
     def tick(self) -> None:
-        """Check all keys again, and tell those who have waited for long why they do."""
+        """Check all awaited keys again, and tell long-waiting askers the reason for the delay."""
         self.is_ticking = False
         long_ago = self.node.clock.now() - ANSWER_TIME
         for identity in list(self.askers):
@@ -74,12 +75,12 @@ class Answers:
             process.send_after(self.horde.pid, TICK, tick_interval(len(self.askers)))
 
     def close(self) -> None:
-        """Answer all, because the server ends."""
+        """Tell all askers that there is no answer, because the horde server is stopping."""
         for identity in list(self.askers):
             self.askers.answer(identity, NO_ANSWER)
 
     def check(self, identity: bytes) -> str:
-        """Answer those who wait for a key as far as possible; return why the others wait."""
+        """Answer the askers of a key where possible; return why the remaining askers must wait."""
         children = self.horde.children
         if identity not in self.askers:
             return STARTING
@@ -90,7 +91,8 @@ class Answers:
         if children.is_listed(identity):
             return self._check_entry(identity, children.entries[identity][1])
         if any(one.has_seen_failure for one in self.askers[identity]):
-            # The key was stopped in its pause. A caller that has given up must not start it again.
+            # The failing key was stopped between two restarts. Its askers must ask again, so that a
+            # caller who has given up meanwhile does not start the key.
             self.askers.answer(identity, ("pending", STARTING), lambda one: one.has_seen_failure)
             return self.check(identity)
         if local is None:
@@ -106,13 +108,13 @@ class Answers:
             local.is_requested |= any(one.has_request for one in self.askers.get(identity, ()))
 
     def _hurry(self, local: LocalKey, failed: FailedStarts) -> None:
-        """Start a failing key without a pause, if its callers are to get the outcome."""
+        """Retry a failing key's start at once if a request waits; see ``failed_starts.py``."""
         has_request = any(one.has_request for one in self.askers[local.identity])
         if has_request and failed.requested(self.node.clock.now()) and local.runner is not None:
             process.send(local.runner, HURRY)
 
     def still_fails(self, local: LocalKey) -> None:
-        """Handle a failed start that the key's runner will repeat."""
+        """Pass the error of a failed restart to waiting callers, once they have waited enough."""
         failed = local.failed_starts
         if failed is not None and failed.fails_callers:
             self.askers.answer(local.identity, failed_start(failed.reason), lambda x: x.has_request)
@@ -131,7 +133,8 @@ class Answers:
             return "its process has ended, and is not back yet"
         if entry.facts.failure is not None:
             if entry.owner != self.horde.pid and entry.hand_off is None:
-                # Only the key's own node knows for how long it has failed, and can start it now.
+                # Refer requests to the key's own node. Only that node knows how long the key has
+                # been failing, and can retry the start at once.
                 ask_owner = "ask", entry.owner, [*self.horde.directory.servers]
                 self.askers.answer(identity, ask_owner, lambda one: one.has_request)
             for one in self.askers.get(identity, ()):
@@ -140,7 +143,10 @@ class Answers:
         return f"its process is starting on {entry.owner.node}"
 
     def _end_pause(self, identity: bytes) -> None:
-        """End a failing key for ``horde.stop``. ``horde.delete`` starts it anew, but only once."""
+        """Stop restarting a failing key if ``horde.stop`` or ``horde.delete`` asks for it.
+
+        A deletion needs a process, so ``horde.delete`` then starts the key once more.
+        """
         starts = {one.start for one in self.askers[identity]}
         if "deletion" in starts or starts == {False}:
             gen_server.cast(self.horde.pid, ("abandon", identity))
@@ -148,7 +154,10 @@ class Answers:
         self.askers.answer(identity, crashed, lambda x: x.start == "deletion" and x.has_had_start)
 
     def _check_shard(self, identity: bytes) -> str:
-        """Handle a key that has no process here, and no entry that names another node."""
+        """Start a key that has no process here, or refer its askers to the responsible node.
+
+        Return why the remaining askers must wait. No entry places the key on another node.
+        """
         horde = self.horde
         directory = horde.directory
         is_resting = identity in horde.resting
@@ -157,16 +166,16 @@ class Answers:
         if server is None or (server == horde.pid and self.host.server.may != "start"):
             if not horde.liveness.has_quorum():
                 return "the horde refuses it: quorum_not_met"
-            return "no node takes keys at present"
+            return "no node of the horde can start servers at present"
         if server != horde.pid:
             if server not in horde.members():
-                return f"the node {server.node}, which may have it, is out of reach"
+                return f"the node {server.node}, where it may be running, is out of reach"
             self.askers.answer(identity, ("ask", server, [*directory.servers]))
         elif is_resting:
             self.host.wake(identity)
         elif not directory.is_ready(identity, self.node.clock.now()):
             nodes = ", ".join(sorted(one.node for one in directory.awaited(identity)))
-            return f"{nodes} must first say whether the key runs there" if nodes else STARTING
+            return f"{nodes} must first say whether the server runs there" if nodes else STARTING
         elif identity not in self.adding:
             self._start(identity)
         return STARTING
@@ -174,11 +183,12 @@ class Answers:
     # Keys that have no process anywhere.
 
     def _reason(self, askers: list[Asker]) -> Reason | None:
-        """Return why a key starts, or None if it does not."""
+        """Return the reason to start a key for these askers, or None if it should not start."""
         starts = [one.start for one in askers]
         if True in starts:
             return "request"
-        if self.horde.storage.queue is None:  # no key has a row
+        # Without a database, there is no alarm to fire and no row to delete.
+        if self.horde.storage.queue is None:
             return None
         return "deletion" if "deletion" in starts else "alarm" if "alarm" in starts else None
 
@@ -204,7 +214,7 @@ class Answers:
         self.adding.add(identity)
 
     def added(self, ref: Ref, reason: Any) -> None:
-        """Handle the end of a process that has added a key."""
+        """Answer the askers of a key when the helper process that ran ``_add`` has ended."""
         identity = self.adders.pop(ref)
         self.adding.discard(identity)
         has_answer = is_tuple(reason) and reason[:1] == (SHUTDOWN,)
@@ -219,10 +229,15 @@ class Answers:
 
 
 def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
-    """Add a key with an entry. The exit reason has the answer, or None if the key has started."""
+    """Start a key by adding its entry to the replicated map.
+
+    This runs in a helper process, whose exit reason carries the answer for the askers, or None if
+    the key has started.
+    """
     answer: Answer | None = None
     try:
-        # An entry does not say why its key starts, so the process cannot check this itself.
+        # Only a request may create a key. The key's process cannot enforce that here, because an
+        # entry does not say why its key starts.
         if reason != "request" and not horde.storage.has_row(identity):
             answer = ABSENT
         elif _add_entry(horde, identity) is None:
@@ -235,13 +250,13 @@ def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
         lasts = error.reason in LASTING_REFUSALS
         answer = "failed", f"the horde refuses it: {error}", error.reason if lasts else None
     except CallExit:
-        pass  # the server has stopped
+        pass  # the horde server has stopped
     process.exit((SHUTDOWN, answer))
 
 
 def _add_entry(horde: Horde, identity: bytes) -> Pid | None:
     try:
         child = decode(identity)
-    except DecodeError:  # this node declines the entry, and another one takes it
+    except DecodeError:  # this node cannot read the key, so another node must take the entry
         return add_encoded(horde, identity, encoded_spec(horde.name, identity)[0])
     return add_child(horde, key_spec(horde.name, child, child), None, None, identity)

@@ -1,4 +1,4 @@
-"""The searches that wait at a server while their key starts or moves."""
+"""The processes that wait for a horde server's answer while a key starts or moves."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,28 +18,30 @@ ENDED = "its process has ended right after its start"
 
 @dataclass(slots=True, eq=False)
 class Asker:
-    """A process that waits for a pid other than ``dead``."""
+    """A process that waits for the pid of a key. It knows that the pid ``dead`` has ended."""
 
     from_: From
     dead: Pid | None
     start: Start
     since: float
     has_seen_failure: bool = False
-    has_had_start: bool = False  # a second start for it must wait for the router's pause
+    # True once the key was started for this question. A second start needs a new question, which
+    # comes only after a pause.
+    has_had_start: bool = False
 
     @property
     def has_request(self) -> bool:
-        """True if it asks for a call or a cast, and not for an alarm, a stop or a deletion."""
+        """True if the asker has a call or a cast, rather than an alarm, a stop or a deletion."""
         return self.start is True
 
 
 class Askers(dict[bytes, list[Asker]]):
-    """The askers of one server by their keys."""
+    """The processes that wait for a horde server's answer, by the identity of the wanted key."""
 
     def answer(
         self, identity: bytes, answer: Answer, only: Callable[[Asker], bool] | None = None
     ) -> None:
-        """Answer the askers of a key, or only some."""
+        """Answer the askers of a key. With ``only``, askers that do not match keep waiting."""
         for asker in self.pop(identity, ()):
             if only is None or only(asker):
                 reply(asker.from_, answer)
@@ -47,26 +49,26 @@ class Askers(dict[bytes, list[Asker]]):
                 self.setdefault(identity, []).append(asker)
 
     def found(self, identity: bytes, pid: Pid | None) -> None:
-        """Answer with a process."""
+        """Send the key's pid to its askers, except to those who know that this pid is dead."""
         self.answer(identity, ("found", pid), lambda one: one.dead != pid)
 
     def has_no_row(self, identity: bytes) -> None:
-        """Answer those who do not create a key."""
+        """Report the key as absent, except to askers whose request would create it."""
         self.answer(identity, ABSENT, lambda one: one.start is not True)
 
     def start_failed(self, identity: bytes, reason: Any) -> None:
-        """Say why a key did not start."""
+        """Send the error of a failed start to the askers who wanted the key started."""
         self.answer(identity, failed_start(reason), lambda one: bool(one.start))
 
     def ended_at_once(self, identity: bytes) -> None:
-        """Say that a key has ended right after its start. Its alarm may have deleted it."""
+        """Tell the askers that the key ended at once. Its alarm may have deleted it."""
         self.answer(identity, ABSENT, lambda one: one.start in (False, "alarm"))
         self.answer(identity, ("failed", ENDED, CRASHED), lambda one: one.start == "deletion")
         self.answer(identity, ("failed", ENDED, None))
 
 
 def failed_start(reason: Any) -> Answer:
-    """Return the answer for the reason of a failed start."""
+    """Turn the reason of a failed start into the answer that the key's askers get."""
     if is_tuple(reason) and reason and is_word(reason[0], LOAD_FAILED):
         return "failed", reason[1], None
     if is_word(reason, IGNORED):

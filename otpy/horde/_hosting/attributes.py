@@ -10,7 +10,7 @@ from otpy.horde._hosting.horde import Horde
 from otpy.runtime._mistakes import warn_once
 from otpy.terms.plain import class_name
 
-WATCHED_REQUESTS = 1_000  # the first requests of a class without a state, on one node
+WATCHED_REQUESTS = 1_000  # how many requests of a stateless class each node checks
 MAX_WATCHED_BYTES = 10_000  # a larger attribute is compared only once
 REMEDY = (
     "Keep the data in the state instead: return it from init, as in Ok(State()) with a dataclass, "
@@ -19,7 +19,10 @@ REMEDY = (
 
 
 def check_first_state(horde: Horde, server: object, state: object) -> None:
-    """Warn of a mutable state that ``self`` still refers to after a saved one has replaced it."""
+    """Warn if ``init`` returns ``self``, or a mutable attribute of ``self``, as the state.
+
+    At the next start the saved state replaces that object, but ``self`` still refers to it.
+    """
     if state is server:
         what = "self"
     else:
@@ -32,12 +35,13 @@ def check_first_state(horde: Horde, server: object, state: object) -> None:
     warn_once(
         horde.node,
         f"{class_name(type(server))}.init returns {what} as the state, but self is not saved. At "
-        f"the next start the saved state replaces it, so changes of {what} are lost. {REMEDY}",
+        f"the next start the saved state replaces that object, so changes to {what} are lost. "
+        f"{REMEDY}",
     )
 
 
 class AttributeWatch:
-    """Warns of a key without a state whose attributes change.
+    """Warns if a stored key has no state, and changes attributes of ``self`` instead.
 
     An attribute that stays as ``init`` has set it, such as the key or a client, is no mistake.
     """
@@ -51,7 +55,10 @@ class AttributeWatch:
 
     @staticmethod
     def of(horde: Horde, server: object, key: object, state: object) -> "AttributeWatch | None":
-        """Begin to watch a key if it has no state. Without an ``init``, the state is the key."""
+        """Return a watch for a key that has no state, or else None.
+
+        A class without ``init`` counts as stateless, because its state is just the key.
+        """
         is_due = horde.watched_requests.get(type(server), 0) < WATCHED_REQUESTS
         has_no_state = state is None or (state is key and type(key) is not int)
         has_no_init = getattr(type(server), "init", None) is vars(GenServer)["init"]
@@ -73,8 +80,8 @@ class AttributeWatch:
                 counts[cls] = WATCHED_REQUESTS + 1
                 warn_once(
                     self.horde.node,
-                    f"A stored key of {class_name(cls)} has no state and changes self.{name}, but "
-                    f"attributes of self are not saved. {REMEDY}",
+                    f"A durable server of the class {class_name(cls)} has no state and changes "
+                    f"self.{name}, but attributes of self are not saved. {REMEDY}",
                 )
             if len(content) > MAX_WATCHED_BYTES:
                 self.too_large.add(name)
@@ -98,7 +105,7 @@ def _is_mutable(value: object) -> bool:
 
 def _content(value: object) -> bytes | None:
     """Return the encoded data of a value, or None for something like a connection."""
-    with suppress(Exception):  # a warning must not end the key
+    with suppress(Exception):  # this is only a diagnostic, so it must not crash the key
         return encode_stored(value)
     with suppress(Exception):
         return encode_stored(vars(value))

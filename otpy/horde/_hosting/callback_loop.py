@@ -20,7 +20,7 @@ ROW_CHECK_PAUSE = 1.0  # seconds after which a failed check of the row is due ag
 
 
 class CallbackKeyLoop(SavedKeyLoop):
-    """The loop of one key that saves its state itself."""
+    """The loop of a key that is stored through ``load_state`` and ``save_state``."""
 
     __slots__ = ("overload",)
     store: CallbackStore
@@ -38,7 +38,7 @@ class CallbackKeyLoop(SavedKeyLoop):
         if life.rejection and issubclass(kind, Call) and still_waits(self.proc, item.from_):
             self._caller_waits()
         if life.must_check_row and issubclass(kind, (Call, Posted)) and not self.suspended:
-            self._hold(item)  # for the next process, if this one is outdated
+            self._hold(item)  # the next process gets the request if the row check ends this process
             return self._then(self._check_row(None), self._resume_requests)
         if self.overload is not None:
             self.is_quick &= not life.gate.unsaved
@@ -48,7 +48,7 @@ class CallbackKeyLoop(SavedKeyLoop):
 
     def _caller_waits(self) -> None:
         if self.life.caller_waits(self.now()):
-            self._save_in(0.0)  # the constraint may hold by now
+            self._save_in(0.0)  # try once more, because the violated constraint may hold by now
 
     def _save_recorded(self, live: Maybe, at_once: bool) -> None:
         SavedKeyLoop._save_recorded(self, live, at_once)
@@ -70,7 +70,7 @@ class CallbackKeyLoop(SavedKeyLoop):
                 return
             if is_outdated:
                 if self.save_timer is not None:
-                    self._record()  # so that the loss of unsaved changes is reported
+                    self._record()  # take a snapshot, so that lost changes are reported
                 raise Superseded("its row was changed")
 
         return self._or_stop(check)

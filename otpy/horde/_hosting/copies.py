@@ -1,4 +1,4 @@
-"""Copies of what a stored key exchanges with callers on its own node.
+"""Copies the requests and replies that a stored key exchanges with callers on its own node.
 
 Callers on other nodes never share an object with the state. Without the copies, the node on which a
 key happens to run would decide whether a caller's later edit is saved.
@@ -18,10 +18,14 @@ from otpy.terms.values import type_of
 
 
 def copy_of_request(cls: type, request: Any) -> Any:
-    """Return a request for a key of ``cls``. An argument that has no copy spares the others."""
+    """Copy a request for a key of ``cls``.
+
+    If one argument cannot be copied, the other arguments still are.
+    """
     if type(request) is not MethodCall:
         return copied(request, cls.__module__)
-    if request.name == ONCE_ONLY:  # the rest of this wrapper is immutable
+    # A request with an id is wrapped, and only the inner request is mutable.
+    if request.name == ONCE_ONLY:
         inner = copy_of_request(cls, request.arguments["request"])
         return replace(request, arguments={**request.arguments, "request": inner})
     if PLAIN.issuperset(map(type_of, request.arguments.values())):
@@ -33,14 +37,17 @@ def copy_of_request(cls: type, request: Any) -> Any:
 
 
 def copy_plain_call(loop: KeyLoop, call: Call) -> None:
-    """Copy the request of a local call to the pid, unless the key has started the caller."""
+    """Copy the request of a local call that was sent directly to the key's pid.
+
+    Calls from processes that the key itself has started are not copied.
+    """
     caller = loop.proc.node.procs.get(call.from_.pid)
     if caller is not None and loop.proc.pid not in (*caller.callers, *caller.ancestors):
         call.request = copy_of_request(loop.child[0], call.request)
 
 
 def copy_of_reply(loop: KeyLoop, from_: From, value: Any) -> Any:
-    """Return a reply for a caller. Sending it to another node makes a copy anyway."""
+    """Copy a reply for a local caller. A reply to another node is copied by being sent."""
     module = loop.child[0].__module__
     is_constant = value is not loop.state and is_named_instance(value, module)
     return value if is_constant or not loop.proc.node.is_here(from_.pid) else copied(value, module)

@@ -1,8 +1,8 @@
-"""Ends the second process of a key after a long split.
+"""Stops the duplicate when a key runs on two nodes after a long network split.
 
-The owner of the shard tells each host of the key about the others, and they compare their
-processes. One with an entry goes on; otherwise one that has had a request or has brought a state;
-otherwise the later one.
+The owner of the key's shard tells each of those nodes about the others, and they compare their
+processes. A process with an entry in the replicated map wins. Next comes a process that has had a
+request or has inherited a state. In a tie, the process that started later wins.
 """
 
 from otpy.horde._hosting.host import KeyHost
@@ -11,24 +11,26 @@ from otpy.horde._routing._machines.directory import Sends
 from otpy.terms.node_messages import NodeMessage
 from otpy.terms.pid import Pid
 
-Rank = tuple[bool, float, str, Pid]  # whether a process has a state, its start, its node, its pid
+# The higher rank wins. The fields are whether the process has a state, its start time, its node and
+# its pid.
+Rank = tuple[bool, float, str, Pid]
 
 
 class Contest(NodeMessage, frozen=True, tag="contest"):
-    """Tell a host that the supervisor ``rival`` has these of its keys, too."""
+    """Tells a horde server that the server ``rival`` also runs these keys."""
 
     rival: Pid
     identities: list[bytes]
 
 
 class Copies(NodeMessage, frozen=True, tag="copies"):
-    """Tell a rival the ranks of the sender's processes of contested keys."""
+    """Tells a rival horde server how the sender's processes rank, for keys that both run."""
 
     processes: list[tuple[bytes, Rank]]
 
 
 def contests(host: KeyHost) -> Sends:
-    """Return the messages that let the hosts of each contested key find out who keeps it."""
+    """Return the messages that make nodes which run the same key decide who keeps it."""
     horde = host.horde
     directory = horde.directory
     pairs: dict[tuple[Pid, Pid], list[bytes]] = {}
@@ -49,12 +51,12 @@ def contests(host: KeyHost) -> Sends:
 
 
 def own_copies(host: KeyHost, identities: list[bytes]) -> Copies:
-    """Return the message to the rival of a ``Contest``."""
+    """Return the ranks of this node's processes of these keys, as a message for the rival."""
     return Copies([(one, rank) for one in identities if (rank := _rank(host, one)) is not None])
 
 
 def drop_losers(host: KeyHost, rival: Pid, copies: Copies) -> None:
-    """Stop the keys of which a rival has a better process."""
+    """Stop each local key whose duplicate on the rival's node has a higher rank."""
     for identity, rank in copies.processes:
         own = _rank(host, identity)
         if identity in host.resting or (own is not None and own < rank):
@@ -62,7 +64,7 @@ def drop_losers(host: KeyHost, rival: Pid, copies: Copies) -> None:
 
 
 def _rank(host: KeyHost, identity: bytes) -> Rank | None:
-    """Return the rank of this node's process of a key, if that runs and is not to stop."""
+    """Return the rank of a key's local process, or None if it is absent or about to stop."""
     local = host.keys.get(identity)
     if local is None or local.is_dismissed or identity in host.server.moves.all:
         return None

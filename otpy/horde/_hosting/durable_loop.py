@@ -1,6 +1,6 @@
 """The message loop of a key in the horde's table, with its saved tasks, receipts and watchers.
 
-A key that has none of these makes no object for them.
+The helper object for each of the three is created on first use, so other keys do not pay for it.
 """
 
 from collections.abc import Callable
@@ -35,19 +35,20 @@ class DurableLoop(TableKeyLoop):
         self.tasks: KeyTasks | None = None
         self.receipts: KeyReceipts | None = None
         self.watchers: KeyWatchers | None = None
-        self.ids: DerivedIds | None = None  # while it handles an outcome or a saved request
+        # The source of task ids while the key handles a task's outcome or a saved request.
+        self.ids: DerivedIds | None = None
         TableKeyLoop.__init__(self, *arguments)
 
     # Tasks.
 
     def saved_tasks(self) -> KeyTasks:
-        """Return the tasks of this process."""
+        """Return the manager of this key's saved tasks, which is created on first use."""
         if self.tasks is None:
             self.tasks = KeyTasks(self, self.store, self._caused_by)
         return self.tasks
 
     def _caused_by(self, cause: str, step: Callable[[], Any]) -> Any:
-        """Take a step whose new tasks derive their ids from the id of its cause."""
+        """Run ``step``, deriving the ids of the tasks that it starts from the id ``cause``."""
 
         def end() -> None:
             self.ids = None
@@ -72,7 +73,9 @@ class DurableLoop(TableKeyLoop):
         if self.receipts is not None:
             self.receipts.archived.clear()
         if self.tasks is not None:
-            self.tasks.unhandled.clear()  # the other program may have sent them, too
+            # The program that changed the row may have sent the saved requests too, so they are no
+            # longer known to be unhandled.
+            self.tasks.unhandled.clear()
         self._look_at_tasks()
         return True
 
@@ -96,7 +99,8 @@ class DurableLoop(TableKeyLoop):
     def _handle_watch(self, call: Call) -> Any:
         seen = Seen.received(call.request.arguments["seen"])
         add = partial(SavedKeyLoop.handle, self, TaskStep(partial(self._add_watcher, call, seen)))
-        # Another process may have shown a later state, so no earlier check of the row counts.
+        # The watcher may have seen a newer state at another process of this key, so check the row
+        # even if the last check is recent.
         if seen.has_row and seen.pid != self.proc.pid and self.store.checks.validity:
             return self._then(self._or_stop(self._check_row, (call,), True), add)
         return add()
@@ -108,7 +112,7 @@ class DurableLoop(TableKeyLoop):
         self.watchers.add(call, seen)
 
     def drop_gone_watchers(self) -> None:
-        """Forget the watchers that no longer wait; this is a step of the loop."""
+        """Forget the watchers that no longer wait. This must run in the key's process."""
         if self.watchers is not None:
             self.watchers.drop_cancelled()
             if not self.watchers.waiting:
@@ -124,7 +128,7 @@ class DurableLoop(TableKeyLoop):
         return len(self.proc.deferred or ()) > self.count_watchers()
 
     def count_watchers(self) -> int:
-        """Return how many of the calls that wait for a reply are watchers; from any thread."""
+        """Return how many unanswered calls come from ``horde.watch``. Any thread may call this."""
         watchers = self.watchers
         owed = self.proc.deferred or {}
         return 0 if watchers is None else sum(from_.ref in owed for from_ in watchers.calls())
@@ -160,9 +164,10 @@ class DurableLoop(TableKeyLoop):
         if request.name == WATCH:
             return self._handle_watch(call)
         if request.name != ONCE_ONLY or self.life.saves == "interval":
-            return SavedKeyLoop.handle(self, call)  # which refuses it as unknown
+            return SavedKeyLoop.handle(self, call)  # the base class refuses the request as unknown
         once = Once.received(request)
-        # A saved request is refused instead, because its sender's deletion may wait for it.
+        # New calls wait until a pending deletion is over. A saved request is refused instead,
+        # because the deletion of its sender may be waiting for the answer.
         books = self.life.books
         is_new_call = once.sender is None and once.id not in books.receipts
         if books.is_deleting and is_new_call and not self._is_of_own_task(call):
@@ -173,7 +178,9 @@ class DurableLoop(TableKeyLoop):
             if call.from_ not in receipts.open:
                 return SavedKeyLoop.handle(self, TaskStep(lambda: None))
             call.request = once.request
-            if once.sender is None:  # a user's id may be used again once it has expired
+            # Do not derive task ids from a user's ``request_id``, which may be reused after it
+            # expires.
+            if once.sender is None:
                 return SavedKeyLoop.handle(self, call)
             return self._caused_by(once.id, partial(SavedKeyLoop.handle, self, call))
 
@@ -196,7 +203,10 @@ class DurableLoop(TableKeyLoop):
     # Deleting.
 
     def _is_of_own_task(self, item: Any) -> bool:
-        """Return whether this is a call of a saved task, for which a deletion would wait."""
+        """Return whether a message is a call from one of this key's own saved tasks.
+
+        Such a call must be handled during a deletion, because the deletion waits for the task.
+        """
         return issubclass(type_of(item), Call) and self._is_own_task(item.from_.pid)
 
     def _is_own_task(self, pid: Pid) -> bool:
@@ -210,7 +220,8 @@ class DurableLoop(TableKeyLoop):
         """Return whether a key that deletes itself has no tasks to finish first."""
         life = self.life
         if not life.books.is_empty:
-            life.deletes_itself = False  # the books say so from now on, also after a restart
+            # ``books.is_deleting`` replaces this flag, because it is saved and survives a restart.
+            life.deletes_itself = False
             self.saved_tasks().prepare_deletion()
         return not life.books.tasks
 

@@ -1,7 +1,7 @@
-"""The option ``max_running_keys``: the saved keys that were used least recently stop.
+"""Enforces ``max_running_keys`` by stopping the least recently used stored keys.
 
-A request only notes its time in the process. So the server sorts the keys now and then, and skips
-those of its list that have had a request since.
+A request only records its time in the key's own process. So the horde server sorts the keys by that
+time now and then, and skips any key that has had a request since the sort.
 """
 
 from collections.abc import Iterator
@@ -12,18 +12,19 @@ from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop, loop_of
 from otpy.runtime.node import Node
 
-SORT_PAUSE_PER_KEY = 1e-5  # seconds between two sorts, so that they take a small share of the time
+# Seconds between two sorts for each running key, so that sorting takes little of the time.
+SORT_PAUSE_PER_KEY = 1e-5
 
 
 class Eviction:
-    """The limit of one server, whose process calls all methods."""
+    """Enforces ``max_running_keys``. Only the horde server's process calls the methods."""
 
     def __init__(self, node: Node, keys: dict[Key, LocalKey], limit: int | None) -> None:
         self.node = node
         self.keys = keys
         self.limit = inf if limit is None else limit
         self.stopping: set[Key] = set()  # keys that were asked to stop since the last tick
-        self.oldest: list[tuple[float, Key]] = []  # the oldest one is last
+        self.oldest: list[tuple[float, Key]] = []  # keys by their last use, the oldest at the end
         self.sorts_at = 0.0
 
     @property
@@ -37,13 +38,13 @@ class Eviction:
         return self.excess >= 0
 
     def tick(self) -> None:
-        """Ask again, because keys that had work may have none now."""
+        """Repeat the eviction, because keys that were too busy to stop may be idle now."""
         self.stopping.clear()
         self.check()
 
     def check(self) -> None:
         """Ask keys to stop until the others are within the limit."""
-        now = self.node.clock.now()  # read once, so that even a slow pass is not repeated
+        now = self.node.clock.now()  # read once, so that a slow pass cannot trigger a second sort
         while self.excess > 0:
             if not self.oldest:
                 if now < self.sorts_at:

@@ -1,7 +1,7 @@
 """The gateway of a node that runs hordes: the address at which any node asks about their keys.
 
-It runs searches for routers, lists keys, and queries the table for nodes that lack it. If this node
-does not run the horde, it answers ``("elsewhere", None)``.
+The gateway finds keys for routers, lists keys, and queries the database for nodes that do not run
+the horde. If this node does not run the horde either, the gateway answers ``("elsewhere", None)``.
 """
 
 from collections.abc import Callable
@@ -39,25 +39,26 @@ QUERIES = ("keys", "remove", REFRESH_ROWS, *browsing.QUERIES)
 
 
 class Errand(NamedTuple):
-    """A search for a router."""
+    """A search for a key's process, which the gateway runs on behalf of a router."""
 
     router: From
     search: Search
     owners: list[Pid] | None  # the owners of shards, if the router wants to learn them
 
 
-Errands = dict[Ref, Errand]  # by the request to a server
+Errands = dict[Ref, Errand]  # the open searches, by the reference of their pending request
 
 
 class Gateway(InternalServer[Errands]):
-    """The gateway."""
+    """The process that answers questions about the keys of all hordes on this node."""
 
     log = LOG
     title = "Horde.Gateway"
 
     def init(self, arg: None) -> Any:
         node = current().node
-        node.own(Departures).hook(node)  # so that all routers learn of the ends of its processes
+        # Announce this node's stop, so that all routers learn that its keys' processes have ended.
+        node.own(Departures).hook(node)
         return Ok(Errands())
 
     def handle_call(self, request: Any, from_: From, state: Errands) -> Any:
@@ -67,7 +68,7 @@ class Gateway(InternalServer[Errands]):
                     return Reply(ELSEWHERE)
                 owners = [*horde.directory.servers] if learns else None
                 _go_on(state, Errand(from_, Search(horde.pid, identity, dead, start), owners))
-            case (str("locate"), *_):  # from an outdated node, which shows this cause
+            case (str("locate"), *_):  # an outdated node asks; it shows the refusal to its user
                 return Reply(("elsewhere", refusal(from_.pid.node, "a horde")))
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))
@@ -143,5 +144,5 @@ def _refresh(queue: TableQueue, names: RowNames, arguments: list[Any], from_: Fr
         reply(from_, ("done", tuple(Refresh(queue, names, cls, row).step(cursor))))
     except StoreError as error:
         reply(from_, ("failed", str(error)))
-    except Exception as error:  # noqa: BLE001 - of a model's field; the caller must not wait in vain
+    except Exception as error:  # noqa: BLE001 - a model's field may raise; tell the caller
         reply(from_, ("failed", f"{type_name(error)}: {text_of(error)}"))

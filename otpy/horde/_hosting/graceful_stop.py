@@ -1,12 +1,13 @@
 """The time that the functions of saved tasks get in a graceful stop.
 
 A stop begins when the program's deadline is set, or when a supervisor above the horde is asked to
-stop. Other children may have their turn before the horde. Rules:
+stop. Other children may be stopped before the horde. Rules:
 
-1. Running functions have a share of the time, counted from the beginning. So several hordes share
-   one wait. Nobody waits for a function that had already run for longer than that share.
+1. Running functions get a share of the stop's time, counted from the beginning of the stop. So
+   several hordes share one wait. Nobody waits for a function that had already run for longer than
+   that share.
 2. No further function begins. The exception is a key that is still in use while other children
-   stop, because one of them, such as a web server, may wait for its task. The share of such a
+   stop, because one of them, such as a web server, may wait for the key's task. The share of such a
    function counts from its own beginning, as far as the remaining time allows.
 3. A tree that ends without being asked to, as with the task of ``asyncio.run`` that has started it,
    waits for no function.
@@ -21,21 +22,21 @@ from otpy.horde._hosting.horde import Horde, Hordes
 from otpy.horde._hosting.loop import KeyLoop
 from otpy.runtime.node import Node
 
-TASK_SHARE = 0.25  # the share of a stop's time for which functions may run on
-TASK_TIME = 2.0  # seconds that they get if the program has no deadline
+TASK_SHARE = 0.25  # the fraction of a stop's time for which task functions may keep running
+TASK_TIME = 2.0  # seconds that task functions get if the program's stop has no deadline
 
 
 @dataclass(frozen=True, slots=True)
 class GracefulStop:
-    """The stop of which a horde is a part. Its instants are on the node's clock."""
+    """A graceful stop that includes this horde. Times are on the node's monotonic clock."""
 
     began: float
-    share: float  # in seconds
-    until: float  # when the first of those who wait for the horde gives up
+    share: float  # seconds for which task functions may keep running
+    until: float  # the earliest deadline, of the program or of a supervisor above the horde
 
 
 def graceful_stop(horde: Horde) -> GracefulStop | None:
-    """Return the graceful stop that has begun for a horde, if any; from any thread."""
+    """Return the graceful stop that has begun for a horde, if any. Any thread may call this."""
     proc = horde.node.procs.get(horde.pid)
     if proc is None:
         return None
@@ -60,7 +61,7 @@ def is_in_use(loop: KeyLoop, stop: GracefulStop) -> bool:
 
 
 def may_begin_function(loop: KeyLoop) -> bool:
-    """Return whether rule 2 lets a key begin a function."""
+    """Return whether a key may start a task function now; see rule 2 at the top of this file."""
     stop = graceful_stop(loop.horde)
     if stop is None:
         return True
@@ -69,6 +70,6 @@ def may_begin_function(loop: KeyLoop) -> bool:
 
 
 def running_hordes(node: Node) -> list[Horde]:
-    """Return the hordes of a node whose servers have not ended; from any thread."""
+    """Return the hordes that are still running on a node. Any thread may call this."""
     hordes = [ref() for ref in node.own(Hordes).table.valuerefs()]
     return [horde for horde in hordes if horde is not None and horde.pid in node.procs]

@@ -1,4 +1,7 @@
-"""A reply that waits for a save. It may be part of the state, so later messages need a copy."""
+"""Replies that are held back until the state is saved.
+
+A reply may refer to a part of the state, so it is copied before the next message can change it.
+"""
 
 from collections.abc import Iterable
 from copy import deepcopy
@@ -15,7 +18,7 @@ IMMUTABLE = (type(None), bool, int, float, str, bytes)
 
 
 class HeldReply:
-    """The reply to one call."""
+    """The reply to one call, held back until the call's changes are saved."""
 
     __slots__ = ("_constant", "_value", "from_", "is_detached")
 
@@ -23,11 +26,12 @@ class HeldReply:
         self.from_ = from_
         self.is_detached = is_copy or type(value) in IMMUTABLE
         self._value = value
-        # A hashable original and its bytes. Its caller may compare it by identity.
+        # The original value and its encoding, if the value is hashable. It may be a sentinel that
+        # the caller compares with ``is``, so ``value`` prefers it to the copy.
         self._constant: tuple[Any, bytes] | None = None
 
     def detach(self) -> bool:
-        """Copy the value if it can be sent; return whether the state can no longer change it."""
+        """Try to copy the value; return whether it is now safe from changes to the state."""
         if self.is_detached:
             return True
         original = self._value
@@ -42,7 +46,7 @@ class HeldReply:
         return True
 
     def value(self) -> Any:
-        """Return what the caller gets. A constant keeps its identity unless it has changed."""
+        """Return the value to send: a hashable original if it is unchanged, or else the copy."""
         if self._constant is None:
             return self._value
         original, data = self._constant
@@ -63,7 +67,7 @@ class HeldReply:
 
 
 class HeldFailure(HeldReply):
-    """The reason with which a call fails although its request has been handled."""
+    """A held reply that fails the call, although the request has been handled."""
 
     __slots__ = ()
 
@@ -81,7 +85,7 @@ def has_waiting_caller(me: Process, replies: Iterable[HeldReply]) -> bool:
 
 
 def still_waits(me: Process, from_: From) -> bool:
-    """Return whether the sender of an unanswered call has neither given up nor been lost."""
+    """Return whether the sender of a call is still reachable and waiting for the reply."""
     node = me.node
     if node.is_here(from_.pid):
         caller = node.procs.get(from_.pid)

@@ -21,7 +21,7 @@ from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
-LONGEST_VALIDITY = 1.0  # seconds between two checks of a row if replies do not wait for saves
+LONGEST_VALIDITY = 1.0  # maximum seconds for which a row check is valid with ``save_interval``
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,19 +45,20 @@ class KeyOptions:
 
 
 class Horde(Member):
-    """The shared data of one server."""
+    """The data of one horde server that other processes of the node may read."""
 
     def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
         super().__init__(options, me, is_identity)
         self.key_options = key_options
-        # The keys on this node that have no entry: see ``host.py``.
+        # The keys on this node that have no entry in the replicated map; see ``host.py``.
         self.keys = keys = dict[bytes, LocalKey]()
         self.resting = resting = OrderedDict[bytes, Moved]()
         self.directory = Directory(
             me.pid, self.replica.map, lambda: [*keys, *resting], self.liveness.timeout
         )
         self.rows = KeyRows(self.replica.map)
-        self.has_keys = False  # True once any node may have such a key
+        # True once any node may have a key without an entry in the replicated map.
+        self.has_keys = False
         self.places_each_key = options.distribution != "hash" or options.max_children is not None
         self.is_stranded = False  # True while no node that ``set_members`` names is within reach
         self.storage = Storage(
@@ -67,28 +68,30 @@ class Horde(Member):
             key_options.store_concurrency,
             key_options.check_validity,
         )
-        self.barred: set[str] = set()  # nodes whose servers have, or may have, another database
+        self.barred: set[str] = set()  # nodes that run this horde with another database, or might
         self.runner = Runner(me.node, me.pid, self.name, key_options.max_running_tasks)
         # The keys that have saved their first row, or whose ``has_timer`` has changed.
         self.changed_keys: deque[bytes] = deque()
-        self.checked_states: dict[type, int] = {}  # how many keys' states were encoded as a test
-        self.watched_requests: dict[type, int] = {}  # see ``attributes.py``
+        # By class, how many states were encoded to test that they can move to another node.
+        self.checked_states: dict[type, int] = {}
+        # By class, how many requests ``attributes.py`` has checked for changes to ``self``.
+        self.watched_requests: dict[type, int] = {}
         self.watched: dict[Pid, None] = {}  # the keys at which calls of ``horde.watch`` wait
         self.task_replies_lock = threading.RLock()
 
     @property
     def needs_entries(self) -> bool:
-        """True if each key must have an entry."""
+        """True if every key needs a full entry in the replicated map, as other children do."""
         return self.places_each_key or self.is_stranded
 
     @property
     def takes_questions(self) -> bool:
-        """True until the server begins to stop."""
+        """True if the horde server is running, and has not begun to stop."""
         return not self.is_leaving and self.pid in self.node.procs
 
     def server_for(self, identity: bytes) -> Pid:
-        """Return the server at which the search for a key begins."""
-        self.has_keys = True  # for a listing right after this request
+        """Return the horde server to ask first where a key runs."""
+        self.has_keys = True  # a listing right after this request must ask the other nodes too
         is_known_here = identity in self.keys or self.children.is_listed(identity)
         return self.pid if is_known_here else self.directory.owner(identity) or self.pid
 
@@ -98,7 +101,8 @@ class Hordes:
 
     def __init__(self) -> None:
         self.table: WeakValueDictionary[str, Horde] = WeakValueDictionary()
-        self.has_table: dict[str, bool] = {}  # by name, also for those that have stopped
+        # Whether each horde has a database, by name; stopped hordes stay listed.
+        self.has_table: dict[str, bool] = {}
 
 
 def find(node: Node, name: Name) -> Horde:

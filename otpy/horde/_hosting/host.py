@@ -1,7 +1,8 @@
-"""The keys that a horde's server has on its own node: their starts, their ends and their moves.
+"""Starts, stops and moves the keys that a horde server has on its own node.
 
 A key is a child like those of ``start_child``, but it gets their costly parts only when it needs
-them. Until then it is one process, linked to the server.
+them. Until then it is one process, linked to the horde server. The costly parts are a *runner*,
+which is a helper process that restarts the child, and an *entry* in the replicated map.
 
 | part | when a key gets it |
 |---|---|
@@ -49,15 +50,15 @@ from otpy.terms.plain import class_name
 from otpy.terms.reasons import KILL, SHUTDOWN
 from otpy.terms.values import same
 
-AT_ONCE = 50  # keys that are started or entered before the server reads its mailbox again
-WAKE_INTERVAL = 0.05  # seconds between two such batches of resting keys that are not urgent
-OUTAGE_PAUSE = 1.0  # seconds between them while the store fails
+AT_ONCE = 50  # keys that get a process or an entry before the horde server reads its mailbox again
+WAKE_INTERVAL = 0.05  # seconds between two batches of starts for moved keys that are not urgent
+OUTAGE_PAUSE = 1.0  # replaces ``WAKE_INTERVAL`` while the store is failing
 WAKE = ("$wake",)
 TOO_LATE = "it had been taken over before its hand-off arrived"
 
 
 class KeyHost:
-    """The keys of one server, whose process calls all methods."""
+    """Manages the keys on this node. Only the horde server's process calls the methods."""
 
     def __init__(self, server: Supervision, horde: Horde) -> None:
         self.server = server
@@ -67,18 +68,19 @@ class KeyHost:
         self.keys = horde.keys
         self.resting = horde.resting
         self.rows = horde.rows
-        self.local_keys: dict[Key, LocalKey] = {}  # with and without an entry
+        # All keys that run here, with or without an entry.
+        self.local_keys: dict[Key, LocalKey] = {}
         self.without_runner: dict[Pid, LocalKey] = {}
         self.askers = Askers()
         self.classes: dict[type, KeyClass] = {}
-        self.urgent: OrderedDict[bytes, None] = OrderedDict()  # resting keys that must not wait
-        self.wakes_at = 0.0  # when the next of the other ones may start
-        self.failed_loads = 0  # since the last batch of resting keys
+        self.urgent: OrderedDict[bytes, None] = OrderedDict()  # moved keys to start without delay
+        self.wakes_at = 0.0  # when the next batch of moved keys that are not urgent may start
+        self.failed_loads = 0  # loads that have failed since the last batch of starts
         self.eviction = Eviction(self.node, self.local_keys, horde.key_options.max_running_keys)
         self.has_had_keys = False
 
     def has(self, identity: bytes) -> bool:
-        """Return whether a key runs or rests here, or has an entry on any node."""
+        """Return whether a key runs or awaits its start here, or has an entry on any node."""
         is_here = identity in self.local_keys or identity in self.resting
         return is_here or self.horde.children.is_listed(identity)
 
@@ -91,7 +93,7 @@ class KeyHost:
         return known
 
     def inspected(self) -> Iterator[Child]:
-        """Return the keys without a runner, for the inspection of the tree."""
+        """Return the keys that are direct children of the horde server, for inspection tools."""
         return (_as_child(one) for one in list(self.without_runner.values()) if not one.starting)
 
     # Starting.
@@ -132,7 +134,7 @@ class KeyHost:
             else:
                 local.pid = start_directly(self.me, self.horde, local)
                 self.without_runner[local.pid] = local
-        except (StartError, TypeError) as error:  # there is no thread, or the class is abstract
+        except (StartError, TypeError) as error:  # no thread is available, or the class is abstract
             if moved is None:
                 self.not_started(local, getattr(error, "reason", str(error)))
             else:
@@ -143,10 +145,11 @@ class KeyHost:
         self.has_had_keys = True
         arguments = self.horde.pid, self.without_runner, self.server.rules.longest_stop
         self.node.make("kernel", _kill_orphans, arguments).start()
-        router(self.node)  # so that a stop of the node waits for casts from ``terminate``
+        # Start the router now, so that the node's stop waits for casts that ``terminate`` sends.
+        router(self.node)
 
     def _must_start(self, local: LocalKey) -> bool:
-        """Return whether a failed start is repeated, because giving up would lose something."""
+        """Return whether to retry a failed start: the key has a hand-off, or must be recovered."""
         return local.data is not None or local.identity in self.rows.active
 
     def started(self, local: LocalKey, pid: Pid) -> bool:
@@ -155,32 +158,33 @@ class KeyHost:
         local.failed_starts = None
         if local.runner is None:
             move = self.server.moves.all.get(local.key)
-            if move is None or not move.killed:  # else the hand-off moves on
+            # A key that a move has killed keeps its hand-off for the next node.
+            if move is None or not move.killed:
                 local.data = None
             if self.node.events.handlers.get("child_started"):
                 child = _as_child(local, starts=0)
                 note_start(self.me, child, pid, child.since)
         self.eviction.check()
         if local.names:
-            self.enter(local)  # an entry keeps its names reserved while it moves
+            self.enter(local)  # an entry keeps the key's registered names reserved during a move
         is_news = local.identity not in self.keys or self.update_row(local)
         return self.update_timer_row(local) or is_news
 
     def update_row(self, local: LocalKey) -> bool:
-        """Say in the map whether a key outlives this node; return whether that is a change."""
+        """Publish whether a key must restart if this node is lost; return True if that is new."""
         if self.horde.key_options.recover_keys or local.spec.restart != "temporary":
             return self.rows.set_active(local.identity, local.has_had_row)
         return self.rows.clear_active(local.identity)
 
     def update_timer_row(self, local: LocalKey) -> bool:
-        """Say in the map whether a timer keeps a key running; return whether that is a change."""
+        """Publish whether a timer keeps a key running; return True if that is new."""
         identity = local.identity
         if local.has_timer and (identity in self.rows.active or identity not in self.keys):
             return self.rows.set_timed(identity)
         return self.rows.clear_timed(identity)
 
     def tick(self) -> None:
-        """Do what is due once a second."""
+        """Evict surplus keys, and publish what has changed about keys. This runs once a second."""
         self.eviction.tick()
         while self.horde.changed_keys:
             local = self.local_keys.get(self.horde.changed_keys.popleft())
@@ -191,7 +195,7 @@ class KeyHost:
             self.update_timer_row(local)
 
     def _start_failed(self, local: LocalKey, exit_reason: Any) -> None:
-        """Handle a key without a runner that has ended before the end of its ``init``."""
+        """Retry or give up when a direct child of the horde server ends during its start."""
         error = exit_reason if local.start_error is None else local.start_error
         is_hopeless = local.after_failed_restart(error) == "finish"
         if local.is_dismissed or is_hopeless or not self._must_start(local):
@@ -204,20 +208,25 @@ class KeyHost:
             self.server.start_runner(local, True)
 
     def _wait_for_store(self, local: LocalKey, error: Any) -> None:
-        """Let a key rest again. In an outage, runners and entries for all would be too many."""
+        """Queue a key whose load has failed for a later start.
+
+        A normal restart needs a runner and an entry, which is too costly when all keys fail in an
+        outage.
+        """
         identity = local.identity
         is_stopped = any(not one.start for one in self.askers.get(identity, ()))
         if is_stopped or identity not in self.keys:
             self.not_started(local, error)
             return
-        del self.keys[identity]  # first, so that the directory keeps it here
+        # Before ``forget``, which would tell the directory that the key has left this node.
+        del self.keys[identity]
         self.server.forget(identity)
         self.resting[identity] = Moved(identity, None, False, None)
         self.failed_loads += 1
         self.askers.start_failed(identity, error)
 
     def enter(self, local: LocalKey) -> None:
-        """Give a key its entry, unless it has one. It keeps that until it ends or moves."""
+        """Give a key an entry in the replicated map, which it keeps until it ends or moves."""
         children = self.horde.children
         identity = local.identity
         if identity not in self.keys or local.is_dismissed or children.is_listed(identity):
@@ -230,7 +239,7 @@ class KeyHost:
         self._release(identity)
 
     def enter_some(self) -> bool:
-        """Give some keys their entries, because all need one; return whether more are left."""
+        """Give the next batch of keys entries in the replicated map; return whether more remain."""
         keys = (x for x in self.keys.values() if x.started_as is not None and not x.is_dismissed)
         batch = list(islice(keys, AT_ONCE))
         for local in batch:
@@ -240,7 +249,7 @@ class KeyHost:
     # Ending.
 
     def exited(self, pid: Pid, reason: Any) -> None:
-        """Handle the end of a key that has no runner."""
+        """Handle the exit of a key's process that is linked directly to the horde server."""
         local = self.without_runner.pop(pid)
         if self.server.moves.ended_without_runner(local.key, reason):
             return
@@ -263,12 +272,14 @@ class KeyHost:
         if local.identity not in self.keys:
             self.horde.children.finished(local.key)
         self.server.forget(local.key)
-        if not local.is_dismissed:  # else the key goes on elsewhere
+        # A duplicate that was dismissed leaves these rows, because the key still runs on another
+        # node.
+        if not local.is_dismissed:
             self.rows.clear_active(local.identity)
             self.rows.clear_timed(local.identity)
 
     def not_started(self, local: LocalKey, error: Any) -> None:
-        """Forget a key that did not start, and tell its askers."""
+        """Forget a key that did not start, and tell the processes that wait for it."""
         self.finished(local)
         if local.is_dismissed:
             return
@@ -278,14 +289,14 @@ class KeyHost:
             self.askers.start_failed(local.identity, error)
 
     def forgotten(self, key: Key) -> None:
-        """Forget a child that the server has forgotten, if it is a key."""
+        """Drop the records of a child that the horde server has removed, if the child is a key."""
         local = self.local_keys.pop(key, None)
         self.eviction.stopping.discard(key)
         if local is not None and local.identity in self.keys:
             self._release(local.identity)
 
     def _release(self, identity: bytes) -> None:
-        """Note that a key is no longer among those that run or rest here without an entry."""
+        """Remove a key from the directory, because it has left this node or now has an entry."""
         self.keys.pop(identity, None)
         self.resting.pop(identity, None)
         self.horde.directory.left.append(identity)
@@ -293,7 +304,7 @@ class KeyHost:
             self.server.changed[identity] = None
 
     def give_way(self, identity: bytes, node: str, winner: Pid | None) -> None:
-        """Drop this node's copy of a key, because the one on ``node`` counts."""
+        """Drop this node's duplicate of a key, because the process on ``node`` has won."""
         local = self.keys.get(identity)
         if (moved := self.resting.get(identity)) is not None:
             self.drop(moved)
@@ -303,14 +314,17 @@ class KeyHost:
             self.server.dismiss_copy(local, node)
 
     def drop(self, moved: Moved) -> None:
-        """Report a key that has moved here in vain."""
+        """Report the lost state of a key that moved here after it had been taken over."""
         if moved.data is not None:
             self.server.reports.lost(moved.identity, TOO_LATE, logging.WARNING)
 
     # Moving.
 
     def moved(self, local: LocalKey, move: Move) -> bool:
-        """Put a key that has stopped for a move into a parcel, unless it needs an entry."""
+        """Pack a key that has stopped for a move into a parcel for its next node.
+
+        Return False if the key must instead move through its entry, like any other child.
+        """
         if self.horde.needs_entries:
             self.enter(local)
         self.update_timer_row(local)
@@ -336,18 +350,19 @@ class KeyHost:
             return False
         entry = self.horde.children.entry(move.local.key)
         runs_here = entry is not None and entry.owner == self.me.pid and entry.state == "running"
-        # The end of the entry would win against a takeover on the other side of a split.
+        # Keep the entry while a member is out of reach. After a network split, the entry's removal
+        # would override a takeover on the other side.
         return runs_here and not self.horde.replica.exchange.away
 
     def pass_on_resting(self) -> None:
-        """Put the resting keys back into parcels, because no key may run here."""
+        """Pass on the keys that wait for their start here, because this node may not run keys."""
         held_by = self.node.name if self.server.may == "stop" else None
         for moved in list(self.resting.values()):
             self.rows.pack(replace(moved, held_by=held_by))
             self._release(moved.identity)
 
     def receive(self, moved: Moved) -> None:
-        """Let a key of a ready shard rest here."""
+        """Queue a key that has moved here for its start. This node must own the key's shard."""
         identity = moved.identity
         directory = self.horde.directory
         if self.has(identity):
@@ -356,15 +371,21 @@ class KeyHost:
         self.resting[identity] = moved
         if moved.is_unsaved or (identity in self.rows.active and self._has_room()):
             self.urgent[identity] = None
-        if directory.hosts(identity):  # usually its last node, whose release is on the way
+        # Another node is listed for the key too. Usually that is its previous node, whose
+        # ``Release`` message has not arrived yet.
+        if directory.hosts(identity):
             directory.contested[identity] = None
 
     def _has_room(self) -> bool:
-        """Return whether one more urgent key stays within ``max_running_keys``."""
+        """Return whether ``max_running_keys`` allows one more key besides those in ``urgent``."""
         return self.eviction.excess + len(self.urgent) < 0
 
     def wake(self, identity: bytes) -> None:
-        """Start a resting key. If that is not for this node to do, leave it to the horde."""
+        """Start a key that has moved here and has no process yet.
+
+        If the key needs an entry, or this node cannot read it, add an entry instead, so that the
+        horde chooses a node.
+        """
         moved = self.resting[identity]
         has_stopped = moved.origin is not None and moved.origin[1] != "node_lost"
         if not self.horde.needs_entries:
@@ -385,7 +406,7 @@ class KeyHost:
         self._release(identity)
 
     def wake_some(self) -> bool:
-        """Start the next resting keys; return whether more must follow at once."""
+        """Start a batch of the keys that have moved here; return whether to go on at once."""
         now = self.node.clock.now()
         hurries = self.horde.needs_entries
         batch = [self.urgent.popitem(last=False)[0] for _ in range(min(AT_ONCE, len(self.urgent)))]
@@ -421,7 +442,7 @@ def _as_child(local: LocalKey, starts: int = 1) -> Child:
 
 
 def _kill_orphans(server: Pid, keys: dict[Pid, LocalKey], longest: float | None) -> None:
-    """Wait for the end of a server. If it has left keys, kill those that do not stop in time."""
+    """Wait until the horde server ends, then kill its remaining keys that do not stop in time."""
     now = current().node.clock.now
     process.monitor(server)
     process.receive(Down)
@@ -439,5 +460,6 @@ def _kill_orphans(server: Pid, keys: dict[Pid, LocalKey], longest: float | None)
             process.demonitor(ref, flush=True)
             process.exit(pid, KILL)
             keys[pid].report_loss(
-                "has not stopped in time after its horde, so its unsaved changes are lost"
+                "has not stopped in time after its horde ended, and was killed, so its unsaved "
+                "changes are lost"
             )

@@ -1,7 +1,8 @@
-"""A key that stops for a move. It hands off by itself, after its last save.
+"""Supervises a key that stops for a move to another node.
 
-It repeats that save, and its time does not run while the store works off its queue. If the store
-fails or stands still, the unsaved changes go to another node instead.
+The key's process saves for the last time, with retries, and then encodes its own hand-off. Time
+spent in the queue of a working store does not count against its limit for stopping. If the store
+fails or hangs, the unsaved changes go to another node instead.
 """
 
 from collections.abc import Callable
@@ -14,18 +15,21 @@ from otpy.horde._hosting.loop import KeyLoop
 from otpy.terms.reasons import SHUTDOWN, is_word
 
 SLOW_SAVE = 1.0  # seconds without any save after which unsaved changes go to another node
-TRAVEL_TIME = 1.5  # seconds before the program's deadline at which they do so in any case
-TERMINATE_TIME = 0.5  # seconds before its limit at which a key stops repeating a failed save
+# Seconds before the program's deadline at which unsaved changes go to another node anyway.
+TRAVEL_TIME = 1.5
+TERMINATE_TIME = 0.5  # seconds of the stop limit that are kept for ``terminate`` if saves fail
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class KeyMove(Move):
-    """The move of a key."""
+    """The progress of one key that is stopping in order to move to another node."""
 
     key: LocalKey
     key_loop: KeyLoop | None = None
-    has_sent_unsaved: bool = False  # True once the state of a save that hangs was sent ahead
-    saves_after_kill: bool = False  # True while a stored key without a successor is in a callback
+    has_sent_unsaved: bool = False  # True once the state was sent on while ``save_state`` hung
+    # True if the horde must save the last snapshot after killing the key, because the key is busy
+    # in a callback and no other node can take it.
+    saves_after_kill: bool = False
 
     @property
     def has_handed_off(self) -> bool:
@@ -77,7 +81,9 @@ class KeyMove(Move):
             self.saves_after_kill = has_quorum and not has_successor and saving.store.is_table
             return None
         self.saves_after_kill = False
-        if self.key.table.me in self.key.table.leaving:  # else other keys might save forever
+        # Other keys' saves extend the time limit only if this node is leaving, because otherwise
+        # those saves might never end.
+        if self.key.table.me in self.key.table.leaving:
             self.since = max(self.since, saving.storage.saved_at)
         if has_failed and now >= min(deadline, self.since + limit) - TERMINATE_TIME:
             saving.store.give_up()
@@ -107,5 +113,6 @@ class KeyMove(Move):
         return self.key.is_deleted or Move.is_finished_by(self, reason)
 
     def _has_obeyed(self, reason: Any) -> bool:
-        # The request to stop has waited behind the key's other messages.
+        # The key may have ended by itself, because the request to stop queues behind its other
+        # messages. A hand-off or the reason "shutdown" shows that it stopped for the move.
         return self.data is not None or is_word(reason, SHUTDOWN)

@@ -1,11 +1,12 @@
-"""The receipts of one process of a key, by which it handles a request with an id only once.
+"""Receipts, which let a key handle a request with an id only once.
 
 A receipt is saved in the key's row, together with the changes of its request. Later it is copied to
-the archive (``_storage/archive.py``), and only then removed from the row. So a process that has a
-current row finds each receipt in one of the two.
+the archive (``_storage/archive.py``), and only then removed from the row. So a process whose copy
+of the row is up to date finds each receipt in the row or in the archive.
 
-Only a row can be current: a key that has none may have been created and deleted in the meantime.
-So a new key saves its first state before it handles such a request.
+A process without a row cannot tell whether it is up to date, because another process may have
+created and deleted the row meanwhile. So a new key saves its first state before it handles a
+request with an id.
 """
 
 from collections.abc import Generator, Iterable
@@ -41,11 +42,13 @@ from otpy.terms.errors import StoreError, TaskFailed
 from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.values import type_of
 
-MAX_IN_ROW = 16  # receipts at which they move to the archive
-MAX_BYTES_IN_ROW = 2**14  # the same for their replies
-MAX_REPLY = 2**21  # bytes; with the state and the tasks, it must fit into one statement
-MAX_IN_CHECK = 50  # ids that are looked up with the check of the row
-MAX_OPEN = 10_000  # calls without a reply that a process remembers
+MAX_IN_ROW = 16  # when a row holds this many receipts, they move to the archive
+MAX_BYTES_IN_ROW = 2**14  # receipts also move to the archive when their replies reach this size
+# The largest reply that a receipt keeps, in bytes. The reply, the state and the tasks must fit into
+# one SQL statement.
+MAX_REPLY = 2**21
+MAX_IN_CHECK = 50  # the most request ids that one row check also looks up in the archive
+MAX_OPEN = 10_000  # the most unanswered calls with ids that a process remembers
 
 
 @dataclass(slots=True)
@@ -53,11 +56,11 @@ class OpenCall:
     """A request with an id that has no reply yet."""
 
     once: Once
-    repeats: list[From] = field(default_factory=list[From])  # these get the reply, too
+    repeats: list[From] = field(default_factory=list[From])  # retries that await the same reply
 
 
 class KeyReceipts:
-    """The receipts of one process, which calls all methods."""
+    """Detects repeated requests for one key. Only the key's process calls the methods."""
 
     def __init__(self, loop: SavedKeyLoop, store: TableStore) -> None:
         self.loop = loop
@@ -65,7 +68,7 @@ class KeyReceipts:
         self.life = loop.life
         self.wall = loop.proc.node.clock.wall
         self.open: dict[From, OpenCall] = {}
-        self.archived: dict[str, Receipt | None] = {}  # the latest answer of the archive
+        self.archived: dict[str, Receipt | None] = {}  # cached archive lookups, by request id
 
     def is_row_outdated(self, messages: Iterable[Any]) -> bool:
         """Check the row, and learn from the same query which of these requests are new."""
@@ -74,12 +77,16 @@ class KeyReceipts:
         return is_outdated
 
     def admit(self, from_: From, once: Once) -> None:
-        """Answer a request, or else make it ``open``, to be handled. This may wait."""
+        """Answer a repeated or refused request, or add a new request to ``open`` for handling.
+
+        This may wait for the database.
+        """
         try:
             self._tidy()
             receipt = self._find(once.id)
             if receipt is None and not self.loop._has_row():
-                self.life.books = replace(self.life.books)  # which counts as a change
+                # A copy counts as a change, so the save creates the row.
+                self.life.books = replace(self.life.books)
                 self._save_now()
                 receipt = self._find(once.id)
             is_in_order = once.previous is None or self._find(once.previous) is not None
@@ -89,7 +96,7 @@ class KeyReceipts:
         if receipt is not None:
             self._repeat(from_, once, receipt)
         elif once.sender is not None and self.wall() - once.sent_at > RETENTION / 2:
-            self._refuse(from_, "too_old")  # its receipt may have expired
+            self._refuse(from_, "too_old")  # the request may be a repeat whose receipt has expired
         elif not is_in_order:
             self._refuse(from_, OUT_OF_ORDER)
         elif once.given_up is not None:
@@ -103,10 +110,10 @@ class KeyReceipts:
                 del self.open[next(iter(self.open))]
 
     def _save_now(self) -> None:
-        """Save the changes so far. Raises as ``Saving.flush``."""
+        """Save the changes so far. Raises the same errors as ``Saving.flush``."""
         self.loop._commit(at_once=self.life.phase != "retrying")
         if self.life.gate.unsaved:
-            raise StoreError("the key cannot save its earlier changes")
+            raise StoreError("the server cannot save its earlier changes")
 
     def _answer(self, reply: HeldReply) -> None:
         """Answer a call that no callback sees, once the changes so far are saved."""
@@ -172,12 +179,13 @@ class KeyReceipts:
         return _ids_in(queued(proc, MAX_SNAPSHOTS) if unread(proc) else ())
 
     def _tidy(self) -> None:
-        """Move the receipts to the archive if they are many or old. All must be saved for that."""
+        """Archive the row's receipts if they are many, large or old. Changes are saved first."""
         life = self.life
         receipts = life.books.receipts
         if not receipts:
             return
-        most = MAX_IN_ROW + (MAX_SNAPSHOTS if life.gate.unsaved else 0)  # a batch is not cut short
+        # Allow more receipts during a batch, because archiving would force an early save.
+        most = MAX_IN_ROW + (MAX_SNAPSHOTS if life.gate.unsaved else 0)
         is_old = self.wall() - next(iter(receipts.values())).at > RETENTION
         if is_old or len(receipts) >= most or self._bytes_in_row() >= MAX_BYTES_IN_ROW:
             if life.gate.unsaved:
@@ -196,7 +204,10 @@ def _ids_in(messages: Iterable[Any]) -> list[str]:
 
 @contextmanager
 def _declining() -> Generator[None]:
-    """Let a refusal of the archive fail one request. That of a save would end the process."""
+    """Turn the archive's ``Refused`` into a ``StoreError``, which fails only one request.
+
+    ``Refused`` itself would be taken for a refused save, and would end the process.
+    """
     try:
         yield
     except Refused as error:

@@ -1,4 +1,4 @@
-"""The saved tasks of one process of a key: it carries out ``_tasks/_machines/schedule.py``."""
+"""Runs the saved tasks of one key, by the rules in ``_tasks/_machines/schedule.py``."""
 
 from collections.abc import Callable
 from functools import partial
@@ -31,13 +31,13 @@ TIMER_SLACK = 0.001  # seconds; rounding must not make a timer fire before its t
 
 
 class TaskStep(Step):
-    """A step that may change the books. Like a request, it needs a current row, and a save."""
+    """A loop step that is treated like a request: a row check precedes it, and a save follows."""
 
     __slots__ = ()
 
 
 class KeyTasks:
-    """The tasks of one process, which calls the methods unless they say otherwise."""
+    """Manages a key's saved tasks. The key's process calls the methods, unless noted."""
 
     is_starting = False
 
@@ -55,10 +55,13 @@ class KeyTasks:
         self.wall = self.node.clock.wall
         self.runner = loop.horde.runner
         self.schedule = Schedule(loop.life, self.node.entropy.random, self._waited)
-        self.needs: dict[str, Need] = {}  # of the due tasks that have no outcome yet
+        self.needs: dict[str, Need] = {}  # the queue and limit of each due task, by task id
         self.runs: dict[str, Run] = {}
-        self.unhandled: set[str] = set()  # requests that only their present run may have delivered
-        self.planned: Books | None = None  # the books for which nothing is left to do
+        # The ids of saved requests that were certainly unhandled before their current attempt.
+        self.unhandled: set[str] = set()
+        # The tasks and receipts as ``advance`` last left them. It has nothing to do until they
+        # change.
+        self.planned: Books | None = None
         self.is_notified = False
         self.timer: Ref | None = None
         self.next_time = inf
@@ -73,22 +76,23 @@ class KeyTasks:
         return self.loop.proc.alive
 
     def notify(self) -> None:
-        """Have the process look at its tasks; from any thread."""
+        """Wake the key's process, so that it checks its saved tasks. Any thread may call this."""
         if self.is_notified:
             return
         self.is_notified = True
         self.node.delivery.put_message(self.loop.proc.pid, TaskStep(lambda: None))
 
     def is_busy_within(self, seconds: float) -> bool:
-        """Return whether a task is under way, or soon will be; from any thread.
+        """Return whether a task is under way, or is due within ``seconds``.
 
-        One that waits for room does not count, because the waker can wait in place of the key.
+        A task that waits for a concurrency limit does not count, because the waker can keep its
+        place in the queue while the key is stopped. Any thread may call this.
         """
         is_under_way = bool(self.runs or self.schedule.delivering)
         return is_under_way or self.next_time < self.wall() + seconds
 
     def advance(self) -> None:
-        """Take the outcomes of runs, and begin what is due. A snapshot follows."""
+        """Collect finished attempts, and begin the due ones. The caller then takes a snapshot."""
         life = self.life
         if life.books is self.planned and not self.is_notified and life.ending is None:
             return
@@ -126,10 +130,13 @@ class KeyTasks:
     def _look_again(self) -> None:
         self.planned = None
 
-    # Runs.
+    # Attempts to run a function or to send saved requests.
 
     def _begin(self, wall: float) -> list[str]:
-        """Begin what is due and has room, and queue for the rest. Return the deliveries."""
+        """Begin the due tasks that the node's limits allow, and queue the rest.
+
+        Return the ids of the tasks whose outcome is to be passed to ``then`` or ``on_error``.
+        """
         room = self.runner.room
         key = self.loop.local.identity
         due = [
@@ -138,10 +145,11 @@ class KeyTasks:
             if task.outcome is None and task.at is not None and task.at <= wall
         ]
         self.needs = {task.id: self.needs.get(task.id) or need_of(task) for task, _ in due}
-        if not due and room.waiter(key) is None:  # this needs no lock
+        if not due and room.waiter(key) is None:  # nothing to queue, so skip the queues' lock
             return self.schedule.begin(wall, self._reserve)
         for id_ in self.needs:
-            # A step whose save was lost derives the same id again, and has left its run behind.
+            # Drop an earlier process's run with this id. If a save was lost, the callback that
+            # started the task runs again, and derives the same id.
             run = self.runner.runs.get(id_)
             if run is not None and run.owner is not self:
                 self.runner.drop(run)
@@ -184,7 +192,8 @@ class KeyTasks:
                 continue
             del self.runs[id_]
             self.schedule.running.discard(id_)
-            self._after_save(self.runner.drop, run)  # until then a successor can take it
+            # Keep the run until its outcome is saved, so that the next process can adopt it.
+            self._after_save(self.runner.drop, run)
             for task, outcome in zip(run.tasks, run.outcomes or (), strict=False):
                 if self.schedule.ran(task, outcome, wall) and isinstance(outcome, Blocked | Lost):
                     self._log_block(task, outcome.error)
@@ -196,28 +205,30 @@ class KeyTasks:
 
     def _log_block(self, task: Task, error: str) -> None:
         if task.blocks == 0:
-            text = "the task %s of %s is kept and will be tried again: %s"
+            text = "the task %s of %s could not proceed, so it is kept and will be tried again: %s"
             LOG.warning(text, task.name, self.loop.local.title, error)
 
     def has_process(self, pid: Pid) -> bool:
-        """Return whether a process is that of a run, or was started by one."""
+        """Return whether a process runs one of this key's tasks, or was started by such a task."""
         if (proc := self.node.procs.get(pid)) is None:
             return False
         family = {pid, *proc.callers, *proc.ancestors}
         return any(family.intersection(run.pids) for run in self.runs.values())
 
     def kill_runs(self) -> None:
-        """End the runs, because the key leaves this node or is deleted."""
+        """Kill the running attempts, because the key leaves this node or is deleted."""
         while self.runs:
             self.runner.drop(self.runs.popitem()[1])
 
-    # Deliveries.
+    # Passing outcomes to ``then`` and ``on_error``.
 
     def _queue_delivery(self, task: Task) -> None:
         step = TaskStep(partial(self._deliver, task.id))
         if task.deliveries == 1:
             self._after_save(self.loop.proc.put, step)
-        else:  # other messages that end the process must not use up its attempts
+        else:
+            # A retry skips the queue, so that a crash in another message does not count as a failed
+            # attempt of this delivery.
             self.life.end_batch()
             self._after_save(self.loop.proc.put_first, [step])
 
@@ -269,7 +280,10 @@ class KeyTasks:
             self.loop.stop(DELETED, None)
 
     def obey(self, command: str, id_: str) -> bool | str:
-        """Retry, discard or fail a task; return whether the key has it, or why it refuses."""
+        """Retry, discard or fail a task for an operator.
+
+        Return True if that was done, False if the task is unknown, or the reason for a refusal.
+        """
         if (task := self.life.books.tasks.get(id_)) is None:
             return False
         if command == "fail" and self.runner.has_orphan(id_):

@@ -1,7 +1,8 @@
 """The calls of ``horde.watch`` that wait at one process of a key.
 
-After a change, each distinct request runs once for all its watchers, as a step of the loop. Those
-who have seen another reply get the new one, which waits at the gate like the reply to any call.
+After a change, each distinct request runs once for all its watchers, as a step of the loop. A
+watcher is answered if the reply differs from the last one that it saw. Like any reply, the answer
+is held back until the state is saved.
 """
 
 from collections import defaultdict
@@ -28,40 +29,47 @@ from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.pid import Pid
 from otpy.terms.values import type_of
 
-REST = 0.0005  # seconds without reads for each answer and further read, which writers can use
-MAILBOX_SHARE = 0.25  # the share of a ``max_queue`` that the next calls of watchers may fill
-# The calls that wait with one request, grouped so that an unchanged reply costs one comparison.
+# Seconds by which each answer and each extra read delay the next read for watchers, so that other
+# requests get their turn.
+REST = 0.0005
+# The fraction of ``max_queue`` that limits how many watchers are answered at once, because each of
+# them calls again immediately.
+MAILBOX_SHARE = 0.25
+# The watchers of one request, grouped by the reply that they last saw, so that an unchanged reply
+# costs only one comparison.
 Groups = defaultdict[tuple[Any, ...], list[From]]
 
 
 class KeyWatchers:
-    """The watchers of one process, which calls the methods unless they say otherwise."""
+    """Manages a key's watchers. The key's process calls the methods, unless noted."""
 
     def __init__(self, loop: TableKeyLoop, is_own_task: Callable[[Pid], bool]) -> None:
         self.loop = loop
         self.is_own_task = is_own_task
-        self.waiting: dict[bytes, Groups] = {}  # by the encoded request
-        self.due: set[bytes] = set()  # the requests whose next read is on its way
+        self.waiting: dict[bytes, Groups] = {}  # the watchers, by their encoded request
+        self.due: set[bytes] = set()  # the requests that are already scheduled to run again
         self.reading: bytes | None = None  # the request whose method is running
         self.version = self._version()
         self.rests_until = 0.0
 
     def calls(self) -> list[From]:
-        """Return the calls that wait, including those that were given up; from any thread."""
+        """Return the watchers' calls, including cancelled ones. Any thread may call this."""
         groups = [group for one in self.waiting.copy().values() for group in one.copy().values()]
         return [from_ for group in groups for from_ in group]
 
     def add(self, call: Call, seen: Seen) -> None:
-        """Take a call, for which the row has been checked."""
+        """Register the call of a watcher. The row check has already been attempted."""
         loop = self.loop
         loop.is_reading = True
         request = call.request.arguments["request"]
         has_moved = seen.has_row and seen.pid != loop.proc.pid
-        # Without a check of the row, the other process may have shown a later state.
+        # The watcher may have seen a newer state at another process. If the row check has failed,
+        # decline the call rather than answer with an older state.
         if has_moved and loop.store.checks.failed_after == loop.store.queue.answers:
             return decline(loop.proc, call.from_, "unchecked")
         loop.proc.defer_call(call.from_)
-        # If only this process has ever written the row, any other tag was that of an earlier row.
+        # This process started without a row. If the watcher has seen a tag from another writer,
+        # that tag belonged to an earlier row, which was deleted.
         if has_moved and loop.life.is_new and not _have_one_writer(seen.tag, loop.store.tag):
             return loop.life.hold(HeldReply(call.from_, self._deleted(), is_copy=True))
         self.waiting.setdefault(request, Groups(list))[_group(seen)].append(call.from_)
@@ -69,14 +77,14 @@ class KeyWatchers:
             self._queue(request)
 
     def note_change(self) -> None:
-        """Have all requests read again if the state has changed."""
+        """Schedule all watched requests to run again if the state has changed."""
         if (version := self._version()) != self.version:
             self.version = version
             for request in self.waiting:
                 self._queue(request)
 
     def _version(self) -> tuple[Any, bool, bytes]:
-        """Return the first three fields of a ``Seen``, as they are once an answer has left."""
+        """Return ``pid``, ``has_row`` and ``state`` for a ``Seen``, as of the pending save."""
         loop = self.loop
         gate = loop.life.gate
         has_row = loop._has_row() or (bool(gate.unsaved) and loop.life.saves != "interval")
@@ -84,7 +92,7 @@ class KeyWatchers:
         return loop.proc.pid, has_row, b"%b%r" % (digest or b"", loop.life.alarm_time)
 
     def drop_cancelled(self) -> None:
-        """Forget the calls that were given up."""
+        """Forget the watchers that have cancelled their calls."""
         owed = self.loop.proc.deferred or {}
         for request, groups in [*self.waiting.items()]:
             for group in groups.values():
@@ -92,14 +100,14 @@ class KeyWatchers:
             if not any(groups.values()):
                 del self.waiting[request]
 
-    # Reading.
+    # Running the watched requests.
 
     def _queue(self, request: bytes) -> None:
         if request in self.due:
             return
         self.due.add(request)
         loop = self.loop
-        # This skips the check of the row, because a call or a save has just made one.
+        # ``SavedKeyLoop.handle`` skips the row check, which a call or a save has just made.
         step = partial(SavedKeyLoop.handle, loop, TaskStep(partial(self._read, request)))
         if (rest := self.rests_until - loop.now()) > 0:
             loop.arm(rest, step)
@@ -125,7 +133,7 @@ class KeyWatchers:
         return loop._run(partial(self._run_method, request), call, Cast(call))
 
     def _let_own_tasks_poll(self, request: bytes) -> None:
-        """Have the key's own tasks send plain calls, because its deletion waits for them."""
+        """Tell the key's own tasks to poll instead of watching, as the deletion waits for them."""
         for group in self.waiting[request].values():
             for from_ in [one for one in group if self.is_own_task(one.pid)]:
                 group.remove(from_)
@@ -135,14 +143,18 @@ class KeyWatchers:
         loop = self.loop
         loop._note_method(call)
         if not loop.is_reading and call.name in loop.module._otpy_methods:
-            why = f"horde.watch: {call.owner}.{call.name} changes the state; watch one that reads"
+            why = (
+                f"horde.watch: {call.owner}.{call.name} changes the state; watch a method that "
+                "only reads it"
+            )
             self._answer(request, Reply(Failure(BadArgument(why))))
             return NoReply(timeout=loop.idle_timeout)
 
         def finish(result: Any) -> Any:
             self.reading = None
             self._answer(request, result)
-            return NoReply(timeout=loop.idle_timeout)  # a watcher does not cancel a timeout
+            # Keep the ``timeout=`` of the last callback, which a watcher's read must not cancel.
+            return NoReply(timeout=loop.idle_timeout)
 
         async def finish_later(result: Any) -> Any:
             return finish(await result)
@@ -173,7 +185,7 @@ class KeyWatchers:
     # The end of the process. A watcher that gets no answer here goes on with the next process.
 
     def finish(self, reason: Any) -> None:
-        """End the watches of a deleted key, or those whose method has crashed it."""
+        """Fail all watchers of a deleted key, or the watchers whose request has crashed the key."""
         proc = self.loop.proc
         if self.loop.life.phase == "deleted":
             answer = self._deleted()
@@ -194,7 +206,10 @@ def _group(seen: Seen) -> tuple[Any, ...]:
 
 
 def _have_one_writer(tag: str | None, own_tag: str) -> bool:
-    """Compare the first digits of two tags. Each process counts up from a random number."""
+    """Return whether one process wrote both tags.
+
+    Each process counts up from a random number, so its tags share their first digits.
+    """
     return tag is not None and tag[:16] == own_tag[:16]
 
 

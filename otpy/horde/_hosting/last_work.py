@@ -31,13 +31,17 @@ from otpy.runtime._ending.term import has_lost_term
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 
-LAST_CASTS_TIME = 1.0  # seconds for which casts delay a stop that is not the end of a script
-LONGEST_SHARE = 0.5  # the share of the horde's time that saves and tasks may take together
-SILENCE_SHARE = 0.125  # the share of it after which a database without an answer counts as silent
+# Seconds for which a stop waits for casts; the end of a script uses ``EXIT_TIME`` instead.
+LAST_CASTS_TIME = 1.0
+LONGEST_SHARE = 0.5  # the fraction of the horde's time to stop that saves and tasks may use
+SILENCE_SHARE = 0.125  # the fraction of the time to stop for which one write is awaited
 
 
 class LastWork:
-    """The waits of one stop. ``serve`` handles a message, or waits so many seconds for one."""
+    """Waits for saves, tasks and casts at the beginning of a horde's stop.
+
+    ``serve(seconds)`` lets the horde server handle one message, waiting at most that long for it.
+    """
 
     def __init__(self, horde: Horde, serve: Callable[[float], None]) -> None:
         self.horde = horde
@@ -49,8 +53,8 @@ class LastWork:
         half = self.now() + LONGEST_SHARE * time_left
         self.saves_until = min(half, self.node.deadline.end_of(SAVING, horde.pid))
         self.tasks_until = min(half, self.node.deadline.end_of(WORK, horde.pid))
-        # This includes the hordes that stop later. Their changes must not wait for this one's
-        # tasks, and their tasks may call its keys.
+        # Include the hordes that will stop after this horde. Their saves must not wait for this
+        # horde's tasks, and their tasks may still call this horde's keys.
         self.hordes = [
             one
             for one in running_hordes(self.node)
@@ -64,7 +68,7 @@ class LastWork:
             self.serve(left)
 
     def save_changes(self) -> None:
-        """Write what waits for the ``save_interval`` in batches, without waking the keys.
+        """Write the changes that wait for ``save_interval`` in batches, without waking the keys.
 
         Whatever this does not save, each key saves itself or hands to a successor when it stops.
         """
@@ -93,11 +97,13 @@ class LastWork:
         return not all(isinstance(write.job.result, StoreError) for write in batch)
 
     def finish_tasks(self) -> None:
-        """Wait for the running functions, by the rules of ``graceful_stop.py``."""
+        """Wait for the running task functions, by the rules in ``graceful_stop.py``."""
         if self.stop is None or not self.node.deadline.waits_for_tasks:
             return
         limits = {run: self._limit_of(run, self.stop) for run in self._runs()}
-        while not has_lost_term(current()):  # else a successor may already lead
+        # Stop waiting if the horde runs under a leader whose term is lost, because another node may
+        # already lead.
+        while not has_lost_term(current()):
             unsaved = set(self._runs())
             awaited = (run for run, limit in limits.items() if self.now() < limit)
             if not any(run in unsaved or _is_being_delivered(run) for run in awaited):
@@ -106,7 +112,8 @@ class LastWork:
         runs = self.horde.runner.running_functions()
         if unfinished := Counter(run.tasks[0].name for run in runs if run.outcomes is None):
             LOG.info(
-                "the stop of the horde %s gives tasks %.1f s, so these will run again: %s",
+                "the horde %s is stopping with saved tasks still running. The stop gives tasks "
+                "%.1f s, so these will run again: %s",
                 self.horde.name,
                 self.stop.share,
                 ", ".join(f"{name} ({count})" for name, count in unfinished.items()),
@@ -123,12 +130,13 @@ class LastWork:
         return min(self.tasks_until, max(stop.began, began) + stop.share)
 
     def finish_casts(self) -> None:
-        """Go on until stored keys have handled this node's casts, if no other node could."""
+        """Wait until stored keys have handled this node's casts, if this is the only member."""
         node = self.node
         if self.horde.replica.exchange.peers or node.state != "running":
             return
         began = self.now()
-        starter = current().ancestors[-1]  # such as the task of ``asyncio.run``
+        # The process that started the supervision tree, such as the task of ``asyncio.run``.
+        starter = current().ancestors[-1]
         has_ended = isinstance(starter, Pid) and starter not in node.procs
         longest = EXIT_TIME if has_ended else LAST_CASTS_TIME
         while UnfinishedCasts(node, partial(is_stored_here, node)):
@@ -136,11 +144,12 @@ class LastWork:
             waited = self.now() - began
             if waited >= min(longest, share):
                 return
-            self._serve_for(max(POLL_INTERVAL, waited / 10))  # a check visits all keys
+            # Back off, because each check visits all keys.
+            self._serve_for(max(POLL_INTERVAL, waited / 10))
 
 
 def _is_being_delivered(run: Run) -> bool:
-    """Return whether the ``then`` or ``on_error`` of a run is under way, or not saved yet."""
+    """Return whether a task's ``then`` or ``on_error`` is under way, or is not saved yet."""
     owner = run.owner
     if not (isinstance(owner, KeyTasks) and owner.is_alive):
         return False

@@ -1,4 +1,4 @@
-"""The listings of keys without an entry: ``which_children``, ``count_children`` and the tools."""
+"""Lists the keys without an entry, for ``which_children``, ``count_children`` and the tools."""
 
 from collections.abc import Iterator
 from concurrent.futures import Future
@@ -20,17 +20,20 @@ ANSWER_TIMEOUT = 5.0  # seconds in which a node must list its keys
 
 
 class Group(NamedTuple):
-    """The keys of one class on one node. ``code`` is encoded, because the asker may lack it."""
+    """The keys of one class on one node.
+
+    ``code`` holds the class in encoded form, because the asking node may not have that class.
+    """
 
     code: bytes
     type: str
     total: int
     running: int
-    pids: list[Pid]  # empty unless they were asked for
+    pids: list[Pid]  # empty unless ``with_pids`` was given
 
 
 def keys_here(node: Node, name: str, with_pids: bool) -> list[tuple[Any, ...]]:
-    """Return the fields of the groups on this node."""
+    """Return this node's keys by class, as plain tuples with the fields of ``Group``."""
     try:
         found = find(node, name)
     except NotRegistered:
@@ -52,7 +55,7 @@ def keys_here(node: Node, name: str, with_pids: bool) -> list[tuple[Any, ...]]:
 
 
 def keys_everywhere(node: Node, found: Horde, with_pids: bool) -> list[Group]:
-    """Return the groups of all members within reach, and warn of those that do not answer."""
+    """Return the keys of all reachable members by class, and warn of members that are silent."""
     name = found.replica.name
     others = found.directory.others
     groups = keys_here(node, name, with_pids)
@@ -66,18 +69,27 @@ def keys_everywhere(node: Node, found: Horde, with_pids: bool) -> list[Group]:
     if silent:
         if may_wait():
             ask(silent)
-        else:  # coroutines have always been allowed to list children, so their loop must wait
+        else:
+            # A coroutine cannot make this call, but has always been allowed to list children. So a
+            # helper process asks, while the event loop blocks.
             node.make("kernel", ask, (silent,)).start()
         with suppress(TimeoutError):
             answers, silent = result.result(0 if node.simulated else 2 * ANSWER_TIMEOUT)
             groups += [group for _, answer in answers for group in answer]
     if silent:
-        LOG.warning("a listing of the horde %s lacks the keys on %s", name, ", ".join(silent))
+        LOG.warning(
+            "a listing of the horde %s lacks the keys on %s, which did not answer in time",
+            name,
+            ", ".join(silent),
+        )
     return [Group(*group) for group in groups]
 
 
 def list_hordes(node: Node, own: bool) -> Iterator[dict[str, Any]]:
-    """Yield the dynamic supervisors with their members; with ``own`` none: nobody leads one."""
+    """Yield this node's hordes with their members, for inspection tools.
+
+    ``own`` asks only for what this node leads. A horde has no leader, so nothing is yielded then.
+    """
     for name, horde in [] if own else list(node.own(Hordes).table.items()):
         states = [entry.state for _, entry in list(horde.children.entries.values())]
         yield item(
@@ -87,7 +99,8 @@ def list_hordes(node: Node, own: bool) -> Iterator[dict[str, Any]]:
             leads=False,
             members=sorted(pid.node for pid in horde.members()),
             children=states.count("running") + len(horde.keys),
-            keys=len(horde.keys),  # the children that only this node lists
+            # Keys without an entry in the replicated map, which other nodes do not count.
+            keys=len(horde.keys),
             here=len(horde.children.local) + len(horde.keys),
             given_up=states.count("given_up"),
         )

@@ -1,4 +1,4 @@
-"""A key on this node, through all its processes: why it starts, and when it starts again."""
+"""A node's record of one key, which outlives the key's processes and decides on restarts."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -14,10 +14,13 @@ from otpy.terms.plain import reason_text
 from otpy.terms.reasons import is_word
 from otpy.terms.values import is_tuple
 
-MAX_SUPERSEDED = 3  # restarts in a row; a ``save_state`` may return False forever
+# The most consecutive restarts after another writer has superseded a save. The limit is needed
+# because a ``save_state`` may return False forever.
+MAX_SUPERSEDED = 3
 GIVEN_UP = (
-    "%s is no longer restarted, because its init has kept failing until its idle_timeout: %s. "
-    "Its ticks and timers do not run until a request, an alarm or a saved task starts it again"
+    "%s is no longer restarted, because its init has kept failing and it has had no request for "
+    "its idle_timeout: %s. Its ticks and timers do not run until a request, an alarm or a saved "
+    "task starts it again"
 )
 
 
@@ -26,19 +29,19 @@ class LocalKey(LocalChild):
     """The record of a key. ``life`` and ``saving`` are those of its latest process."""
 
     identity: bytes
-    reason: Reason  # of its next start
+    reason: Reason  # why the key's next process starts
     starts_on_thread: bool
     idle_timeout: float | None
-    has_timer: bool  # True if a timer kept it running when a process last checked, on any node
-    is_requested: bool = False  # True while a request that has waited for its start is on the way
-    has_had_row: bool = False  # in the horde's table
+    has_timer: bool  # True if a timer kept the key running at the last check, on any node
+    is_requested: bool = False  # True while a request that waited for the key's start is on its way
+    has_had_row: bool = False  # True if the key is known to have had a row in the horde's table
     life: Life | None = field(default=None, repr=False)
     saving: Saving | None = field(default=None, repr=False)
-    start_error: Any = None  # the error of a start without a runner, if the exit reason differs
-    has_refused_start: bool = False  # True if its latest ``init`` has returned ``Stop``
-    winner: Pid | None = None  # the process on another node for which it is dismissed
-    superseded: int = 0  # processes that have lost their changes since the last save
-    failed_starts: FailedStarts | None = None  # from a failed start here until the first good one
+    start_error: Any = None  # why the start failed, where the exit reason does not tell
+    has_refused_start: bool = False  # True if the latest ``init`` returned ``Stop``
+    winner: Pid | None = None  # the duplicate on another node in whose favour this process stops
+    superseded: int = 0  # how many processes since the last save lost changes to another writer
+    failed_starts: FailedStarts | None = None  # set at a failed start, until a start succeeds
 
     @property
     def child(self) -> KeyedChild:
@@ -48,17 +51,17 @@ class LocalKey(LocalChild):
 
     @property
     def title(self) -> str:
-        """The key, for messages."""
+        """The class, the key and the horde, as log and error messages name them."""
         return described(*self.spec.start[1])
 
     @property
     def is_absent(self) -> bool:
-        """True if its latest start has ended because the key has no row."""
+        """True if the latest start was abandoned because the key has no row."""
         return self.life is not None and self.life.phase == "absent"
 
     @property
     def is_deleted(self) -> bool:
-        """True if its latest process has deleted it."""
+        """True if the latest process has deleted the key."""
         return self.life is not None and self.life.phase == "deleted"
 
     @property
@@ -86,13 +89,14 @@ class LocalKey(LocalChild):
         word = reason[0] if self.saving is not None and is_tuple(reason) and reason else None
         is_unwanted = self.has_refused_start and self.spec.restart == "temporary"
         if self.is_absent or (self.data is None and (is_unwanted or is_word(word, UNREADABLE))):
-            return "finish"  # the next request gets a new key, or the error
+            return "finish"  # the next request starts the key afresh, or gets the error
         if self._has_failed_until_idle(reason):
             return "finish"
-        return "retry" if is_word(word, LOAD_FAILED) else "report"  # loads report themselves
+        # A failed load has been reported already.
+        return "retry" if is_word(word, LOAD_FAILED) else "report"
 
     def _has_failed_until_idle(self, reason: Any) -> bool:
-        """Note a failed start; return whether it was the last one, and log that."""
+        """Note a failed start; return whether to give up restarting, which is then logged."""
         has_store_failed = self.life is not None and self.life.phase == "loading"
         if has_store_failed or self.data is not None or self.started_as is not None:
             self.failed_starts = None
@@ -116,5 +120,5 @@ class LocalKey(LocalChild):
             self.report_loss("has ended before its save, so its unsaved changes are lost")
 
     def report_loss(self, what: str) -> None:
-        """Log a loss, in a sentence that begins with the key."""
+        """Log a loss of data. ``what`` continues a sentence that begins with ``title``."""
         current().node.deadline.report_loss(LOG, f"{self.title} {what}")

@@ -1,6 +1,6 @@
 """The message loop of a key's process: that of a GenServer, with what a key adds to it.
 
-- It acknowledges the casts of routers.
+- It acknowledges each cast of ``horde.cast`` to the router of the sending node.
 - It begins with the state that its predecessor handed over.
 - It ends when it has been idle for long enough.
 - When its supervisor stops it, it encodes the state for a successor, in ``handed_off``.
@@ -43,11 +43,11 @@ from otpy.terms.values import same, type_of
 
 IDLE = (SHUTDOWN, "idle")
 ARRIVAL_TIME = 30.0  # seconds for which a key waits for the request that has started it
-LONG_IDLE = 5  # multiples of ``idle_timeout`` after which timers that keep a key get a warning
+LONG_IDLE = 5  # warn if timers keep a key running for this many times its ``idle_timeout``
 
 
 class Step(Notice):
-    """A message of the loop to itself."""
+    """A message that makes a key's process call ``step`` between two callbacks."""
 
     __slots__ = ("step",)
 
@@ -56,7 +56,7 @@ class Step(Notice):
 
 
 class KeyLoop(ChildLoop):
-    """The loop of one key."""
+    """The message loop of a key without a store, and the base class for stored keys."""
 
     __slots__ = (
         "child",
@@ -85,15 +85,17 @@ class KeyLoop(ChildLoop):
         self.child = local.child
         self.now = horde.storage.now
         self.last_request = self.now()
-        self.inherited = inherited  # the state to begin with, if there is one
+        self.inherited = inherited  # the moved or loaded state as a 1-tuple, or empty
         self.init_reads_state = False  # True once ``init`` has called ``handed_over``
-        self.is_blank = True  # True while a second process of the key would be no worse
-        self.is_quick = False  # True while a call needs nothing but its callback
-        self.taken: dict[Pid, int] = {}  # the latest cast of each router
-        self.local_casts = 0  # the casts that it has taken, except those of other nodes' routers
-        self.is_on_local_cast = False  # True if its latest message is one of them
+        self.is_blank = True  # True while this process has no state that a fresh process would lack
+        self.is_quick = False  # True while calls can skip the checks in ``handle``
+        self.taken: dict[Pid, int] = {}  # the number of the last cast accepted from each router
+        self.local_casts = 0  # counts accepted casts, except those from other nodes' routers
+        self.is_on_local_cast = False  # True if the latest message was counted in ``local_casts``
         self.watch: AttributeWatch | None = None
-        self.handed_off: bytes | None = None  # empty if a successor needs nothing
+        # The encoded state for the next process, set during the stop; empty if the next process
+        # needs nothing.
+        self.handed_off: bytes | None = None
         Loop.__init__(self, *arguments)
 
     @property
@@ -116,7 +118,9 @@ class KeyLoop(ChildLoop):
 
     def run_init(self) -> Any:
         horde, cls = self.horde, self.child[0]
-        if rows := horde.node.own(ClassRows)[cls]:  # the caller's node may not know the horde
+        # Check the class's ``horde.Row`` here too, because the caller's node may not know whether
+        # the horde has a database.
+        if rows := horde.node.own(ClassRows)[cls]:
             try:
                 check_rows_of(cls, rows, None if horde.storage.queue else horde.name)
             except BadArgument as error:
@@ -146,12 +150,13 @@ class KeyLoop(ChildLoop):
         if timeout is None:
             return self._then(self._waiting(self._begin), rest)
         self.arm(timeout, self._stop_if_idle)
-        # The report of the start carries this, so that it is known even if the node is lost next.
+        # Set ``has_timer`` before the start is reported. Other nodes then learn of the timer
+        # together with the start, even if this node is lost right afterwards.
         self.local.has_timer |= given.timeout is not None or self._has_timer()
         return self._then(self._then(self._waiting(self._begin), rest), self._note_timers)
 
     def _begin(self) -> None:
-        """Do what must be done with the first state before the start has succeeded."""
+        """Check and record the first state, after ``init`` and before the start is reported."""
         self.life.started()
         self.local.reason = "restart"
         self._check_state()
@@ -169,7 +174,8 @@ class KeyLoop(ChildLoop):
         Loop.quit(self, reason, start_error)
 
     def _is_checked(self) -> bool:
-        # ``hand_off`` may expect to be called only at the end.
+        # Do not test whether the state can be encoded if the class has ``hand_off``. The test would
+        # have to call that callback, which may expect to run only when the process ends.
         return state_warnings.is_checked(self.horde, self.child[0]) or self.has_hand_off
 
     def _check_state(self) -> None:
@@ -197,10 +203,13 @@ class KeyLoop(ChildLoop):
             return item.step()
         if kind is Displaced:
             return self._meet_rival(item)
-        if kind is Exit and self.of_parent(item):  # the server may have been killed
+        # Stop gracefully whatever the parent's exit reason is, because the horde server may have
+        # been killed.
+        if kind is Exit and self.of_parent(item):
             return Loop.handle(self, Exit(item.pid, SHUTDOWN))
         if kind is not Posted and not issubclass(kind, (Call, Cast)):
-            outcome = Loop.handle(self, item)  # a poller has set its next timer after this
+            # Note the timers after the callback, which may set the next timer.
+            outcome = Loop.handle(self, item)
             has_timeout = self.horde.key_options.idle_timeout is not None
             return self._then(outcome, self._note_timers) if has_timeout else outcome
         self.last_request = self.now()
@@ -222,9 +231,11 @@ class KeyLoop(ChildLoop):
     def _can_wait(self, request: Any) -> bool:
         """Return whether a request may be held back, perhaps until the process has ended."""
         if isinstance(request, Call):
-            # A plain call may be followed by casts of its sender, which would overtake it.
+            # A negative tag marks a call that its sender repeats if it is not handled. Other calls
+            # are held only in a move, because their sender's later casts would overtake them.
             return request.from_.tag < 0 or self.life.is_moving
-        return isinstance(request, Posted)  # nobody would send a cast to the pid again
+        # A router resends its casts, but a cast sent directly to the pid would be lost.
+        return isinstance(request, Posted)
 
     def _hold(self, item: Any) -> None:
         hold(self.proc, item)
@@ -232,7 +243,7 @@ class KeyLoop(ChildLoop):
             self.proc.limit.settle_held()
 
     def _take(self, post: Posted) -> Cast | None:
-        """Acknowledge a post; return its cast if that is the next one."""
+        """Acknowledge a router's message; return the cast in it, if that is next in sequence."""
         router = post.router
         taken = self.taken.get(router, 0)
         limit = self.proc.limit
@@ -243,12 +254,17 @@ class KeyLoop(ChildLoop):
             return None
         self.taken[router] = post.number
         if router.node == self.proc.pid.node:
-            self._note_local_cast()  # before the router forgets it
+            self._note_local_cast()  # count the cast before the router drops its own record
         process.send(router, (TAKEN, post.target, post.number, False, stated))
         try:
             return Cast(decode(post.body))
         except DecodeError as error:
-            LOG.error("a cast of %s to %s is dropped: %s", router.node, self.local.title, error)
+            LOG.error(
+                "a cast from the node %s to %s is dropped, because this node cannot decode it: %s",
+                router.node,
+                self.local.title,
+                error,
+            )
             return None
 
     def _note_local_cast(self) -> None:
@@ -270,15 +286,17 @@ class KeyLoop(ChildLoop):
         assert timeout is not None
         self._note_timers()
         left = self.last_request + timeout - self.now()
-        # Any message restarts the ``timeout=`` of a result, so the next check comes after that.
+        # Any message restarts the ``timeout=`` that a callback has returned, and so would this
+        # check. Delay the next check, so that the callback's timeout can fire first.
         self.arm((left if left > 0 else timeout) + (self.idle_timeout or 0), self._stop_if_idle)
         if self.now() - self.last_request >= LONG_IDLE * timeout and self._has_timer():
             warn_once(
                 self.proc.node,
-                f"Timers keep a key of {class_name(self.child[0])} running long past the "
-                f"idle_timeout of the horde {self.horde.name}. For periodic work, give the class "
-                "every= and handle_tick, which let an idle key stop; for a deadline, use "
-                "horde.set_alarm. A key that stops loses its state, unless that is saved",
+                f"Timers keep a server of the class {class_name(self.child[0])} running long past "
+                f"the idle_timeout of the horde {self.horde.name}. For periodic work, give the "
+                "class every= and handle_tick, which let an idle server stop; for a deadline, "
+                "use horde.set_alarm. A server that stops loses its state, unless the state is "
+                "saved",
             )
         return None if left > 0 or self._has_work() else self._stop_idle()
 
@@ -300,7 +318,7 @@ class KeyLoop(ChildLoop):
         return is_busy or self._has_timer() or self._awaits_request()
 
     def _awaits_request(self) -> bool:
-        """Return whether its first request may be on the way. In a burst that can take long."""
+        """Return whether the request that started this key may still be on its way."""
         is_early = self.now() - self.last_request < ARRIVAL_TIME
         return self.local.is_requested and not self.life.has_had_request and is_early
 
@@ -308,7 +326,7 @@ class KeyLoop(ChildLoop):
         if not self._has_work():
             self.stop(IDLE, None)
 
-    # Other processes call these.
+    # Methods that other processes call.
 
     def evict(self) -> bool:
         """Ask the process to stop as if it were idle; return False if that would lose anything."""
@@ -320,7 +338,10 @@ class KeyLoop(ChildLoop):
         self.is_quick = False
 
     def overflow(self) -> None:
-        """End the process because a node has too many casts for it, unless it is about to move."""
+        """Apply ``overflow="exit"`` because a router holds too many casts for this key.
+
+        A process that is about to move is spared.
+        """
         limit = self.proc.limit
         if limit is not None and limit.overflow == "exit" and not self.life.is_moving:
             limit.end()
@@ -363,16 +384,22 @@ class KeyLoop(ChildLoop):
         try:
             self.handed_off = encode_stored((HAND_OFF, self.kept_state(), None))
         except NotSendable as error:
-            LOG.error("%s loses its state in a move: %s", self.local.title, explained(error))
+            LOG.error(
+                "%s loses its state in a move to another node: %s",
+                self.local.title,
+                explained(error),
+            )
 
     def _terminate_failed(self, error: BaseException) -> tuple[Any, BaseException]:
         failure = Loop._terminate_failed(self, error)
         caller = self.proc.handling
         if self.life.phase == "deleted" and caller is not None and caller.tag > 0:
-            self.refuse_request(caller, DELETED)  # ``horde.delete`` has succeeded all the same
+            # ``terminate`` has failed, but the key is deleted, so ``horde.delete`` succeeds.
+            self.refuse_request(caller, DELETED)
         return failure
 
-    # Two processes of one key, after a long split. The horde stops one, whatever their states are.
+    # Duplicate processes of one key, after a long network split. The horde stops one of the two
+    # without comparing their states.
 
     def _winner(self) -> Pid | None:
         entry = self.horde.children.entry(self.local.identity)
@@ -383,11 +410,11 @@ class KeyLoop(ChildLoop):
         if self.is_blank or self.init_reads_state:
             return
         if (winner := self._winner()) is not None:
-            with suppress(NotSendable):  # the horde logs that it has stopped this process
+            with suppress(NotSendable):  # no warning needed: the horde logs this stop
                 process.send(winner, Displaced(0, encode_stored(self.state)))
 
     def _meet_rival(self, loser: Displaced) -> Any:
-        """Take the loser's state if this process has none."""
+        """Adopt the state of a stopped duplicate, if this process has only its initial state."""
         if loser.state is not None and self.is_blank and not self.init_reads_state:
             with suppress(DecodeError):
                 self.state = decode_exact(loser.state)
@@ -396,7 +423,7 @@ class KeyLoop(ChildLoop):
     # Helpers.
 
     def arm(self, seconds: float, step: Callable[[], Any]) -> Ref:
-        """Set a timer for a step of the loop."""
+        """Have this process call ``step`` after ``seconds``; return the timer's reference."""
         ref = self.proc.node.new_ref()
         if seconds < inf:
             self.proc.node.timers.arm(self.now() + seconds, ref, self.proc.pid, Step(step))
@@ -411,7 +438,7 @@ class KeyLoop(ChildLoop):
         return run_sync(work)
 
     def _then(self, outcome: Any, step: Callable[[], Any]) -> Any:
-        """Take a step after another one, whose ``outcome`` may have to be awaited."""
+        """Call ``step`` now, or after awaiting ``outcome``, the result of the previous step."""
         if not (self.is_async and is_awaitable(outcome)):
             return step()
 
@@ -425,6 +452,6 @@ class KeyLoop(ChildLoop):
 
 
 def loop_of(node: Node, pid: Pid | None) -> KeyLoop | None:
-    """Return the loop of a key's process on this node, if that is alive."""
+    """Return the loop of a key's process, or None if the pid is no live key on this node."""
     proc = None if pid is None else node.procs.get(pid)
     return proc.server if proc is not None and isinstance(proc.server, KeyLoop) else None

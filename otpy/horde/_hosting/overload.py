@@ -1,8 +1,9 @@
-"""A key whose calls arrive faster than ``save_state`` saves them one by one.
+"""Sheds load when a key's calls arrive faster than ``save_state`` saves them one by one.
 
-Its queue would grow until each caller timed out just before its reply. So when the key finds such a
-call at the head of a long queue, it drops the calls that nobody waits for, and hands the older half
-of the others back. Their callers send them again, and the newer ones are answered in time.
+Otherwise the queue would grow until each caller timed out just before its reply. When the key finds
+a timed-out call at the head of a long queue, it drops the calls that nobody waits for, and declines
+the older half of the rest. Declined calls are sent again by their callers, and the newer calls are
+answered in time.
 """
 
 from otpy.behaviours._singleton.handover import decline
@@ -12,12 +13,12 @@ from otpy.runtime.process_state import Call, Process
 from otpy.terms.pid import Ref
 from otpy.terms.plain import class_name
 
-LONG_QUEUE = 10  # messages
+LONG_QUEUE = 10  # queued messages from which a key counts as overloaded
 OVERLOADED = "overloaded"
 
 
 class Overload:
-    """The calls of one process whose callers have given up."""
+    """Tracks the cancelled calls of one key's process, and decides which calls to shed."""
 
     __slots__ = ("cancelled", "cls", "proc", "to_hand_back")
 
@@ -28,13 +29,14 @@ class Overload:
         self.to_hand_back = 0
 
     def sheds(self, call: Call) -> bool:
-        """Return whether the call that the process has just taken is not to be handled."""
+        """Decline a call if the key is overloaded; return whether it was declined."""
         queued = unread(self.proc)
         if call.from_.ref in self.cancelled and (self.to_hand_back or queued >= LONG_QUEUE):
             self.cancelled.discard(call.from_.ref)
             self.to_hand_back = min(queued // 2 + 1, self.to_hand_back or queued)
             self._warn()
-        elif self.to_hand_back and queued and call.from_.tag < 0:  # only that kind is sent again
+        elif self.to_hand_back and queued and call.from_.tag < 0:
+            # A negative tag marks a call that its sender repeats when it is declined.
             self.to_hand_back -= 1
         else:
             self.to_hand_back = 0
@@ -43,15 +45,15 @@ class Overload:
         return True
 
     def forget_if_idle(self) -> None:
-        """Forget the cancellations of calls that are over. No reply may wait."""
+        """Clear the cancelled calls if the mailbox is empty. No reply may be awaiting a save."""
         if self.cancelled and not queue_length(self.proc):
             self.cancelled.clear()
 
     def _warn(self) -> None:
         warn_once(
             self.proc.node,
-            f"A key of {class_name(self.cls)} gets calls faster than it saves them, and drops "
-            "those that have timed out. If save_state writes the whole state, give the horde "
-            "share_saves=True. save_state then no longer sees each change, so one that writes only "
-            "the latest change would lose the others",
+            f"A server of the class {class_name(self.cls)} gets calls faster than it can save "
+            "their changes, and drops the calls that have timed out. If save_state writes the "
+            "whole state, give the horde share_saves=True. save_state then no longer sees each "
+            "change, so a save_state that writes only the latest change would lose the others",
         )

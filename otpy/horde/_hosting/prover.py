@@ -1,7 +1,8 @@
-"""The process that finds out whether the server on another node has this node's database.
+"""Checks whether the horde server on another node uses the same database as this node.
 
-It writes a row with a random key, asks the other node to list it, and removes it. So a copy of the
-database fails the proof. The question is that of ``horde.stored_keys``, which otpy 0.4 answers.
+The prover writes a row with a random key, asks the other node to list it, and removes the row. So a
+copy of the database fails the proof. The other node gets the same query as for
+``horde.stored_keys``, because even otpy 0.4 answers that query.
 """
 
 from collections.abc import Callable
@@ -22,14 +23,17 @@ from otpy.terms.messages import Down
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 
-ANSWER_TIMEOUT = 15.0  # seconds; longer than a request to the table may take
-SECOND_LOOK = 0.1  # seconds for a horde to finish its start, or a row to reach another primary
+ANSWER_TIMEOUT = 15.0  # seconds to wait for the other node; longer than its query may take
+# Seconds before asking again, so that the other horde can finish starting, or the row can be
+# replicated to another primary.
+SECOND_LOOK = 0.1
 OUTAGE_PAUSE = 0.25  # seconds between two attempts while a database cannot be read
-PAUSES = Doubling(0.5, 60.0)  # seconds between them if it cannot be written, or is another one
+# Seconds between two attempts while the database cannot be written, or the two databases differ.
+PAUSES = Doubling(0.5, 60.0)
 
 
 class Prover:
-    """The attempts for the server ``other``."""
+    """Tries to prove that the horde server ``other`` uses this node's database."""
 
     def __init__(self, horde: str, queue: TableQueue, other: Pid) -> None:
         self.horde = horde
@@ -42,7 +46,7 @@ class Prover:
         """Report the outcome of each attempt. Return when either server is lost."""
         process.monitor(self.queue.server)
         process.monitor(self.other)
-        while verdict != "same":  # a failover may have made one database look like two
+        while verdict != "same":  # keep trying: a failover can make one database look like two
             verdict = self._attempt()
             report(verdict)
             with suppress(ReceiveTimeout):
@@ -56,7 +60,7 @@ class Prover:
             process.sleep(SECOND_LOOK)
             word, _ = self._ask()
         if word == "no_store":
-            return "same"  # it writes to no other database
+            return "same"  # a horde without a store cannot write to the wrong database
         if word != "done" or not self._can_read():
             self.pause = OUTAGE_PAUSE
             return "unproven"

@@ -1,7 +1,8 @@
-"""Which methods with ``read_only=True`` a node trusts.
+"""Checks that request methods with ``read_only=True`` really leave the state unchanged.
 
-Checking each request would cost what the declaration saves. So a node checks only the first one
-for each method. A method that has changed the state is saved like any other from then on.
+Checking each request would cost the time that ``read_only`` is meant to save. So a node checks only
+the first request for each method. If that request changes the state, the node ignores the method's
+``read_only`` from then on.
 """
 
 from typing import Any
@@ -12,11 +13,11 @@ from otpy.runtime.node import Node
 
 
 class TrustedReads(dict[tuple[type, str], bool]):
-    """Whether a method has left the state alone, by its class and name."""
+    """Whether each read-only method has left the state unchanged, by class and method name."""
 
 
 class FirstRead(ReadOnlyCheck):
-    """The check of a method that this node has not run yet."""
+    """Checks that a read-only method leaves the state unchanged in its first run on this node."""
 
     def __init__(self, server: object, method: str, state: Any) -> None:
         super().__init__(server, method, state)

@@ -1,4 +1,4 @@
-"""What a horde's server reports about keys: a slow store, and changes that its end loses."""
+"""A horde server's reports about keys: a slow store, and changes that are lost in a stop."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -19,12 +19,12 @@ from otpy.horde._key_values import (
 from otpy.runtime.problems import Problem
 from otpy.terms.plain import class_name
 
-SLOW_STORE = 5.0  # seconds that loading or saving a key may take before that is a problem
-NAMED_KEYS = 10  # unsaved keys that one line of the log names
+SLOW_STORE = 5.0  # seconds after which a load or a save is reported as ``horde_store_slow``
+NAMED_KEYS = 10  # the most unsaved keys that one log message names
 
 
 class KeyReports(Reports):
-    """The reports of a server that has keys."""
+    """Extends a horde server's reports with the class names of keys, and with a slow store."""
 
     def __init__(self, horde: Horde) -> None:
         super().__init__(horde.name, horde.children)
@@ -48,13 +48,13 @@ class KeyReports(Reports):
         held_up = counted(len(slow) + len(self.turns.waiting))
         self.slow_store.report(
             f"{callback} has not returned for {now - running[slow[0]]:.0f} s for "
-            f"{described(self.name, child)}, and the store holds up {held_up} in all. Give its "
-            "requests a timeout"
+            f"{described(self.name, child)}, and the store holds up {held_up} in all. Set a "
+            "timeout on the requests that load_state and save_state make"
         )
 
 
 class KeyShutdown(Shutdown):
-    """The end of a server, which also counts the keys in parcels."""
+    """The shutdown of a horde server, which also accounts for keys that are between two nodes."""
 
     def __init__(self, horde: Horde) -> None:
         super().__init__(horde)
@@ -84,7 +84,9 @@ class KeyShutdown(Shutdown):
                     yield decode(moved.identity)
         for key, (_, entry) in self.children.entries.items():
             if entry.hand_off is not None and is_identity(key):
-                with suppress(DecodeError):  # this node has declined the key, and reported that
+                # Skip a key that this node cannot decode, which was reported when the node declined
+                # it.
+                with suppress(DecodeError):
                     child = decode(key)
                     word, _, *knowledge = decode(entry.hand_off)
                     if word == HAND_OFF and (any(knowledge) or has_callbacks(child[0])):

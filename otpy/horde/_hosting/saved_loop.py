@@ -42,20 +42,21 @@ from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
 from otpy.terms.values import type_of
 
-OUTDATED = (SHUTDOWN, "outdated")  # the row has changed
-SUPERSEDED = (SHUTDOWN, "superseded")  # the same, and the process had changes of its own
-LAST_SAVE_TIME = 3.0  # seconds for which a process that stops, and is not to move, repeats its save
-LAST_SAVE_PAUSE = 0.5  # seconds between those attempts, at most
-FIRST_REQUEST_TIME = 1.0  # seconds for which ``max_running_keys`` spares a process without one
-MAX_CAUSE = 1_000  # characters of a rejected save's error in the log, so that the hint has room
+OUTDATED = (SHUTDOWN, "outdated")  # exit reason: another process has changed the row
+SUPERSEDED = (SHUTDOWN, "superseded")  # like ``OUTDATED``, but unsaved changes were lost
+LAST_SAVE_TIME = 3.0  # seconds for which a stopping key retries its last save, except in a move
+LAST_SAVE_PAUSE = 0.5  # maximum seconds between two attempts of the last save
+# Seconds for which ``max_running_keys`` spares a key that has had no request yet.
+FIRST_REQUEST_TIME = 1.0
+MAX_CAUSE = 1_000  # a save's error is cut to this many characters, to leave room for the hint
 REFUSAL_HINT = (
     "The save is repeated. Only if this state can never be saved, raise otpy.StoreRefused in "
-    "save_state: the key then loses all changes that are not saved yet, from that one on, and "
-    "starts again from its saved state"
+    "save_state: the server then loses all changes that are not saved yet, from the refused "
+    "change on, and starts again from its saved state"
 )
 VIOLATION_HINT = (
-    "The save is repeated. If it has failed for a second and a caller waits, the key loses this "
-    "change and the unsaved ones after it, as it does for otpy.StoreRefused"
+    "The save is repeated. If it has failed for a second and a caller waits, the server loses "
+    "this change and the unsaved ones after it, as it does for otpy.StoreRefused"
 )
 
 
@@ -84,17 +85,21 @@ class SavedKeyLoop(KeyLoop):
     ) -> None:
         self.saving = saving
         self.store = saving.store
-        self.loaded: Loaded | None = None  # during ``init``, if it begins with the row's state
+        # What was loaded from the store, kept until ``init`` is over.
+        self.loaded: Loaded | None = None
         self.save_timer: Ref | None = None
-        self.save_failure: str | None = None  # the table's error, for the text of a timeout
+        # The database's error for the latest save, which a caller's timeout quotes.
+        self.save_failure: str | None = None
         self.is_reading = False  # True if the only callback of this message is a read-only method
-        self.first_read: FirstRead | None = None  # the check of that method, if it gets one
-        self.recorded_state: Any = UNSET  # the state, while a snapshot or the row has all of it
+        self.first_read: FirstRead | None = None  # checks a read-only method in its first run
+        # The state object as of the latest snapshot or load; ``UNSET`` if it may have changed
+        # since.
+        self.recorded_state: Any = UNSET
         KeyLoop.__init__(self, horde, local, saving.life, inherited, *arguments)
 
     @property
     def has_table(self) -> bool:
-        """True unless the class has ``save_state``."""
+        """True if the key is saved in the horde's table, and not through ``save_state``."""
         return self.store.is_table
 
     def run(self, module: CallbackModule) -> None:
@@ -130,7 +135,8 @@ class SavedKeyLoop(KeyLoop):
         self.life.found_row(loaded.alarm, loaded.books)
         if self.inherited and self.has_table:
             self.local.report_loss(
-                "keeps its stored state, and drops that of a node without the store"
+                "keeps its stored state, and drops the state that was handed over by a node "
+                "without the store. Give the horde the same store= on all nodes"
             )
         if self.has_table or not self.inherited:
             self.loaded = loaded
@@ -162,7 +168,7 @@ class SavedKeyLoop(KeyLoop):
                 life.gate.saved_digest = self._digest_of_row(loaded, kept)
         except Refused as error:
             self._refuse_first_state(error)
-        except Exception as error:  # noqa: BLE001 - of ``hand_off``; the starter gets it
+        except Exception as error:  # noqa: BLE001 - if ``hand_off`` raises, the start fails
             self._init_failed(error)
         if type(kept) is not type(self.state) and not self.init_reads_state:
             state_warnings.warn_of_unread_part(self.horde, self.child[0])
@@ -177,11 +183,12 @@ class SavedKeyLoop(KeyLoop):
         self._init_failed(StoreRefused(f"{text}: {error}"))
 
     def _digest_of_row(self, loaded: Loaded | None, kept: Any) -> bytes | None:
-        """Return the digest of the state that needs no saving, given the one after ``init``.
+        """Return the digest of the stored state. ``kept`` is the state after ``init``.
 
-        A row may have other bytes for the same state, as after a new field with a default. So a
-        second copy of it shows what ``init`` or a ``default_factory`` has changed. Such a state
-        does not count as recorded.
+        The row's bytes cannot simply be hashed, because the same state may be encoded differently
+        now, for example after a field with a default was added. If the bytes differ, the row is
+        decoded again, and that copy is hashed. The next snapshot then detects anything that
+        ``init`` or a ``default_factory`` has changed.
         """
         data = self.store.encoded(kept)
         is_comparable = self.init_reads_state or not self.has_hand_off
@@ -221,7 +228,7 @@ class SavedKeyLoop(KeyLoop):
         self._release(life.record_read())
         if life.saves == "interval":
             return None
-        if life.gate.unsaved:  # the read may be the last message of a batch
+        if life.gate.unsaved:  # save the batch of changes that this read may have ended
             return self._or_stop(self._save_recorded, (), False)
         return self._save_recorded((), False)
 
@@ -247,10 +254,10 @@ class SavedKeyLoop(KeyLoop):
         self.is_reading = False
         if not self.answers_are_held:
             return KeyLoop.go_on(self, arg)
-        self.life.end_batch()  # a reply does not wait for ``handle_continue``
+        self.life.end_batch()  # save now, so that replies do not wait for ``handle_continue``
         return self._then(self._changed(), partial(KeyLoop.go_on, self, arg))
 
-    # Replies, on their way to the gate.
+    # Holding replies back until the state is saved.
 
     @property
     def answers_are_held(self) -> bool:
@@ -270,7 +277,7 @@ class SavedKeyLoop(KeyLoop):
     def _holding_reply(
         self, handler: Callable[..., Any], request: Any, from_: From, state: Any
     ) -> Any:
-        """Call ``handle_call``, and take the reply out of its result."""
+        """Run the handler of a call, and hold its reply back until the state is saved."""
         result = self.completed(handler(request, from_, state))
         if self.is_async and is_awaitable(result):
             return self._take_awaited_reply(from_, result)
@@ -289,11 +296,11 @@ class SavedKeyLoop(KeyLoop):
         self.life.hold(HeldReply(from_, value))
 
     def _without_reply(self, from_: From, result: Any) -> Any:
-        """Return the result of a call that is answered later, or by the end of the process."""
+        """Let a subclass see or replace the result of a call handler that returned no ``Reply``."""
         return result
 
     def _release(self, waiters: Waiters) -> None:
-        """Act on what has passed the gate."""
+        """Send the replies that no longer wait for a save."""
         for waiter in waiters:
             waiter.send(self.proc)
 
@@ -315,7 +322,7 @@ class SavedKeyLoop(KeyLoop):
         self.save_timer = self.arm(seconds, self._save_when_due)
 
     def save_now(self, then: Callable[[], None]) -> Any:
-        """Try to save without waiting for the ``save_interval``; this is a step of the loop."""
+        """Try to save now, ignoring ``save_interval``. This must run in the key's process."""
         return self._then(self._save(), then)
 
     def _save_when_due(self) -> Any:
@@ -348,7 +355,8 @@ class SavedKeyLoop(KeyLoop):
     def _may_save_later(self) -> bool:
         queued = unread(self.proc)
         is_retrying = self.life.phase == "retrying"
-        # The next message must not change a reply, even if that has just left for a local caller.
+        # Copy the held replies before the next message can change them. A local caller could see
+        # such a change even after its reply was sent.
         is_detached = (queued > 0 or is_retrying) and self.saving.detach()
         return is_retrying or (is_detached and self.life.is_batch_open(queued, self.now()))
 
@@ -361,7 +369,7 @@ class SavedKeyLoop(KeyLoop):
         self._note_row()
 
     def _write(self, write: Callable[[Release], None]) -> StoreError | None:
-        """Write to the store; report and return its error."""
+        """Write to the store. If that fails, report the error and return it."""
         had_failed = self.life.pause > 0
         try:
             write(self._release)
@@ -387,7 +395,8 @@ class SavedKeyLoop(KeyLoop):
         except (Refused, Superseded) as error:
             reason = self._lose(error)
             if isinstance(error, Refused) and error.advice is not None:
-                # The callers get the advice. The reports of this end would repeat it in the log.
+                # Give the advice to the callers, but leave it out of the exit reason, because the
+                # crash report would log it a second time.
                 self._fail_replies(reason)
                 reason = "not_saved", f"{self.local.title}: {error}"
             self.stop(reason, None, error=error.__cause__)
@@ -395,7 +404,7 @@ class SavedKeyLoop(KeyLoop):
             self.crash(error, None)
 
     def _fail_replies(self, reason: Any) -> None:
-        """Fail the calls that have no snapshot, after the earlier ones have their replies."""
+        """Fail the calls whose changes have no snapshot, after earlier calls are answered."""
         life = self.life
         replies, life.replies = life.replies, []
         self._release(life.gate.enter([HeldFailure(one.from_, reason) for one in replies]))
@@ -422,7 +431,8 @@ class SavedKeyLoop(KeyLoop):
         line = text
         if isinstance(error, Rejected):
             may_be_refusal = error.is_violation and self.life.saves != "interval"
-            cause = " ".join(redacted(text).split())[:MAX_CAUSE]  # a driver's text has many lines
+            # Put a database driver's multi-line error on one line.
+            cause = " ".join(redacted(text).split())[:MAX_CAUSE]
             line = f"{cause}. {VIOLATION_HINT if may_be_refusal else REFUSAL_HINT}"
         self._problem().report(line, logging.ERROR, exc_info=error.__cause__)
         return text
@@ -430,7 +440,7 @@ class SavedKeyLoop(KeyLoop):
     # The end.
 
     def evict(self) -> bool:
-        is_unused = not self.life.has_had_request  # its first request may be on the way
+        is_unused = not self.life.has_had_request  # a new key's first request may be on its way
         if is_unused and self.now() - self.last_request < FIRST_REQUEST_TIME:
             return False
         if self.proc.is_busy or self.suspended or self.life.pause or self._has_work():
@@ -456,14 +466,17 @@ class SavedKeyLoop(KeyLoop):
             self.local.superseded += reason is SUPERSEDED
             return "outdated"
         ending = KeyLoop._ending(self, reason, error, has_reply)
-        if ending != "crash" and isinstance(error, CallExit):  # only its callee was shut down
+        # A call in a callback has failed because the called process was shut down. The reason looks
+        # graceful, but this key has crashed.
+        if ending != "crash" and isinstance(error, CallExit):
             LOG.error("%s fails in a callback: %s", self.local.title, error)
             return "crash"
         return ending
 
     def _finish(self, reason: Any) -> None:
         """Save for the last time, and encode what is still unsaved for a successor."""
-        # The wrapper makes a cycle, which would keep the state in memory until a full collection.
+        # Remove the wrapper that ``run`` has installed. It forms a reference cycle, which would
+        # keep the state in memory until a full garbage collection.
         self.handle_call = self.module.handle_call
         failure = self._last_save(reason)
         if failure is None:
@@ -476,12 +489,13 @@ class SavedKeyLoop(KeyLoop):
         self.life.stopped(has_succeeded=failure is None)
 
     def _last_save(self, reason: Any) -> Any:
-        """Return why callers cannot be told that all is saved, or None."""
+        """Do the final save or deletion; return the reason to fail callers with, or None."""
         live: Maybe = ()
         failure = outage = None
         deletes = self.life.ending == "deletion"
         try:
-            # If a deletion from outside fails, the changes before it are still saved.
+            # Take a snapshot even for ``horde.delete``, so that the earlier changes are still saved
+            # if the deletion fails.
             if self.life.keeps_last_changes and not self.life.deletes_itself:
                 live = self._record()
         except Exception as error:  # noqa: BLE001 - the earlier changes are still saved
@@ -499,7 +513,7 @@ class SavedKeyLoop(KeyLoop):
         return "not_saved", str(outage)
 
     def _repeat(self, write: Callable[[Release], None]) -> StoreError | None:
-        """Repeat the last write while there is time. In a move, the horde decides about that."""
+        """Retry the last write until the time is up. In a move, ``KeyMove`` sets the limit."""
         until = self.now() + (LAST_SAVE_TIME if self.life.keeps_last_changes else 0.0)
         while (error := self._write(write)) is not None:
             if self.store.has_given_up or (not self.life.is_moving and self.now() >= until):
@@ -513,6 +527,6 @@ class SavedKeyLoop(KeyLoop):
             self.local.report_loss(f"ends, and may not have been deleted: {error}")
         elif is_dismissed or not self.handed_off or not self.saving.can_travel():
             self.local.report_loss(f"ends; its unsaved changes are lost: {error}")
-        elif not self.life.is_moving:  # in a move, the horde reports a lack of successors
+        elif not self.life.is_moving:  # in a move, the horde reports if no node takes the key
             text = "%s ends; its unsaved changes are lost unless its successor saves them: %s"
             LOG.error(text, self.local.title, error)

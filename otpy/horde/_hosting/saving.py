@@ -1,4 +1,4 @@
-"""The writes of one process of a key: they take the snapshots of its life to its store.
+"""Writes the snapshots of a key's process to the key's store.
 
 Whatever ends the process, its snapshots are saved, or else go to a successor in a hand-off.
 """
@@ -25,11 +25,11 @@ from otpy.terms.errors import OtpyError, StoreError, StoreRefused
 from otpy.terms.plain import class_name
 
 LOG = logger("otpy.horde")
-Release = Callable[[Waiters], None]  # gets the waiters that have passed the gate
+Release = Callable[[Waiters], None]  # sends the replies and runs the effects of a save
 
 
 class Saving:
-    """The saves of one process, which calls the methods unless they say otherwise."""
+    """Saves the state of one key. The key's process calls the methods, unless noted."""
 
     __slots__ = (
         "child",
@@ -57,16 +57,23 @@ class Saving:
         self.store = store
         self.storage = storage
         self.shared_attributes = shared_attributes
-        self.since: float | None = None  # when the save began that is under way
-        self.doubt: Any = None  # why callers cannot be told that the latest snapshot is saved
+        self.since: float | None = None  # when the current save began; None between saves
+        # The error for callers if it is unknown whether the last save worked.
+        self.doubt: Any = None
 
     @property
     def records_each_message(self) -> bool:
-        """False for callbacks with a ``save_interval``, whose snapshot waits until the save."""
+        """True if a snapshot follows each message.
+
+        With ``save_state`` and a ``save_interval``, the snapshot is taken only when a save is due.
+        """
         return self.store.is_table or self.life.saves != "interval"
 
     def resume(self, knowledge: tuple[Any, ...]) -> None:
-        """Go on from the end of a hand-off instead of loading, if that is about this store."""
+        """Skip the load by using what the previous process knew about the stored state.
+
+        ``knowledge`` comes from the hand-off. It is ignored if it is about another store.
+        """
         if (resumed := self.store.resume(knowledge)) is not None:
             self.life.found_row(resumed.alarm, resumed.books)
             for state in resumed.earlier_states:
@@ -84,23 +91,29 @@ class Saving:
         if self.life.saves == "each" and self.life.is_out_of_room(data):
             warn_once(
                 current().node,
-                f"A key of {class_name(self.child[0])} has too many unsaved changes, so save_state "
-                "will not see each of them. Only horde.call and horde.cast wait for room",
+                f"A server of the class {class_name(self.child[0])} has too many unsaved changes, "
+                "so save_state will not see each of them. Send its requests with horde.call or "
+                "horde.cast, which are held back until the saves have caught up",
             )
         digest = digest_of(data)
         is_saved_later = self.life.saves == "interval" and self.life.phase != "starting"
         if is_saved_later and digest != self.life.gate.saved_digest:
-            self.store.prepare(data)  # a failure at the save would lose changes that were answered
+            # Fail now if the state cannot be saved. By the time of the save, callers will have had
+            # their replies.
+            self.store.prepare(data)
         return self.life.record(data, digest)
 
     def detach(self) -> bool:
-        """Copy the latest replies; return whether further messages cannot change what waits."""
+        """Copy the held replies of the latest snapshot.
+
+        Return whether that snapshot and its replies are safe from changes by later messages.
+        """
         last = self.life.gate.unsaved[-1]
         shared = [x for x in last.waiters if isinstance(x, HeldReply) and not x.detach()]
         return last.data is not None and not shared
 
     def flush(self, live: Maybe, release: Release) -> None:
-        """Save the snapshots. ``live`` is the state of the latest one.
+        """Save the unsaved snapshots. ``live`` holds the current state object, or is empty.
 
         Raises ``StoreError``, ``Refused`` and ``Superseded``.
         """
@@ -134,14 +147,17 @@ class Saving:
                 raise Refused(f"{error}, again and again") from error.__cause__
             raise
         except StoreError as error:
-            # A refusal of all rows, such as a missing right. Other changes wait for the remedy.
+            # The database refuses all writes, for example for lack of a privilege. Give up only if
+            # each change has a caller to get the error; otherwise retry until that is fixed.
             if isinstance(error, StoreRefused) and life.are_all_awaited:
                 raise Refused(str(error)) from None
             life.failed()
             raise
         except (Refused, Superseded):
             raise
-        except Exception:  # a mistake in a callback, which a successor would only repeat
+        except Exception:
+            # A bug in a callback. Drop the changes, because the next process would fail on them
+            # too.
             life.drop_changes()
             raise
         finally:
@@ -168,14 +184,15 @@ class Saving:
         self.fail_callers(self.doubt)
 
     def fail_callers(self, reason: Any) -> None:
-        """Fail the calls whose replies wait."""
+        """Fail the calls whose replies are waiting for a save."""
         for waiter in self.life.take_waiters():
             if isinstance(waiter, HeldReply):
                 answer_later(current(), waiter.from_, False, reason)
 
     def delete(self, release: Release) -> None:
-        """Remove the row. Raises as ``flush``."""
-        if self.life.books.receipts:  # they outlive the key, so their requests must count
+        """Delete the key's row. Raises the same errors as ``flush``."""
+        # Receipts outlive the key, so save the requests that they confirm first.
+        if self.life.books.receipts:
             self.flush((), release)
         try:
             self.store.delete(self.life.gate.saved_books)
@@ -185,12 +202,12 @@ class Saving:
         release(self.life.removed())
 
     def rest(self, longest: float) -> None:
-        """Wait for the end of the pause after a failure, or until the store is given up."""
+        """Sleep until a failed save is due for its retry, or until the horde gives the save up."""
         until = self.storage.now() + min(self.life.pause, longest)
         with suppress(StoreError):
             self.store.new_job(None).wait(lambda: None, until)
 
-    # Other processes call these.
+    # Methods that other processes call.
 
     def early_write(self) -> EarlyWrite | None:
         """Prepare the write of the latest snapshot to the table, unless the process is saving."""
@@ -218,12 +235,14 @@ class Saving:
                 self.life.drop_changes()
 
     def can_travel(self) -> bool:
-        """Return whether a hand-off would have all unsaved changes."""
+        """Return whether the latest unsaved state could be encoded, so that it can be moved."""
         return all(last.data is not None for last in self.life.gate.unsaved[-1:])
 
     def hand_off(self) -> bytes | None:
-        """Return the unsaved changes for a successor, if there are any that can travel."""
-        known = self.store.known  # first, so that an old state never gets a newer version
+        """Encode the unsaved changes for the next process; None if there are none to encode."""
+        # Read the row's version before the snapshots, so that a concurrent save cannot pair an old
+        # state with a newer version.
+        known = self.store.known
         unsaved = [(one.data, one) for one in self.life.gate.unsaved[:] if one.data]
         if not unsaved:
             return None

@@ -56,7 +56,7 @@ from otpy.terms.reasons import is_shutdown
 
 
 class KeySupervision(Supervision):
-    """The state of a server. It passes what concerns keys on to their parts."""
+    """The state of a horde server. It delegates the work on keys to helper objects."""
 
     refused_in_stop = (*Supervision.refused_in_stop, "enter")
     answered_in_stop = ("locate",)
@@ -75,7 +75,9 @@ class KeySupervision(Supervision):
         self.stray_rows = StrayRows(horde)
 
     def begin(self) -> None:
-        self.keep_apart([], [])  # an earlier server may have had another database
+        # Clear the nodes that an earlier horde server on this node has barred, because that server
+        # may have used another database.
+        self.keep_apart([], [])
         if self.horde.storage.queue is not None:
             self.horde.replica.keys = self
             self.horde.runner.open()
@@ -97,7 +99,8 @@ class KeySupervision(Supervision):
         self.node.own(Targets).bar(self.node, self.horde.name, waiting, foreign)
 
     def parted(self) -> None:
-        # The other side remembers the processes of these keys, and may have requests queued there.
+        # Restart the local keys. The nodes that have just been excluded still know their pids, and
+        # may have requests queued at them.
         self._move([key for key in self._not_stopping() if key in self.local_keys], "move")
         self.must_compare_all = True
 
@@ -129,7 +132,9 @@ class KeySupervision(Supervision):
                 if not self.host.started(local, pid):
                     self.answers.check(local.identity)
                     return True
-                self._reported(message)  # its askers are answered after the map is sent
+                # Publish the start in the replicated map first, and only then answer the processes
+                # that wait for this key.
+                self._reported(message)
             case Exit(Pid() as pid, reason) if pid in self.host.without_runner:
                 self.host.exited(pid, reason)
                 if self.moves.is_filling_batch:
@@ -153,7 +158,8 @@ class KeySupervision(Supervision):
     def _reported(self, report: Report) -> None:
         local = self.local_keys.get(report.local.key)
         if local is not None and report.outcome in ("waits", "contests", "paused", "gave_up"):
-            self.host.enter(local)  # so that all nodes list it as failing
+            # An entry in the replicated map makes all nodes list the key as failing.
+            self.host.enter(local)
         if local is not None and report.outcome == "waits":
             self.answers.still_fails(local)
         if local is None or local.identity not in self.horde.keys or report.outcome == "may_move":
@@ -172,7 +178,8 @@ class KeySupervision(Supervision):
             self.host.not_started(local, local.start_error or IGNORED)
 
     def _runner_lost(self, local: LocalChild) -> None:
-        self._enter(local)  # so that it starts again, like any child
+        # An entry in the replicated map makes the horde restart the key like any other child.
+        self._enter(local)
         super()._runner_lost(local)
 
     def _enter(self, child: LocalChild) -> None:
@@ -193,7 +200,7 @@ class KeySupervision(Supervision):
         self.host.tick()
         self.horde.runner.tick()
         self._remind_keys_in_use()
-        self.waker.start()  # again, if it was killed
+        self.waker.start()  # restart the waker if it was killed
         super()._tick()
         self.key_reports.check_store(self.node.clock.now())
 
@@ -225,7 +232,7 @@ class KeySupervision(Supervision):
         self.horde.rows.write(process.make_ref)
         super()._flush(ask)
 
-    # Keys with entries.
+    # Keys that have an entry in the replicated map.
 
     def _objection(self, key: Key) -> Any:
         if is_identity(key):
@@ -274,7 +281,8 @@ class KeySupervision(Supervision):
 
     def _not_stopping(self) -> list[Key]:
         keys = [key for key in self.horde.keys if key not in self.moves.all]
-        return [*sorted(keys, key=shard_of), *super()._not_stopping()]  # a shard shares a parcel
+        # Sort by shard, because the keys of one shard move together in one parcel.
+        return [*sorted(keys, key=shard_of), *super()._not_stopping()]
 
     def _new_move(self, local: LocalChild, why: Why) -> Move:
         key = self.local_keys.get(local.key)
@@ -304,7 +312,7 @@ class KeySupervision(Supervision):
     # Stopping.
 
     def _remind_keys_in_use(self) -> None:
-        """Let keys begin the functions that a stop has held back, if they have been used since."""
+        """During a graceful stop, let keys that are still in use begin their postponed tasks."""
         stop = graceful_stop(self.horde)
         if stop is None or self.horde.runner.is_stopping:
             return

@@ -1,4 +1,8 @@
-"""A server's shards: it runs the directory, takes their parcels, and recovers their lost keys."""
+"""Manages the shards that a horde server owns.
+
+It exchanges the directory's messages with the other members, takes in the keys that move to its
+shards, and restarts the keys of lost nodes.
+"""
 
 from itertools import islice
 from typing import Any
@@ -18,10 +22,12 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_shutdown
 from otpy.terms.values import is_tuple
 
-TAG = "shards"  # begins each message; then come its sender and its body
-MOVES_AT_ONCE = 1_000  # keys that are moved in a second by an active redistribution
-SWEPT_AT_ONCE = 200  # rows of timed keys that are checked in a second
-RETURN_TIME = 30.0  # seconds in which the parcels of a node that was gone have been taken
+TAG = "shards"  # messages between members have the form ``(TAG, sender, body)``
+MOVES_AT_ONCE = 1_000  # the most keys that an active redistribution moves in a second
+SWEPT_AT_ONCE = 200  # the most rows that one call of ``sweep_timer_rows`` checks
+# Seconds for which a node counts as just back from a network split, which is long enough for other
+# nodes to take in the keys that it had stopped.
+RETURN_TIME = 30.0
 
 
 class InUse(NodeMessage, frozen=True, tag="in_use"):
@@ -32,7 +38,7 @@ KINDS = by_tag((Claim, Grant, Release, Contest, Copies, InUse))
 
 
 class Shards:
-    """The shards of one server, whose process calls all methods."""
+    """Manages a horde server's shards. Only that server's process calls the methods."""
 
     def __init__(self, host: KeyHost) -> None:
         self.host = host
@@ -43,17 +49,20 @@ class Shards:
         self.rows = host.horde.rows
         self.inbox: list[tuple[Pid, Any]] = []
         self.is_announced = False  # True once the members know that the horde has keys
-        self.placed_among: list[Pid] | None = None  # the owners for which no key is misplaced
-        self.recovered = 0  # the shards in which no active key is missing
+        # The shard owners when ``misplaced`` last found nothing to move.
+        self.placed_among: list[Pid] | None = None
+        self.recovered = 0  # a bit for each shard whose lost keys have been recovered
         self.last_lost_node: str | None = None
-        # The map may forget that a member has joined or is leaving before its end is known here.
+        # Copies of the replicated map's records, because the map may forget that a member has
+        # joined or is leaving before this node learns that the member has ended.
         self.joined: set[Pid] = set()
         self.leaving: set[Pid] = set()
         self.stopped: set[Pid] = set()  # members whose exit reason shows a graceful stop
-        self.returning: dict[str, float] = {}  # nodes that were found gone, and until when
+        # Nodes that a majority has declared gone, each with the end of its ``RETURN_TIME``.
+        self.returning: dict[str, float] = {}
 
     def may_add(self, identity: bytes) -> bool:
-        """Return whether a key is still missing, and no other node can start it."""
+        """Return whether a key runs nowhere, and this node alone has the right to start it."""
         entry = self.horde.children.entry(identity)
         if entry is not None and entry.state not in ("given_up", "ended"):
             return False
@@ -63,10 +72,10 @@ class Shards:
         return self.server.may == "start" and is_ready and not self.directory.hosts(identity)
 
     def replicated(self, keys: list[Key]) -> list[Key]:
-        """Handle changes of other nodes in the map; return those that are not rows of keys."""
+        """Handle other nodes' changes to the map; return the map keys that ``KeyRows`` ignores."""
         children = self.horde.children
         others = self.rows.changed(keys)
-        for key in keys:  # all cases follow a long split
+        for key in keys:  # each branch handles a consequence of a long network split
             if is_tuple(key) and key[0] == ACTIVE:
                 own = self.horde.keys.get(key[1])
                 is_running = own is not None and own.started_as and not own.is_dismissed
@@ -84,23 +93,24 @@ class Shards:
                 version, entry = children.entries[key]
                 self.host.give_way(key, version.replica.node, entry.pid)
                 self.rows.clear_active(key)
-        # The keys of a parcel look missing until ``advance`` has taken it.
+        # Start no key in a shard to which keys are moving, because those keys look missing until
+        # ``advance`` has unpacked their parcel.
         self.directory.ready &= ~self.rows.parcel_shards
         return others
 
     def sweep_timer_rows(self) -> None:
-        """Remove the rows of timed keys that have ended, for example on a node of otpy 0.5."""
+        """Remove leftover ``TIMED`` rows of ended keys. A node of otpy 0.5 leaves them behind."""
         for identity in self.rows.next_timed(SWEPT_AT_ONCE):
             if identity not in self.rows.active and self.may_add(identity):
                 self.rows.clear_timed(identity)
 
     def note_exit(self, pid: Pid, reason: object) -> None:
-        """Remember a graceful stop, because a map that lags behind may never show it."""
+        """Remember a member's graceful stop, which a lagging replicated map may never show."""
         if is_shutdown(reason):
             self.stopped = {*self.stopped, pid} & self.directory.known
 
     def announce_use(self) -> None:
-        """Tell the others once that this node has had keys."""
+        """Tell the other members, once, that this node has had keys."""
         if self.host.has_had_keys and not self.is_announced:
             self.is_announced = self.horde.has_keys = True
             for pid, other in self.directory.others.items():
@@ -108,7 +118,7 @@ class Shards:
                     self._send(pid, InUse())
 
     def advance(self, gone: Gone, now: float) -> bool:
-        """Follow the members and their messages; return whether more work is left."""
+        """Update the shards' owners, and start keys that have arrived; True if work remains."""
         host = self.host
         may = self.server.may
         self._update_directory(gone, now)
@@ -117,13 +127,16 @@ class Shards:
             host.pass_on_resting()
         self.rows.write(self.node.new_ref)
         must_enter = self.horde.needs_entries and host.enter_some()
-        if may != "start":  # it may not know all members yet
+        if may != "start":  # take no keys, because this node may not know all members yet
             return must_enter
         for moved in self.rows.take(self.directory.ready):
             if self._is_foreign(moved.origin[0] if moved.origin else moved.held_by):
                 if moved.data is not None:
-                    self.server.reports.lost(moved.identity, "its node has another database")
-            # The majority may have used the key and stopped it. A store would refuse the old state.
+                    self.server.reports.lost(
+                        moved.identity, "it comes from a node that uses another database"
+                    )
+            # Drop a state from the minority side of a network split, because the majority may have
+            # used the key since. Unsaved changes are safe to keep, as a store refuses stale ones.
             elif not moved.is_unsaved and self._was_replaced(moved.held_by):
                 host.drop(moved)
             else:
@@ -138,10 +151,12 @@ class Shards:
         self.inbox.clear()
         for sender, message in inbox:
             self._handle(sender, message, now)
-        directory.advance(now)  # first, for the last releases of a member that has left
+        # Apply a departed member's last ``Release`` messages before ``_follow`` forgets that
+        # member.
+        directory.advance(now)
         self._follow(gone)
         for sender, message in inbox:
-            if isinstance(message, Claim):  # its sender may be new
+            if isinstance(message, Claim):  # only now, as ``_follow`` may have added the sender
                 directory.receive(sender, message, now)
         directory.advance(now)
         if len(directory.contested) > contested:
@@ -158,15 +173,15 @@ class Shards:
             case Copies():
                 drop_losers(self.host, sender, message)
             case _:
-                pass  # a claim, or a message of a later release
+                pass  # the caller handles a ``Claim``; messages of a newer otpy are ignored
 
     def contest(self) -> None:
-        """Let the hosts of each contested key find out which of them keeps it."""
+        """Have the nodes that run duplicates of a key decide which of them keeps it."""
         for pid, message in contests(self.host):
             self._send(pid, message)
 
     def send(self) -> None:
-        """Send what is due, after the changes of the map."""
+        """Send the directory's pending messages. The map's changes must have been sent first."""
         self.announce_use()
         for pid, message in self.directory.messages(self.node.clock.now()):
             self._send(pid, message)
@@ -193,7 +208,8 @@ class Shards:
                 others[pid] = None
         owners = children.able([me, *others])
         horde.is_stranded = not owners and me not in self.leaving
-        # A node that was named late has another name in its own pids.
+        # Use this node's current name, because a node that was named after its start still has the
+        # old name in its own pids.
         servers = {one: self.node.name if one == me else one.node for one in owners}
         if not horde.liveness.has_quorum():
             servers = {}
@@ -211,11 +227,14 @@ class Shards:
                 if identity not in packed and not self.host.has(identity):
                     reports.count(identity, f"has lost any unsaved state of %s, such as %s: {why}")
         elif self.is_announced and pid in self.joined:
-            text = "%s has lost the node %s, whose keys start again; any unsaved state is lost"
+            text = (
+                "%s has lost the node %s, whose servers start again on the remaining nodes; any "
+                "unsaved state is lost"
+            )
             LOG.warning(text, reports.title, pid.node)
 
     def _is_foreign(self, node: str | None) -> bool:
-        """Return whether the latest server of a node has had another database."""
+        """Return whether a node's latest horde server was found to use a different database."""
         candidate = None if node is None else self.horde.replica.admission.candidates.get(node)
         return candidate is not None and candidate.status == "foreign"
 
@@ -228,7 +247,7 @@ class Shards:
         return is_gone or self.node.clock.now() < self.returning.get(node, 0.0)
 
     def _recover(self) -> None:
-        """Start the active keys of ready shards that no node has."""
+        """Restart the keys that should be running but are on no node, in newly acquired shards."""
         directory = self.directory
         new_shards = directory.ready & ~self.recovered
         self.recovered = directory.ready
@@ -254,5 +273,6 @@ class Shards:
             self.placed_among = self.directory.owners
         busy = {*self.server.moves.all, *self.server.stays_until}
         free = (key for key in keys if owner(key) in others and key not in busy)
-        free = (key for key in free if not self.horde.keys[key].starting)  # a move may kill those
+        # Skip keys that are still starting, because a move might kill them.
+        free = (key for key in free if not self.horde.keys[key].starting)
         return list(islice(free, MOVES_AT_ONCE if is_limited else None))

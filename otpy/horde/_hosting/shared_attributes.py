@@ -3,8 +3,9 @@
 That line makes a class attribute and no field, so all keys share one list, and none saves it.
 
 Searching each state for such classes would slow every save down. But the codec has a layout of each
-class that it has met, and there are few of those. So each layout is examined once. Only if one has
-the mistake are the bytes of later states searched, for the *shape* that names its class there.
+class that it has met, and there are few of those. So each layout is examined once. If a class has
+the mistake, later encoded states are searched for its *shape*, the bytes that identify the class in
+an encoding.
 """
 
 from dataclasses import is_dataclass
@@ -28,14 +29,17 @@ CONTAINERS: tuple[type, ...] = (list, dict, set)
 
 
 class SharedAttributes:
-    """The check of the states that the keys of one node save. Any thread may call ``check``."""
+    """Finds unannotated mutable class attributes in states. Any thread may call ``check``."""
 
     def __init__(self) -> None:
-        self.examined = 0  # layouts, which the codec only ever appends
+        self.examined = 0  # how many of ``LAYOUTS`` have been examined; the codec only appends
         self.suspects: dict[Layout, list[str]] = {}  # the warnings that are not logged yet
 
     def check(self, state: Any, data: bytes | None) -> None:
-        """Warn of the classes in a state. Without its bytes, only its own class is known."""
+        """Warn if a class in the state has a shared attribute.
+
+        Without the encoded ``data``, only the class of the state itself is checked.
+        """
         own = layout_of(type_of(state)) if data is None else None
         if self.examined < len(LAYOUTS):
             self._examine_new_layouts()
@@ -55,7 +59,8 @@ class SharedAttributes:
 
 
 def _warnings(layout: Layout) -> list[str]:
-    # The first two kinds of classes declare no fields, and pydantic refuses the mistake in a model.
+    # Converted classes and exceptions declare no fields, and pydantic itself rejects an unannotated
+    # attribute in a model.
     if isinstance(layout, (ConvertedLayout, ErrorLayout, ModelLayout)):
         return []
     cls = layout.kind
@@ -79,7 +84,7 @@ def _is_mistake(cls: type, name: str, value: object) -> bool:
 def _annotates(cls: type, name: str) -> bool:
     try:
         return name in annotations(cls)
-    except Exception:  # noqa: BLE001 - built-in classes have none, and a warning must not end a key
+    except Exception:  # noqa: BLE001 - built-in classes have no annotations; never crash the key
         return False
 
 
@@ -87,8 +92,8 @@ def _warning(cls: type, owner: type, name: str) -> str:
     kind = next(one for one in CONTAINERS if issubclass(type_of(vars(owner)[name]), one)).__name__
     inherited = "" if owner is cls else f", from {class_name(owner)},"
     return (
-        f"{class_name(cls)}.{name}{inherited} has no annotation, so it is not a field: all keys of "
-        f"this node share one {kind}, and changes to it are not saved. Make it a field, as in "
-        f"`{name}: {kind} = field(default_factory={kind})` in a dataclass. If it is meant to be "
-        "shared, annotate it with ClassVar or write its name in upper case"
+        f"{class_name(cls)}.{name}{inherited} has no annotation, so it is not a field: all "
+        f"servers on this node share one {kind}, and changes to it are not saved. Make it a "
+        f"field, as in `{name}: {kind} = field(default_factory={kind})` in a dataclass. If it is "
+        "meant to be shared, annotate it with ClassVar or write its name in upper case"
     )

@@ -28,23 +28,24 @@ from otpy.runtime.spawning import launch
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 
-# This begins a hand-off of otpy 0.3 whose state is saved, too. An entry may have kept one since.
+# Marks a hand-off from otpy 0.3 whose state was also saved. An entry in the replicated map may
+# still hold such a hand-off after an upgrade.
 SAVED_HAND_OFF = "otpy saved key 1"
-UNREAD = "$unread key"  # the id in the specification of a key whose class a node lacked
+UNREAD = "$unread key"  # a placeholder in the child spec of a key that a node cannot decode
 START_METHODS = ("start_link", "__init__", "__new__")  # these run before the process exists
 
 
 def defines(cls: type, *names: str) -> bool:
-    """Return whether the user's part of a server's class has one of these attributes."""
+    """Return whether a class defines one of ``names``, ignoring what ``GenServer`` provides."""
     return any(name in vars(one) for one in {*cls.__mro__} - {*GenServer.__mro__} for name in names)
 
 
 class KeyClass(NamedTuple):
     """What the keys of one class have in common."""
 
-    spec: ChildSpec  # from the options of the class
+    spec: ChildSpec  # the template for each key's child spec, made from the class's options
     needs_runner: bool  # True if the start or a move runs user code outside the process
-    needs_entry: bool  # True if only user code can make the specification of a key
+    needs_entry: bool  # True if the class defines its own ``child_spec``
     starts_on_thread: bool  # True if user code that may block runs before the process exists
 
     @staticmethod
@@ -63,7 +64,8 @@ class KeyClass(NamedTuple):
 def key_spec(horde: str, child: KeyedChild, base: Any) -> ChildSpec:
     """Return the specification of a key, with the other options of the child ``base``."""
     options = child[0]._otpy_child_options
-    # ``backoff=``, which ``every=`` implies, asks for restarts.
+    # A class with ``backoff=`` wants to be restarted after a crash. ``every=`` implies
+    # ``backoff=``.
     restart = options.get("restart", "transient" if options.get("backoff") else "temporary")
     return child_spec(
         base,
@@ -75,7 +77,7 @@ def key_spec(horde: str, child: KeyedChild, base: Any) -> ChildSpec:
 
 
 def encoded_spec(horde: str, identity: bytes) -> tuple[bytes, bytes | None]:
-    """Return both forms in which the specification of a key stands in its entry.
+    """Return a key's child spec in both encodings: ``stored_spec`` and ``named_spec``.
 
     A node that lacks the class puts the bytes of the key into a specification without options. Only
     a node that has the class can read the result, and ``completed`` adds the options there.
@@ -101,7 +103,7 @@ def completed(spec: ChildSpec) -> ChildSpec:
 def start_directly(server: Process, found: Horde, local: LocalKey) -> Pid:
     """Start a key as a child of the horde's server, which does not wait for its ``init``.
 
-    The process sends a ``Report`` if that succeeds, and else ends. Raises ``StartError``.
+    The process sends a ``Report`` if ``init`` succeeds, and exits otherwise. Raises ``StartError``.
     """
     horde, (cls, key) = local.spec.start[1]
     nobody = From(server.pid, next(server.node.numbers), server.pid)
@@ -118,9 +120,9 @@ def start_directly(server: Process, found: Horde, local: LocalKey) -> Pid:
 
 
 def start_key(horde: str, child: KeyedChild) -> Any:
-    """Start a key as the child of a runner, through the ``start_link`` of its class.
+    """Start a key through its class's ``start_link``, from the helper process that restarts it.
 
-    The child specifications of all versions name this function.
+    Do not rename this function: all releases refer to it by name in their child specs.
     """
     cls, key = child
     found = find(current().node, horde)
@@ -136,7 +138,9 @@ def start_key(horde: str, child: KeyedChild) -> Any:
         return _loop(found, local, hand_off, module, *arguments)
 
     runner: Any = current().server
-    runner.starting_child = None  # the horde takes over a key; a standby would hold its casts
+    # Never start the key as a singleton's standby, which would hold back its casts. The horde
+    # itself handles the takeover of a key.
+    runner.starting_child = None
     process.put(LOOP_MAKER, make)
     try:
         started = cls.start_link(key)
@@ -151,7 +155,7 @@ def start_key(horde: str, child: KeyedChild) -> Any:
 
 
 def _take_hand_off(local: LocalKey) -> tuple[Any, ...]:
-    """Return the state to begin with and what is known of its store, or nothing."""
+    """Consume the key's hand-off: the state, then details of its store. Empty if there is none."""
     hand_off: tuple[Any, ...] = local.handed_over or ()
     local.handed_over = None
     if hand_off and hand_off[0] == SAVED_HAND_OFF:

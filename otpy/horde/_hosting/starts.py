@@ -1,4 +1,4 @@
-"""The limit on the starts that a waker has under way, so that requests are still answered."""
+"""Limits how many keys the waker starts at once, so that the node still answers requests."""
 
 import threading
 from collections import deque
@@ -10,20 +10,20 @@ from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
-MAX_STARTS = 100  # under way in one lane
+MAX_STARTS = 100  # the most concurrent starts in one ``Lane``
 Start = Callable[[], None]
 
 
 @dataclass(slots=True)
 class Lane:
-    """Starts that share a limit."""
+    """A queue of key starts, served by at most ``MAX_STARTS`` worker processes."""
 
     waiting: deque[Start] = field(default_factory=deque[Start])
     workers: list[Pid] = field(default_factory=list[Pid])
 
 
 class Starts:
-    """The starts of one waker. Any process of the node may call the methods."""
+    """Runs a waker's key starts in named lanes. Any process of the node may call the methods."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -32,12 +32,12 @@ class Starts:
         self.is_closed = False
 
     def is_full(self, name: Hashable) -> bool:
-        """Return whether a new start in a lane would wait for a whole round of others."""
+        """Return whether a lane's queue is so long that a new start would wait several rounds."""
         lane = self.lanes.get(name)
         return lane is not None and len(lane.waiting) >= 2 * MAX_STARTS
 
     def add(self, name: Hashable, start: Start) -> None:
-        """Have a green process call ``start``, as soon as its lane has room."""
+        """Queue ``start`` in the lane ``name``, where the next free worker process calls it."""
         with self.lock:
             if self.is_closed:
                 return

@@ -1,4 +1,4 @@
-"""Warnings about a class of keys whose state would be lost without an error."""
+"""Warnings about server classes whose state would be lost silently in a move or a restart."""
 
 from typing import Any
 
@@ -11,7 +11,7 @@ from otpy.runtime._mistakes import warn_once
 from otpy.terms.errors import NotSendable
 from otpy.terms.plain import class_name
 
-CHECKED_STATES = 20  # the first states of a class on a node, which are encoded as a test
+CHECKED_STATES = 20  # how many states of each class a node encodes to test that they can move
 
 
 def is_checked(horde: Horde, cls: type) -> bool:
@@ -28,11 +28,16 @@ def check_movable(horde: Horde, local: LocalKey, state: Any) -> None:
     except NotSendable as error:
         horde.checked_states[cls] = CHECKED_STATES
         what = "state" if local.saving is None else "unsaved changes"
-        LOG.warning("%s would lose its %s in a move: %s", local.title, what, explained(error))
+        LOG.warning(
+            "%s would lose its %s in a move to another node: %s",
+            local.title,
+            what,
+            explained(error),
+        )
 
 
 def check_taken_over(horde: Horde, cls: type, given: Any, returned: Any) -> None:
-    """Warn of an ``init`` that has looked at the state to begin with, and has returned another."""
+    """Warn if ``init`` has called ``handed_over``, but has returned a different state."""
     try:
         if returned is given or encode_stored(returned) == encode_stored(given):
             return
@@ -50,6 +55,7 @@ def warn_of_unread_part(horde: Horde, cls: type) -> None:
     """Warn of a class that saves a part of its state, and does not rebuild the state from it."""
     warn_once(
         horde.node,
-        f"A key of {class_name(cls)} will start again with the result of hand_off as its whole "
-        "state, because init does not call horde.handed_over",
+        f"A server of the class {class_name(cls)} will start again with the result of hand_off as "
+        "its whole state, because init does not call horde.handed_over. Call horde.handed_over() "
+        "in init, and rebuild the state from the result",
     )

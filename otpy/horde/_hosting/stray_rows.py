@@ -1,11 +1,11 @@
-"""The upkeep of rows that no key uses: those of unknown classes, and those that proofs have left.
+"""Warns of rows whose class no node has, and removes test rows that ``prover.py`` has left.
 
-A class may be imported late, so a node judges only after a while, or when it ends. It warns if no
-member has the class, and
+A class may be imported late, so a node checks only after a while, or when it stops. It warns if no
+member has the class of a row, and one of these holds:
 
-- its module is loaded, or cannot be found; or
-- a class without rows is in use, which has the same name; or
-- the program ends, and has used any class without rows.
+- The class's module is already loaded, or cannot be found.
+- The program uses a class of the same name that has no rows, which suggests a move.
+- The program is ending, and has used any class that has no rows, which suggests a rename.
 """
 
 import atexit
@@ -27,30 +27,31 @@ from otpy.terms.errors import ReceiveTimeout, StoreError
 from otpy.terms.messages import Down
 from otpy.terms.reasons import Crash
 
-INTERVAL = 10.0  # seconds until the first judgement, and between two rounds
+INTERVAL = 10.0  # seconds before the first check, and between two checks
 ANSWER_TIMEOUT = 5.0  # seconds in which a member must say whether it has a class
-EXIT_WAIT = 0.5  # seconds for which a short script waits for the list of classes
+EXIT_WAIT = 0.5  # seconds that an exiting script waits for the first query of stored classes
 
 
 class StrayRows:
-    """The upkeep of one horde on one node."""
+    """Looks for unused rows in the table of one horde."""
 
     def __init__(self, horde: Horde) -> None:
         self.horde = horde
         self.names = horde.storage.names
-        self.stored: dict[str, str] | None = None  # the classes at the start, each with a tag
+        # The classes that had rows when the horde started, each with the tag of one row.
+        self.stored: dict[str, str] | None = None
         self.known: set[str] = set()
         self.has_tried = threading.Event()
 
     def start(self) -> None:
-        """Start the process, if the horde has a table."""
+        """Start the background process that checks the rows, if the horde has a table."""
         if (queue := self.horde.storage.queue) is not None:
             if not self.horde.node.simulated:
                 atexit.register(self._at_exit)
             self.horde.node.make("green", self._run, (queue,)).start()
 
     def finish(self) -> None:
-        """Judge for the last time, unless other nodes may have the classes."""
+        """Warn of unknown classes for the last time, unless other nodes may have them."""
         if self.horde.children.joined.keys() <= {self.horde.pid}:
             for name in self._suspects(is_last=True):
                 self._warn(name)
@@ -64,14 +65,14 @@ class StrayRows:
         process.monitor(self.horde.pid)
         try:
             while True:
-                with suppress(StoreError):  # the waker reports an outage
+                with suppress(StoreError):  # the waker already reports database outages
                     queue.query(self._visit)
                 self.has_tried.set()
                 with suppress(ReceiveTimeout):
                     process.receive(Down, timeout=INTERVAL)
                     return
                 if self.horde.is_leaving:
-                    return  # the last saves of thousands of keys may be waiting for the queue
+                    return  # leave the database to the last saves of the stopping keys
                 for name in self._suspects(is_last=False):
                     if self._may_be_elsewhere(name):
                         self.known.add(name)
@@ -102,7 +103,9 @@ class StrayRows:
     def _may_be_elsewhere(self, name: str) -> bool:
         with suppress(DecodeError):
             function_of(name)
-            return False  # the old module imports the class from its new one, as it will there
+            # The class has moved, and its old module only imports it. Other nodes would find the
+            # name for the same reason, so asking them proves nothing.
+            return False
         nodes = [one.node for one in self.horde.members()[1:]]
         answers = erpc.multicall(nodes, function_of, name, timeout=ANSWER_TIMEOUT, green=True)
         return not all(isinstance(value, Crash) for _, value in answers)
@@ -111,9 +114,10 @@ class StrayRows:
         self.names.warn(
             name,
             f"has stored keys of {name.replace(':', '.')}, but none of its nodes has that class. "
-            f'If you have renamed or moved it, put @formerly("{name}") above it, or its keys '
-            "begin again with new states. Otherwise import it. If you delete its rows from "
-            "otpy_keys instead, their states, alarms and tasks are lost for good",
+            f'If you have renamed or moved it, put @formerly("{name}") above the class, or its '
+            "servers begin again with new states. Otherwise import the class when the program "
+            "starts. If you delete its rows from otpy_keys instead, their states, alarms and "
+            "tasks are lost for good",
         )
 
 

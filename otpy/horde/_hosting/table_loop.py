@@ -37,11 +37,11 @@ from otpy.terms.messages import Exit
 from otpy.terms.pid import Ref
 from otpy.terms.values import type_of
 
-ALARM_IS_NEAR = 3.0  # seconds before its alarm in which a process does not count as idle
+ALARM_IS_NEAR = 3.0  # a key does not count as idle if its alarm is due within this many seconds
 
 
 class Ringing(OwnItem):
-    """The last message that reports show if ``handle_alarm`` ended the process."""
+    """Stands for the alarm as the "last message" in the crash report of ``handle_alarm``."""
 
     __slots__ = ()
     callback = "handle_alarm"
@@ -73,11 +73,15 @@ class TableKeyLoop(SavedKeyLoop):
 
     def _begin(self) -> None:
         SavedKeyLoop._begin(self)
-        # An entry does not say why its key starts. If the row is due, it was probably the waker.
+        # A key that starts from an entry in the replicated map does not know why it was started. If
+        # an alarm or a task is due, the waker has probably started it, so do not wait for a
+        # request.
         soon = self.proc.node.clock.wall() + ALARM_IS_NEAR
         if self.local.identity not in self.horde.keys and self.life.gate.is_due(soon):
             self.local.is_requested = False
-        if self.life.reason != "deletion":  # if its caller is gone, the waker asks for the alarm
+        # Do not fire the alarm of a key that was started to be deleted. If the deletion never
+        # arrives, the waker triggers the alarm.
+        if self.life.reason != "deletion":
             self._arm_alarm()
 
     def _is_checked(self) -> bool:
@@ -91,7 +95,8 @@ class TableKeyLoop(SavedKeyLoop):
         if self.suspended or not (is_call or self._reaches_callback(item)):
             return SavedKeyLoop.handle(self, item)
         if is_call:
-            self.proc.take_call(item.from_)  # the process may end before the callback begins
+            # Register the call now, because the row check may end the process.
+            self.proc.take_call(item.from_)
             if item.from_.tag > 0:
                 copy_plain_call(self, item)
         is_request = is_call or type_of(item) is Posted
@@ -118,11 +123,13 @@ class TableKeyLoop(SavedKeyLoop):
         waiting = queued(self.proc, MAX_SNAPSHOTS) if unread(self.proc) else ()
         try:
             is_outdated = self._is_outdated((*taken, *waiting))
-        except StoreError:  # the node has reported that its keys answer from memory
+        except StoreError:  # answer from memory; the failed check is already reported
             life.must_check_row |= not taken
             return
         if is_outdated:
-            life.must_check_row |= not taken  # a process of this cluster has saved it
+            # Without a message, a duplicate in this cluster has caused the check. The flag keeps
+            # that duplicate from being reported as an outside writer.
+            life.must_check_row |= not taken
             self._note_other_writer()
             if not self._reload():
                 self._leave_to_successor(taken, is_request)
@@ -137,12 +144,17 @@ class TableKeyLoop(SavedKeyLoop):
             self.store.checks.note_other_writer(self.local.title, self.life.checked_at)
 
     def _reload(self) -> bool:
-        """Take the row's state if that needs no restart, which a busy writer could outrun."""
+        """Load the changed row into this process; return False if a restart is needed instead.
+
+        Reloading is preferred, because a busy writer could change the row again during each
+        restart.
+        """
         start_sees_state = self.init_reads_state or self.init_continues or self.has_hand_off
-        # A task that owes a reply may go on to change the old state.
+        # If a reply is still owed, the task that will give it may yet change the old state object.
         if start_sees_state or self._owes_reply() or self.life.gate.unsaved:
             return False
-        # Senders may have given up their requests to this pid, and the row may have later ones.
+        # Restart if this node was cut off. The mailbox may hold requests that their senders have
+        # given up, while the row already has the changes of their later requests.
         if self.store.checks.was_cut_off(self.started_at):
             return False
         with suppress(StoreError, Refused):
@@ -163,10 +175,13 @@ class TableKeyLoop(SavedKeyLoop):
         for item in taken:
             self._hold(item)
             if not (is_request or issubclass(type_of(item), (OwnItem, Step))):
-                self.local.report_loss("restarts with its changed row, and drops a message")
+                self.local.report_loss(
+                    "restarts because another process has changed its row in the database, and "
+                    "drops a message that was sent directly to its pid"
+                )
 
     def _meet_rival(self, loser: Displaced) -> Any:
-        """Check the row, and that the alarm is not overdue."""
+        """Check the row and re-arm the alarm, because another process may have changed both."""
         return self._then(self._or_stop(self._check_row, (), False), self._arm_alarm)
 
     def _lose(self, error: Exception) -> Any:
@@ -184,7 +199,7 @@ class TableKeyLoop(SavedKeyLoop):
         self.life.hold(self._noted(self._held(from_, value)))
 
     def _noted(self, reply: HeldReply) -> HeldReply:
-        """Return what a caller gets for a reply that goes to the gate."""
+        """Return the reply to hold back. ``DurableLoop`` overrides this to record a receipt."""
         return reply
 
     def _pass_on(self, reply: HeldReply) -> Any:
@@ -199,9 +214,11 @@ class TableKeyLoop(SavedKeyLoop):
         return result
 
     def holds_reply(self, from_: From, value: Any) -> bool:
-        """Take a reply that this process gives, or that another one gives to a call of this one.
+        """Intercept an explicit ``reply``; return whether this loop takes care of sending it.
 
-        The sender calls this. If the reply never leaves, the end of the key fails the call.
+        This covers replies that the key's process gives, and replies that another process gives to
+        a call to this key. It runs in the replying process. If the reply is never sent, the call
+        fails when the key's process ends.
         """
         me = current()
         if self.life.saves == "interval":
@@ -249,7 +266,7 @@ class TableKeyLoop(SavedKeyLoop):
             self.save_if_beside_callbacks()
 
     def save_if_beside_callbacks(self) -> None:
-        """Have a change saved that no end of a callback may follow."""
+        """Schedule a save for a change made outside a callback, which nothing else would save."""
         if self._is_beside_callbacks():
             self.proc.put(Step(self._changed))
 
@@ -261,7 +278,7 @@ class TableKeyLoop(SavedKeyLoop):
         if self.alarm_timer is not None:
             self.proc.node.timers.cancel(self.alarm_timer, 0.0)
         seconds = self._until_alarm()
-        if seconds <= 0:  # it comes before the request that has started the process
+        if seconds <= 0:  # queue an overdue alarm now, ahead of the request that started the key
             self.proc.put(Step(self._check_alarm))
         elif seconds < inf:
             self.alarm_timer = self.arm(seconds, self._check_alarm)

@@ -1,6 +1,7 @@
 """The process that searches the table for failing alarms and tasks, and expires old receipts.
 
-These queries can be slow, so they run beside the waker, and their errors do not concern it.
+These queries can be slow, so they run in a separate process, where neither their delays nor their
+errors affect the waker.
 """
 
 import logging
@@ -21,23 +22,26 @@ from otpy.runtime.problems import Problem
 from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 
-CHECK_INTERVAL = 1.0  # seconds between two searches while there is news or a failing alarm
-FAILING_INTERVAL = 10.0  # seconds between two searches otherwise
-FAILING_ATTEMPTS = 3  # from this attempt on, an alarm is a problem
-PAUSE_PER_SECOND = 5  # seconds without searches for each one that they have kept a connection
+# Seconds between two searches after a task's failure was saved, or while an alarm is failing.
+CHECK_INTERVAL = 1.0
+FAILING_INTERVAL = 10.0  # seconds between two routine searches for failing alarms and tasks
+FAILING_ATTEMPTS = 3  # an alarm is reported as failing from this attempt on
+PAUSE_PER_SECOND = 5  # seconds to pause for each second that the searches have taken
 EXPIRY_INTERVAL = 60.0  # seconds between two rounds through the old receipts
-LONE_FAILURES = 5  # failed searches in a row, while other queries succeed, that get a warning
+LONE_FAILURES = 5  # warn after this many failed searches in a row while other queries succeed
 UNSEARCHED = (
     "The horde {} cannot search its table for failed tasks, although the database answers other "
-    "queries. So the problem horde_tasks may be missing or outdated; check with 'otpy tasks'"
+    "queries. So the node's report of such tasks, horde_tasks, may be missing or out of date. Run "
+    "'otpy tasks' to list them"
 )
 
 
 def _failing_text(alarm: str) -> str:
-    """Describe an alarm that keeps failing, in a sentence that the horde begins."""
+    """Describe an alarm that keeps failing. The caller puts "the horde NAME" before the text."""
     return (
-        f"has an alarm that keeps failing: {alarm}. Its handle_alarm raises, as the log would "
-        "show, or ends its node. It is repeated after pauses of up to five minutes"
+        f"has an alarm that keeps failing: {alarm}. Either handle_alarm raises an exception, "
+        "which you will find in the log, or the node dies while it runs. The alarm is retried "
+        "after pauses of up to five minutes"
     )
 
 
@@ -46,7 +50,10 @@ def _described(due: Due) -> str:
 
 
 class TableWatch:
-    """The searches of one horde on one node. ``report`` is called when ``failing`` may be new."""
+    """Searches one horde's table for failing alarms and tasks.
+
+    ``report`` is called whenever ``failing``, the description of a failing alarm, may have changed.
+    """
 
     def __init__(self, horde: Horde, expires_at: float, report: Callable[[], None]) -> None:
         self.horde = horde
@@ -54,7 +61,7 @@ class TableWatch:
         self.report = report
         self.failing: str | None = None
         self.suspect: Due | None = None  # the latest failing alarm that the waker has seen
-        self.has_backlog = False  # while this is True, the overdue rows are left to the waker
+        self.has_backlog = False  # True while many rows are due; only the waker then reads those
         self.searches_failing_at = 0.0
         self.trouble = Problem(self.node, LOG, "horde_tasks", horde.name, owner=horde.pid)
         self.searches_trouble_at = 0.0
@@ -63,19 +70,19 @@ class TableWatch:
 
     @property
     def may_have_trouble(self) -> bool:
-        """True unless a recent search has found no row with a troubled task."""
+        """False only if a recent search has found no failed or stuck task."""
         is_late = self.node.clock.now() > self.searches_trouble_at + 2 * CHECK_INTERVAL
         return self.trouble.is_open or is_late
 
     def note(self, due: Due) -> None:
-        """Report a due alarm if it keeps failing. That cannot wait, since it may end this node."""
+        """Report a due alarm that keeps failing, before its next attempt can crash this node."""
         if due.failures >= FAILING_ATTEMPTS and due.identity:
             self.suspect = due
             self.failing = self.failing or _failing_text(_described(due))
             self.report()
 
     def run(self, queue: TableQueue) -> None:
-        """Search until the waker ends. That reports an outage of the database."""
+        """Search until the waker ends. Database outages are left for the waker to report."""
         now = self.node.clock.now
         answers = lone_failures = 0
         while True:
@@ -88,14 +95,14 @@ class TableWatch:
             answers = queue.answers
             if lone_failures == LONE_FAILURES:
                 warn_once(self.node, UNSEARCHED.format(self.horde.name))
-            with suppress(StoreError):  # the waker still reports such an alarm when it is due
+            with suppress(StoreError):  # the waker still reports a failing alarm when it is due
                 self._find_failing(queue)
             self._expire_receipts(queue)
             pause = min(EXPIRY_INTERVAL, PAUSE_PER_SECOND * (now() - began))
             process.sleep(max(CHECK_INTERVAL, pause))
 
     def _find_failing(self, queue: TableQueue) -> None:
-        """Find an alarm that keeps failing, among the next ones or as the waker has seen it."""
+        """Look for a failing alarm among the upcoming alarms, and recheck ``suspect``."""
         now = self.node.clock.now()
         if now < self.searches_failing_at and self.failing is None:
             return

@@ -3,9 +3,10 @@
 Such a reply may confirm what its sender has told the key before. So it goes through the key's
 mailbox, behind those messages, and then waits at the gate like the key's own replies.
 
-After the last save, ``terminate`` may still wait for tasks. A reply then leaves only if its sender
-has no message among the unhandled ones. The key's own code, which includes its asyncio tasks, can
-change the state directly. So its reply leaves only while the state is as it was saved.
+After the last save, ``terminate`` may still wait for tasks. A reply is then sent only if the key
+has handled all messages of the reply's sender. The key's own code, which includes its asyncio
+tasks, can change the state directly. So a reply from that code is sent only while the state is as
+it was saved.
 """
 
 from collections.abc import Callable
@@ -24,21 +25,24 @@ from otpy.runtime.process_state import Process
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.signals import ReplySignal
 
-CAST_PAUSE = 0.005  # seconds between two checks of a reply that has overtaken a request
+CAST_PAUSE = 0.005  # seconds between checks of a reply that waits for its sender's earlier request
 
 
 @dataclass(slots=True, eq=False)
 class TaskReply:
-    """A reply on its way to the gate."""
+    """A reply that waits until the key has handled the earlier messages of the replier."""
 
     reply: HeldReply
     senders: Family
     is_from_terminate: bool
-    last_cast: Place | None  # a ``horde.cast`` of its sender that the key had not taken
+    last_cast: Place | None  # the replier's last ``horde.cast``, if it had not reached the key yet
 
 
 class TaskReplies:
-    """The replies for one process. ``pass_on`` is its step that takes one to the gate."""
+    """Orders the replies that are given for a key outside its callbacks.
+
+    ``pass_on`` runs in the key's process, and holds a reply back until the next save.
+    """
 
     def __init__(self, loop: KeyLoop, saving: Saving, pass_on: Callable[[HeldReply], Any]) -> None:
         self.loop = loop
@@ -52,12 +56,13 @@ class TaskReplies:
         self.unhandled = UnhandledMessages(self.proc)
 
     def add(self, reply: HeldReply, sender: Process, is_from_terminate: bool) -> None:
-        """Take a reply. Its sender calls this."""
+        """Queue a reply behind its sender's earlier messages. This runs in the replying process."""
         loop = self.loop
         senders = self.unhandled.family(sender)
         last_cast = self.targets.last_cast((loop.horde.name, loop.local.identity), senders)
         new = TaskReply(reply, senders, is_from_terminate, last_cast)
-        # A coroutine cannot wait here for the ``hand_off`` that shows whether the state is saved.
+        # Checking that the state is saved means calling ``hand_off``. An async ``hand_off`` cannot
+        # be awaited here, so ``send_last`` does that check later.
         is_checked_later = sender is self.proc and is_coroutine_function(callback(loop, "hand_off"))
         with self.lock:
             has_ended = self.life.has_ended
@@ -92,13 +97,13 @@ class TaskReplies:
     def _send_after_last_save(self, one: TaskReply) -> None:
         proc = self.proc
         if self.life.phase == "unsaved" and not one.is_from_terminate:
-            return  # the message of its sender may be the one that has crashed
+            return  # drop the reply, which may confirm the very message that crashed the key
         if proc.pid in one.senders:
             if self._is_state_saved() and (one.is_from_terminate or self._was_heard(one)):
                 one.reply.send(proc)
         elif proc.sched is None or proc.sched is THREAD.sched:
             self._send_if_heard(one)
-        else:  # behind the messages that are still on their way to the scheduler
+        else:  # queue the check behind the messages that are on their way to the key's scheduler
             proc.sched.post(None, partial(self._send_if_heard, one))
 
     def _send_if_heard(self, one: TaskReply) -> None:

@@ -1,4 +1,4 @@
-"""The casts to stored keys that a node has not finished. Any thread may look for them."""
+"""Finds the casts to stored keys that this node has not finished. Any thread may use this."""
 
 from collections.abc import Callable
 
@@ -12,7 +12,7 @@ from otpy.runtime.process_state import Cast
 from otpy.terms.values import type_of
 
 EXIT_TIME = 8.0  # seconds for which the end of a script waits for its stored keys
-POLL_INTERVAL = 0.01  # seconds between two checks, at least
+POLL_INTERVAL = 0.01  # minimum seconds between two checks for unfinished work
 
 
 def saved_loops(node: Node) -> list[SavedKeyLoop]:
@@ -28,10 +28,10 @@ def is_stored_here(node: Node, horde: str, child: KeyedChild) -> bool:
 
 
 class UnfinishedCasts:
-    """The casts that wait for a key or are being handled. It is false if there are none.
+    """The casts that wait for a key or are being handled. The object is falsy if there are none.
 
-    A handler may pass a cast on to a key that was already checked. So it is also true if any key
-    has taken a cast during the check.
+    A handler may pass a cast on to a key that was already checked. So the object is also truthy if
+    any key has taken a cast during the check.
     """
 
     def __init__(self, node: Node, is_wanted: Callable[[str, KeyedChild], bool]) -> None:

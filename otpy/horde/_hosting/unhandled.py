@@ -1,7 +1,7 @@
-"""Who has sent the messages that a stopping key will not handle.
+"""Tracks who has sent the messages that a stopping key will not handle.
 
-A message does not name its sender, so the senders are recorded during a stop. A message from before
-that counts as everybody's.
+A message does not name its sender, so senders are recorded from the beginning of the stop. A
+message that arrived earlier is assumed to have come from any process.
 """
 
 from functools import partial
@@ -15,11 +15,11 @@ from otpy.runtime.process_state import Call, Process
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_tuple, type_of
 
-Family = frozenset[Pid]  # a process, and those below the key that have started it
+Family = frozenset[Pid]  # a process and its ancestors, without the key and its supervisors
 
 
 class UnhandledMessages:
-    """The record of one process. Any thread may call the methods."""
+    """The senders of one key's unhandled messages. Any thread may call the methods."""
 
     def __init__(self, proc: Process) -> None:
         self.proc = proc
@@ -27,7 +27,7 @@ class UnhandledMessages:
         self.misses_unknown_sender = False
 
     def family(self, sender: Process) -> Family:
-        """Return the processes that count as one sender with this one."""
+        """Return ``sender`` and the processes that started it, which all count as one sender."""
         above = [one for one in (*sender.callers, *sender.ancestors) if isinstance(one, Pid)]
         # Pids count up, so this leaves out the key and its supervisors.
         return frozenset([sender.pid, *(x for x in above if x.number > self.proc.pid.number)])
@@ -46,10 +46,13 @@ class UnhandledMessages:
         self.await_posted()
         unhandled = {id(item) for item in queued(self.proc)}
         self.arrivals[:count] = [one for one in self.arrivals[:count] if id(one[0]) in unhandled]
-        self._find_unrecorded()  # now, because ``terminate`` may receive them
+        self._find_unrecorded()  # do this before ``terminate`` can take messages from the mailbox
 
     def await_posted(self) -> None:
-        """Wait until a green key has what threads have sent to it. Its process calls this."""
+        """Wait until messages from other threads have reached the mailbox of a green process.
+
+        The key's process calls this.
+        """
         sched = self.proc.sched
         if sched is not None and sched.has_posts:
             wait_until(self.proc, partial(sched.post, None))

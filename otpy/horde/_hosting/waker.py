@@ -1,13 +1,14 @@
 """The process that starts stored keys for their alarms and tasks.
 
-A key that runs has a timer for its alarm. For the others, each node asks the table once a second
+A key that runs has a timer for its alarm. For stopped keys, each node asks the table once a second
 which rows are nearly due, and takes care of its share of those keys. It also takes care of any row
 that stays due, because another node may lack the class or the database.
 
-A key whose due tasks all need room is not started at once. The waker puts it into the queues of
-``_tasks/room.py``, and starts it when a place is held for it, or when its next alarm or timer is
-due. Such rows stay due in the table. So while there is a backlog, a poll reads only the rows that
-have just become due or need attention, and a *sweep* through all due rows is rare.
+A key whose due tasks are all subject to the node's concurrency limits is not started at once. The
+waker puts it into the queues of ``_tasks/room.py``, and starts it when a place is held for it, or
+when its next alarm or timer is due. Such rows stay due in the table. So while there is a backlog, a
+poll reads only the rows that have just become due or need attention, and a *sweep* through all due
+rows is rare.
 """
 
 import logging
@@ -34,15 +35,15 @@ from otpy.terms.reasons import KILL
 
 POLL_INTERVAL = 1.0  # seconds; a key starts up to this long before its alarm
 PAGE = 200  # due rows that are read at a time
-STATES = 50  # the same for their states, which may be large
-OTHERS_DELAY = 5.0  # seconds for which a row is left to the node whose share it is
-MEETING_TIME = 5.0  # seconds in which a new node may not know yet of others that run the keys
-SWEEP_PAUSE = 10.0  # seconds between two sweeps through a backlog, at least
-SWEEP_PAUSE_PER_ROW = 0.002  # seconds, so that sweeps take a small share of the time
+STATES = 50  # how many rows' states are loaded at a time; fewer, because states may be large
+OTHERS_DELAY = 5.0  # seconds for which a due row is left to the node that owns its shard
+MEETING_TIME = 5.0  # seconds that a new node waits to meet other members before it wakes keys
+SWEEP_PAUSE = 10.0  # minimum seconds between two reads of all due rows during a backlog
+SWEEP_PAUSE_PER_ROW = 0.002  # the pause grows by this many seconds for each due row
 
 
 class Waker:
-    """The waker of one horde on one node."""
+    """Starts the stopped keys of one horde when their alarms or saved tasks are due."""
 
     def __init__(self, horde: Horde) -> None:
         self.horde = horde
@@ -56,18 +57,20 @@ class Waker:
         self.watch = TableWatch(horde, self.waits_until, self._report)
         self.wakings = Wakings(horde)
         self.rows: dict[object, Waking] = {}  # the due rows, by their ids
-        self.unseen: set[object] = set()  # those that the present sweep has not found again
-        self.ended: deque[tuple[bytes, bool]] = deque()  # see ``key_ended``
+        # Ids of known rows that ``_sweep`` has not found again yet.
+        self.unseen: set[object] = set()
+        # Stopped keys whose rows are due, each with whether it was queued for a task limit.
+        self.ended: deque[tuple[bytes, bool]] = deque()
         self.polls_at = -inf
         self.read_until = self.clock.wall()  # rows that were due before this have been read
         self.swept_at = -inf
         self.servers = self._servers()
         self.servers_since = -inf
 
-    # The server calls these.
+    # Methods that the horde server calls.
 
     def start(self) -> None:
-        """Start the process that polls the table, if that is needed and does not run."""
+        """Start the process that polls the table, unless it is running or not needed."""
         queue = self.horde.storage.queue
         if queue is not None and self.pid not in self.node.procs and not self.horde.is_leaving:
             proc = self.node.make("green", self._run, (queue,))
@@ -75,13 +78,17 @@ class Waker:
             proc.start()
 
     def stop(self) -> None:
-        """End that process, because the horde stops."""
+        """Kill the polling process and its pending starts, because the horde stops."""
         self.wakings.starts.close()
         if self.pid is not None:
             process.exit(self.pid, KILL)
 
     def key_ended(self, local: LocalKey) -> None:
-        """Take over from the process of a key, whose row a poll may no longer reach."""
+        """Tell the waker about a stopped key whose alarm or task is still due.
+
+        The next poll might miss that row, because polls may read only rows that have just become
+        due.
+        """
         saving = local.saving
         if saving is None or not isinstance(saving.store, TableStore):
             return
@@ -105,7 +112,9 @@ class Waker:
                     self._poll(queue)
             except StoreError as error:
                 self.wakings.is_store_away = True
-                self.swept_at = -inf  # a save that was held up may be due at any earlier time
+                # Read all due rows after the outage, because a delayed save may add a row whose due
+                # time has long passed.
+                self.swept_at = -inf
                 self.polls_at = self.clock.now() + POLL_INTERVAL
                 self.failure = f"cannot read its alarms: {error}"
                 self._report()
@@ -150,14 +159,15 @@ class Waker:
         return self.clock.now() < self.waits_until and len(self.horde.members()) == 1
 
     def _sweep(self, queue: TableQueue) -> None:
-        """List all due rows. What becomes due meanwhile does not wait for the end of that."""
+        """Read all due rows. A long sweep also polls for rows that become due meanwhile."""
         self.unseen = {*self.rows}
         self.read_until = self.clock.wall()
         self.polls_at = self.clock.now() + POLL_INTERVAL
         for page in self._pages(queue, None):
             for waking in page:
                 waking.own_sweeps = max(0, waking.own_sweeps - 1)
-            # Reading the states of a backlog takes far longer, and is left to the next polls.
+            # With a backlog, leave loading the rows' states to the next polls, because that takes
+            # far longer than listing the rows.
             is_long = len(self.rows) > PAGE
             self._consider(queue, [one for one in page if not (is_long and one.is_unread)])
             self._read_ended(queue)
@@ -171,14 +181,15 @@ class Waker:
     def _read_news(self, queue: TableQueue) -> None:
         """Read the rows that have become due since the last poll."""
         wall = self.clock.wall()
-        since = min(wall, self.read_until) - POLL_INTERVAL  # a save takes a moment to be seen
+        # Overlap with the last poll, because a save takes a moment to become visible.
+        since = min(wall, self.read_until) - POLL_INTERVAL
         for page in self._pages(queue, since):
             self._consider(queue, page)
         self.read_until = wall
         self.polls_at = self.clock.now() + POLL_INTERVAL
 
     def _catch_up(self, queue: TableQueue) -> None:
-        """Read the known rows that need a look, until it is time for the next poll."""
+        """Read the known due rows that still need action again, until the next poll is due."""
         until = self.clock.wall() + POLL_INTERVAL
         now = self.clock.now()
         rows = [one for one in self.rows.values() if one.rests_until <= until]
@@ -187,7 +198,8 @@ class Waker:
         others = deque(one for one in rows if not one.is_waiting)
         self._read_wanted(queue, timers)
         while others:
-            # An alarm that became due during a restart stands behind the whole backlog.
+            # Work from both ends, because an alarm that became due during a restart is behind the
+            # whole backlog.
             for take in (others.pop, others.popleft):
                 self._read_wanted(queue, [take() for _ in range(min(PAGE, len(others)))])
             self._read_ended(queue)
@@ -199,11 +211,15 @@ class Waker:
 
     def _read_ended(self, queue: TableQueue) -> None:
         ended = dict(self.ended.popleft() for _ in range(len(self.ended)))
-        if not self.wakings.is_store_away:  # else a sweep follows
+        if not self.wakings.is_store_away:  # after an outage, all due rows are read anyway
             self._read_rows(queue, ended)
 
     def _read_rows(self, queue: TableQueue, has_waited: dict[bytes, bool]) -> None:
-        """Read single rows. For each identity the dict says whether its key has waited here."""
+        """Read and handle the rows of particular keys.
+
+        ``has_waited`` maps each identity to whether the key was in this node's task queues when it
+        stopped.
+        """
         identities = [*has_waited]
         for first in range(0, len(identities), PAGE):
             part = identities[first : first + PAGE]

@@ -1,4 +1,4 @@
-"""What the waker does for one due row: it starts the key, or waits for room in its place."""
+"""Handles one due row for the waker: starts the key, or queues for a task limit on its behalf."""
 
 from functools import partial
 from math import inf
@@ -23,13 +23,13 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import text_of
 
 PAUSES = Backoff(1.0, 60.0)  # seconds between the attempts to wake a key whose row stays due
-START_TIME = 30.0  # seconds for which a slow start counts as under way
+START_TIME = 30.0  # seconds for which the waker waits for a key to start
 PROBE_INTERVAL = 60.0  # seconds between two checks that another node can start its waiting keys
-Share = tuple[str, Pid | None]  # the digest of a class, and the owner of a key's shard
+Share = tuple[str, Pid | None]  # a group of keys: their class's digest and their shard's owner
 
 
 class Plan(NamedTuple):
-    """The due tasks of a row that need room, and when anything else in it is due."""
+    """A row's due tasks that must queue for a limit, and when anything else in the row is due."""
 
     waits: tuple[Wait, ...]
     wakes_at: float
@@ -39,7 +39,10 @@ START = Plan((), -inf)
 
 
 def plan_of(names: RowNames, until: float, due: Due, row: Row | StoreError | None) -> Plan:
-    """Return the plan of a row. If it cannot be read, the start of its key will say why."""
+    """Work out what a due row waits for.
+
+    An unreadable row gets the plan ``START``, because starting its key reports the error.
+    """
     if not isinstance(row, Row) or not row.state.startswith(BEGINNING):
         return START
     if (cls := names.class_of(name_in(due.identity), due.marks)) is None:
@@ -60,7 +63,7 @@ def plan_of(names: RowNames, until: float, due: Due, row: Row | StoreError | Non
 
 
 class Waking:
-    """A row that is due. It is also the waiter of a key that has no process."""
+    """The waker's record of a due row. It stands in for the stopped key in the task queues."""
 
     __slots__ = (
         "attempts",
@@ -83,36 +86,41 @@ class Waking:
         self.due = due
         self.identity = wakings.names.as_known_here(due).identity
         self.plan: Plan | None = None
-        self.next_at = -inf  # the end of its pause, on the node's monotonic clock
-        self.rests_until = -inf  # while it only waits for room: its plan's ``wakes_at``
-        self.own_sweeps = 0  # for so many sweeps it waits here, even if another node owns it
+        self.next_at = -inf  # the earliest time of the next attempt, on the monotonic clock
+        self.rests_until = -inf  # ``plan.wakes_at`` while the key only waits in task queues
+        # For this many more sweeps (full reads of the due rows), the key stays in this node's task
+        # queues, even if another node owns its shard.
+        self.own_sweeps = 0
         self.is_starting = False
         self.is_forgotten = False
         self.attempts = 0
-        self.starts = 0  # attempts that have not found the same process as the one before
+        self.starts = 0  # attempts that found no process, or a new one; many suggest crashes
         self.pid: Pid | None = None
         self.failure: str | None = None
 
     @property
     def is_waiting(self) -> bool:
-        """True if the key only waits for room, on this node or another one."""
+        """True if the key only waits in task queues, on this node or another one."""
         return self.rests_until > -inf
 
     @property
     def is_unread(self) -> bool:
-        """True until its state has been read. That of a row with a damaged identity cannot be."""
+        """True if the row's state has yet to be loaded. False if its identity is damaged."""
         return self.plan is None and bool(self.due.identity)
 
     def is_ready(self, now: float) -> bool:
-        """Return whether it is current, and neither a start nor a pause is under way."""
+        """Return whether the row is still due, and neither a start nor a pause is under way."""
         return not (self.is_forgotten or self.is_starting) and now >= self.next_at
 
     def needs_plan(self, until: float) -> bool:
-        """Return whether the row must be read, also because more of it is due by now."""
+        """Return whether to load the row: it is unread, or more of its work is due by ``until``."""
         return self.is_unread if self.plan is None else -inf < self.plan.wakes_at <= until
 
     def update(self, due: Due) -> bool:
-        """Take a later reading of the row; return False if its key has made progress since."""
+        """Update this record from a new read of the row; return False if it must be replaced.
+
+        That is the case when the key has made progress since the last read.
+        """
         has_changed = due.tag != self.due.tag
         if due.alarm != self.due.alarm or (has_changed and self.plan not in (None, START)):
             return False
@@ -122,21 +130,23 @@ class Waking:
         return True
 
     def take_over(self) -> None:
-        """Wait in place of a process that has stopped on this node."""
+        """Stand in for a key that has stopped on this node while it waited in the task queues."""
         if not self.attempts:
             self.next_at = -inf
-        self.own_sweeps = 3  # by then the owner has found the row in a sweep of its own
+        self.own_sweeps = 3  # long enough for the node that owns the key's shard to find the row
         self.attempts = self.starts = 0
 
     def notify(self) -> None:
-        """Start the key, because a place is held for it; from any thread."""
+        """Start the key, because one of its tasks may run now. Any thread may call this."""
         is_for_request = self.identity in self.wakings.room.requests.offered
-        if is_for_request or graceful_stop(self.wakings.horde) is None:  # else it would not begin
+        # During a graceful stop, saved requests are still sent, but a task function would not
+        # begin.
+        if is_for_request or graceful_stop(self.wakings.horde) is None:
             self.wakings.start(self, has_place=True)
 
 
 class Wakings:
-    """The actions of one waker."""
+    """Starts or queues the keys of the due rows that a waker has found."""
 
     def __init__(self, horde: Horde) -> None:
         self.horde = horde
@@ -145,7 +155,8 @@ class Wakings:
         self.room = horde.runner.room
         self.starts = Starts(horde.node)
         self.is_store_away = False
-        self.helped: set[Share] = set()  # keys that their owners leave to other nodes
+        # Groups of keys that their shard's owner cannot start, so this node queues for them.
+        self.helped: set[Share] = set()
         self.probes_at: dict[Share, float] = {}
 
     def forget_owners(self) -> None:
@@ -164,7 +175,7 @@ class Wakings:
         return waking.due.class_id, self.horde.directory.owner(waking.identity)
 
     def attend(self, waking: Waking, until: float) -> None:
-        """Start the key of a due row, or see to it that somebody waits for its room."""
+        """Start the key of a due row, or make sure that it is in the task queues of some node."""
         plan = waking.plan or START
         identity = waking.identity
         is_queued = self.room.is_queued(identity, plan.waits)
@@ -189,19 +200,24 @@ class Wakings:
             self._probe(waking, share)
 
     def _probe(self, waking: Waking, share: Share) -> None:
-        """Start one of another node's waiting keys, which shows whether that has their class."""
+        """Now and then start a waiting key of another node, to test that it has the key's class."""
         now = self.node.clock.now()
         if now >= self.probes_at.get(share, -inf) or waking.failure is not None:
             self.probes_at[share] = now + PROBE_INTERVAL
             self.start(waking)
 
     def start(self, waking: Waking, has_place: bool = False) -> None:
-        """Have a key started. Each share has its own limit, so a slow class delays no other."""
+        """Queue a key's start.
+
+        Each class and owning node has a queue of its own, so that a slow class delays no other
+        class.
+        """
         waking.rests_until = -inf
         share = self._share(waking)
         lane = share, has_place
         if not has_place and share[1] != self.horde.pid and self.starts.is_full(lane):
-            # By the time its turn came, its owner would probably have started it.
+            # Skip the key for now. The node that owns its shard will probably start it before this
+            # long queue would.
             waking.next_at = self.node.clock.now() + START_TIME
         elif not waking.is_starting:
             waking.is_starting = True
@@ -240,26 +256,29 @@ class Wakings:
         except OtpyError as error:
             waking.failure = text_of(error)
         else:
-            # On another node the process may rightly have stopped, because it only had to wait.
+            # Do not count this as a crash if the key runs on another node and only waits in task
+            # queues, because such a key may stop normally between two attempts.
             may_wait = pid is not None and not self.node.is_here(pid) and waking.plan != START
             waking.starts += not may_wait and (pid is None or pid != waking.pid)
             waking.pid = pid
             has_failed = waking.starts >= FAILING_ATTEMPTS
-            waking.failure = "its process ends before the alarm" if has_failed else None
+            waking.failure = "its process ends before the alarm is handled" if has_failed else None
         pause = PAUSES.pause(waking.attempts, self.node.entropy.random())
         waking.next_at = self.node.clock.now() + pause
         return pid
 
     def _find(self, waking: Waking) -> Pid | None:
         name = self.horde.name
-        due = self.names.as_known_here(waking.due)  # its module may have been imported since
+        # The key's class may have been imported since the row was read.
+        due = self.names.as_known_here(waking.due)
         child = self.names.child_of(due)
         has_run = self.runs(due.identity)
         called = "horde", "call", (name, child, None)
         now = self.node.clock.now()
         request = KeyRequest(self.node, (name, due.identity), child, called, now, START_TIME)
         pid = request.find("alarm")
-        # The clock may have jumped, or the other side of a split may have set the alarm.
+        # Make a running key check its row and its alarm again. The clock may have jumped, or the
+        # other side of a network split may have set the alarm.
         if pid is not None and has_run:
             process.send(pid, Displaced(0, None))
         return pid

@@ -24,7 +24,7 @@ CHECK_INTERVAL = 1.5  # seconds between two checks at least; each begins at a ti
 
 
 class WatchedKeys:
-    """The checks of one server."""
+    """Starts the periodic check of the keys at which calls of ``horde.watch`` wait."""
 
     def __init__(self, horde: Horde) -> None:
         self.horde = horde
@@ -64,7 +64,7 @@ def _check(horde: Horde) -> None:
         else:
             cancel_abandoned(waiting)
     if horde.key_options.check_rows:
-        with suppress(StoreError):  # the node has reported that its keys answer from memory
+        with suppress(StoreError):  # the failed row check is already reported
             for first in range(0, len(loops), BATCHES["tags"]):
                 _wake_outdated(loops[first : first + BATCHES["tags"]])
 
@@ -82,4 +82,4 @@ def _wake_outdated(loops: list[DurableLoop]) -> None:
     tags = loops[0].store.checks.tags([loop.store._row_id() for loop in loops])
     for loop, tag in zip(loops, tags, strict=True):
         if loop.store._is_foreign(tag):
-            loop.proc.put(TaskStep(lambda: None))  # the loop checks its row before such a step
+            loop.proc.put(TaskStep(lambda: None))  # this empty step triggers a row check

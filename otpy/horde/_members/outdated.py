@@ -1,12 +1,12 @@
-"""The refusal of registries and supervisors that run on outdated nodes.
+"""Keeps registries and hordes apart from their replicas on nodes whose otpy is too old.
 
-1. A server does not start while a connected outdated node runs one of the same name. That halts
-   a deploy which skips a release, before the children are lost with the last old node.
-2. A server never greets or answers such a replica. So neither counts the other as a member, and
-   neither hands it a child.
-3. A server that is greeted by one goes on, and reports a problem until that replica is gone. It
-   does not count the replica as lost, because it may learn of its children from a node whose
-   release lies between the two.
+1. A server does not start while a connected outdated node runs a server of the same name. That
+   halts a deploy which skips a release, before the children are lost with the last old node.
+2. A server never greets or answers an outdated replica. So neither counts the other as a member,
+   and neither hands it a child.
+3. A server that is greeted by an outdated replica keeps running, and reports a problem until that
+   replica is gone. It does not count the replica as lost, because it may learn of the replica's
+   children from a node whose release lies between the two.
 """
 
 import logging
@@ -28,7 +28,7 @@ LOOKUP_TIMEOUT = 5.0  # seconds in which an outdated node must say whether it ru
 
 
 class HordeReplica(Replica):
-    """A replica that has no outdated peers. ``title`` names its server in messages."""
+    """A replica that refuses peers with too old an otpy. ``title`` names it in messages."""
 
     def __init__(self, me: Process, name: str, title: str) -> None:
         super().__init__(me, name)
@@ -37,7 +37,7 @@ class HordeReplica(Replica):
         self.problem = Problem(me.node, LOG, "horde_outdated_node", name)
 
     def start_refusal(self) -> str | None:
-        """Return why the server must not start, or None. It waits for the outdated nodes."""
+        """Return why the server must not start, or None. This blocks to ask the outdated nodes."""
         node = self.me.node
         peers = [peer for peer in node.connections.visible() if is_outdated(node, peer)]
         if not peers:
@@ -48,7 +48,10 @@ class HordeReplica(Replica):
                 self._notify(pid)
                 return refusal(peer, self.title)
             if outcome != "ok" and is_outdated(node, peer):
-                return f"{refusal(peer, self.title)}. That node did not say whether it runs one"
+                return (
+                    f"{refusal(peer, self.title)}. That node did not say whether it runs a horde "
+                    "or registry of this name"
+                )
         return None
 
     def refusal(self) -> str | None:

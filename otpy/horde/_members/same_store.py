@@ -1,7 +1,7 @@
 """The replica of a horde, which neither greets nor answers a server with another database.
 
-``_machines/admission.py`` has the rules. Two members part as in a split, but their nodes stay
-connected.
+``_machines/admission.py`` has the rules. Two members with different databases separate as in a
+network split, but their nodes stay connected.
 """
 
 import logging
@@ -22,25 +22,33 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import NOCONNECTION
 from otpy.terms.signals import DownSignal
 
-PATIENCE = 3.0  # seconds for a first attempt; less than others wait for the answer to a greeting
+# Seconds after which an unfinished first proof counts as "unproven". This is shorter than the time
+# for which other servers await the answer to a greeting.
+PATIENCE = 3.0
 LOOKUP_PAUSE = 1.0  # seconds after which a connected node is asked for its server again
 
 
 class Keys(Protocol):
-    """The part of a server that has the database."""
+    """What the replica needs from the part of the horde server that uses the database."""
 
     def prove(self, other: Pid, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
-        """Make attempts in a process of their own, and return when either server is lost."""
+        """Test whether ``other`` uses the same database, and ``report`` each verdict.
+
+        This runs in a helper process, and returns when either server is lost.
+        """
 
     def keep_apart(self, waiting: list[Pid], foreign: list[Pid]) -> None:
-        """Let no request cross between this server and these."""
+        """Block requests to and from servers whose database is still untested or is different."""
 
     def parted(self) -> None:
         """Handle the loss of a member that has turned out to have another database."""
 
 
 class StoreReplica(HordeReplica):
-    """The replica. It admits all servers unless ``keys`` is set before its start."""
+    """A replica that refuses servers with a different database.
+
+    It admits all servers unless ``keys`` is set before its start.
+    """
 
     def __init__(self, me: Process, name: str, title: str) -> None:
         super().__init__(me, name, title)
@@ -65,14 +73,15 @@ class StoreReplica(HordeReplica):
                 self.admission.lost(pid)
                 self._publish()
                 self.exchange.nobody_on(pid.node)
-                if pid.node in self.me.node.connections.visible():  # it may be back already
+                # The node may already run a new horde server.
+                if pid.node in self.me.node.connections.visible():
                     self._greet(pid.node)
             case _:
                 return super().handle(message)
         return []
 
     def told(self, pid: Pid, verdict: Verdict) -> None:
-        """Handle the verdict of another server."""
+        """Handle another server's verdict on whether both servers use the same database."""
         if self.keys is not None:
             self._meet(pid)
             before = self.admission.status(pid)
@@ -80,7 +89,8 @@ class StoreReplica(HordeReplica):
             self._follow(pid, before)
 
     def _tell(self, pid: Pid, verdict: Verdict) -> None:
-        # Among these messages, otpy 0.4 ignores those that it does not know.
+        # Send the verdict as a "shards" message, because otpy 0.4 ignores unknown messages of that
+        # kind.
         process.send(pid, ("shards", self.me.pid, ("store", verdict)))
 
     def _greet(self, node: str) -> None:
@@ -107,20 +117,20 @@ class StoreReplica(HordeReplica):
         candidate = self.admission.met(pid)
         if candidate is None:
             return
-        self._tell(pid, candidate.found)  # so that both sides make their attempts at once
+        self._tell(pid, candidate.found)  # this makes the other side start its own proof now
         self.me.node.make("green", self._prove, (pid, candidate.found)).start()
         if candidate.found == "pending":
             process.send_after(self.me.pid, ("$proof", pid, "unproven"), PATIENCE)
         self._publish()
 
     def _follow(self, pid: Pid, before: Status | None) -> None:
-        """Act on the status of a server, if that has changed."""
+        """Greet a server that has just been admitted, or turn away one with another database."""
         status = self.admission.status(pid)
         if status == before:
             return
         self._publish()
         if status == "admitted":
-            self.exchange.nobody_on(pid.node)  # the wait for its answer begins now
+            self.exchange.nobody_on(pid.node)  # restart the timeout for the greeting's answer
             super()._greet(pid.node)
         elif status == "foreign":
             self._turn_away(pid)
@@ -134,7 +144,7 @@ class StoreReplica(HordeReplica):
             refs = list(ref for ref, (holder, _) in monitors.items() if holder == pid)
             for ref in refs:
                 del monitors[ref]
-        for ref in refs:  # nothing else makes a server of otpy 0.4 give up a member
+        for ref in refs:  # fake a lost connection; nothing else makes otpy 0.4 drop a member
             me.node.delivery.send_signal(me, DownSignal(pid, ref, NOCONNECTION, me.pid))
         self._demonitor(pid.node)
         self.exchange.nobody_on(pid.node)
@@ -154,15 +164,15 @@ class StoreReplica(HordeReplica):
         nodes = ", ".join(sorted(one.node for one in foreign))
         self.other_store.report(
             f"{self.title} has another database on {nodes}, so it is divided: each side runs its "
-            "own keys and children, and the same child may run on both. Give all nodes the same "
-            "store=, or give separate programs their own cookies, or with OTPY_CLUSTER their own "
-            "OTPY_CLUSTER_NAME. Keys in a database that you give up begin again with new states, "
-            "so copy their rows first. Children that need no database "
-            "can have a horde without store=",
+            "own servers and children, and the same child may run on both. Give all nodes the "
+            "same store= if they belong together. If they are separate programs, give each its "
+            "own cookie, or with OTPY_CLUSTER its own OTPY_CLUSTER_NAME. If you give up a "
+            "database, the durable servers in it begin again with new states, so copy their rows "
+            "first. Children that need no database can have a horde without store=",
             logging.ERROR,
         )
 
-    # These run in processes of their own.
+    # Methods that run in helper processes, because they wait for other nodes.
 
     def _look_up(self, node: str) -> None:
         here = self.me.node

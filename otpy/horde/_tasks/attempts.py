@@ -1,4 +1,4 @@
-"""One attempt of a saved function. It gets a process of its own, which a time limit can kill."""
+"""Runs one attempt of a task's function, in a separate process that a timeout can kill."""
 
 from collections.abc import Callable, Iterable
 from contextvars import ContextVar
@@ -30,16 +30,17 @@ from otpy.terms.texts import shown, text_of
 
 TASK_ID: ContextVar[str | None] = ContextVar("otpy_task_id", default=None)
 MAX_ERROR = 300  # characters of an error that are saved for operators
-MAX_FRAMES = 1_000  # bytes of the traceback of a final failure
+MAX_FRAMES = 1_000  # the most bytes of traceback that are saved when a task finally fails
 UNSTORED = (
-    "The result of the task {} cannot be saved, so its function runs again if the method that gets "
-    "the result crashes, or if its key restarts first. Return plain data, such as response.json()"
+    "The result of the task {} cannot be saved, so its function runs again if the method that "
+    "gets the result crashes, or if the durable server restarts first. Return plain data, such as "
+    "response.json()"
 )
 End = tuple[Any, Exception | None]  # a result, or an error
 
 
 def error_text(error: BaseException, secrets: Iterable[str] = ()) -> str:
-    """Return an error as the row keeps it."""
+    """Return the text of an error for saving in the row: shortened, and without secrets."""
     return sendable(redacted_error(f"{error_name(error)}: {text_of(error)}", secrets))[:MAX_ERROR]
 
 
@@ -56,7 +57,10 @@ def last_frames(error: BaseException) -> str | None:
 
 
 def why_unfit(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]) -> str | None:
-    """Return why a plain function does not take these arguments. A decorator may change them."""
+    """Return why a function does not accept these arguments, or None.
+
+    Decorated functions are not checked, because a decorator may change the arguments.
+    """
     if type(function) is FunctionType and not hasattr(function, "__wrapped__"):
         try:
             signature(function).bind(*args, **keywords)
@@ -66,7 +70,7 @@ def why_unfit(function: Any, args: tuple[Any, ...], keywords: dict[str, Any]) ->
 
 
 def stored_or_empty(value: Any) -> bytes:
-    """Encode a result, an error or a reply, if that is possible."""
+    """Encode a result, an error or a reply; return empty bytes if it cannot be stored."""
     try:
         return encode_stored(value)
     except NotSendable:
@@ -96,8 +100,15 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
     try:
         is_success = error is None and not options.is_failure(task, result)
         pause = None if is_success else options.pause(task, result, error)
-    except Exception as mistake:  # noqa: BLE001 - nobody knows whether it may run again
-        LOG.error("a policy of the task %s of %s has failed", task.name, key, exc_info=mistake)
+    except Exception as mistake:  # noqa: BLE001 - a policy failed, so a retry may be unsafe
+        LOG.error(
+            "a policy in the task_options of the task %s of %s has raised an error, so the task "
+            "is not retried. Fix the policy. Then use 'otpy tasks' to discard the task, or to "
+            "retry it if its function may safely run again",
+            task.name,
+            key,
+            exc_info=mistake,
+        )
         raised = error_text(mistake, secrets_in(function, args, keywords))
         why = f"a policy in its task_options has raised {raised}"
         return Failed(HAS_RETURNED + why if error is None else why, None, last_frames(mistake))
@@ -140,7 +151,7 @@ def _work(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
             process.receive(Down)
         else:
             ends.append((result, None))
-    except Exception as error:  # noqa: BLE001 - the policies decide
+    except Exception as error:  # noqa: BLE001 - the task's retry policies judge the error
         ends.append((None, error))
     finally:
         TASK_ID.reset(token)
@@ -153,5 +164,5 @@ async def _work_async(id_: str, function: Callable[[], Any], ends: list[End]) ->
         while is_coroutine(result):  # a forgotten ``await`` must not count as a success
             result = await result
         ends.append((result, None))
-    except Exception as error:  # noqa: BLE001 - the policies decide
+    except Exception as error:  # noqa: BLE001 - the task's retry policies judge the error
         ends.append((None, error))

@@ -20,7 +20,7 @@ QUESTION_TIME = 5.0  # seconds in which the horde of a sender must answer
 
 
 def expire_receipts(queue: TableQueue) -> None:
-    """Go through all receipts that are due. After a failure the next round does the rest."""
+    """Delete or renew all expired receipts. After a database error, the next call does the rest."""
     wall = queue.node.clock.wall()
     count = PAGE
     with suppress(StoreError):
@@ -38,7 +38,7 @@ def expire_receipts(queue: TableQueue) -> None:
 
 
 def _pending(senders: Iterable[Sender]) -> dict[Sender, list[str]]:
-    """Return the saved requests of those senders whose rows can be read now."""
+    """Return the ids of each sender's pending requests, omitting senders that cannot be read."""
     by_horde: dict[str, list[bytes]] = {}
     for horde, identity in dict.fromkeys(senders):
         by_horde.setdefault(horde, []).append(identity)

@@ -1,6 +1,7 @@
 """The request methods that get the outcomes of tasks: ``then=``, ``on_error=`` and timers.
 
-Such a method is saved as a request that lacks one argument, with the name of that argument.
+Such a method is saved as a request, together with the name of the parameter that will receive the
+outcome.
 """
 
 from functools import partial
@@ -68,7 +69,10 @@ def why_unknown(cls: Server, request: MethodCall) -> str | None:
 
 
 def request_with(cls: Server, saved: bytes, outcome: Any) -> MethodCall:
-    """Return a saved request with the outcome. Raises ``DecodeError`` if the class lacks it."""
+    """Decode a saved ``then`` or ``on_error`` request, and fill in the task's outcome.
+
+    Raises ``DecodeError`` if the class no longer has a matching method.
+    """
     parts: tuple[MethodCall, str | None] = decode_exact(saved)
     request, parameter = parts
     if (why := why_unknown(cls, request)) is not None:

@@ -26,20 +26,22 @@ Call = Callable[[Any, Any, Any, float | None], Any]  # ``horde.call`` without an
 def call_with_id(
     call: Call, horde: Any, child: Any, request: Any, timeout: float | None, id_: Id
 ) -> Any:
-    """Make a call that its key handles once, and repeat it where that helps."""
+    """Make a call that the key handles only once, and retry it after transient failures."""
     once = Once(request, _digest(id_), _fingerprint(request)).sent()
     try:
         return repeating(lambda left: call(horde, child, once, left), timeout, nodes=1)
     except CallExit as error:
         if is_word(error.reason, ID_REUSED):
             raise RequestIdReused(
-                f"the key {shown(child[1], 200)} has already handled another request with "
-                f"request_id={shown(id_, 200)}; a repeat must have the same arguments"
+                f"the server of the key {shown(child[1], 200)} has already handled another "
+                f"request with request_id={shown(id_, 200)}; a repeat must have the same "
+                "arguments, and a new request needs a new id"
             ) from None
         if isinstance(error, NotHandled) and is_refused_kind(error):
             raise BadArgument(
-                "request_id= needs a key that is saved before each reply: a horde with store= and "
-                "without save_interval, a class without save_state, and otpy 0.5 on all its nodes"
+                "request_id= needs a server that is saved before each reply: a horde with store= "
+                "and without save_interval, a class without save_state, and otpy 0.5 on all its "
+                "nodes"
             ) from None
         with_request(error, ("horde", "call", (horde, child, request, timeout)))
         raise
@@ -63,5 +65,6 @@ def _fingerprint(request: Any) -> bytes:
     try:
         return common_fingerprint(value)[1]
     except NotSendable:
-        encode(request, "a request with an id")  # its error has the right path
+        # Raise an error that locates the bad value in the user's request, not in ``value``.
+        encode(request, "a request with an id")
         raise

@@ -1,4 +1,4 @@
-"""The room that one horde has for saved tasks on one node: it carries out ``_machines/pool.py``."""
+"""Applies a node's concurrency limits to a horde's saved tasks, using ``_machines/pool.py``."""
 
 import threading
 from collections import Counter
@@ -17,15 +17,19 @@ from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 
-MAX_TELLING = 1_000  # runs that send requests; slow functions do not hold these up
-# With a longer queue at the receiver, all attempts could time out and refill it with their repeats.
-MAX_TO_ONE_KEY = 100  # requests under way at which further runs wait
-_PLAIN = array_head(4) + write(TUPLE)  # begins a task's work, unless that shares objects
+# The most concurrent runs that send saved requests. They have their own pool, so that slow
+# functions do not delay them.
+MAX_TELLING = 1_000
+# Further runs wait while this many requests to one receiver are under way. With a longer queue at
+# the receiver, all attempts could time out, and their retries would fill the queue again.
+MAX_TO_ONE_KEY = 100
+# The first bytes of an encoded ``Task.work``, unless it contains shared objects.
+_PLAIN = array_head(4) + write(TUPLE)
 _PARTS = msgspec.msgpack.Decoder(list[msgspec.Raw])  # a type code, the function, its arguments
 
 
 def need_of(task: Task) -> Need:
-    """Return the queue of a task and its limit in this release."""
+    """Return the queue of a task, with the concurrency limit that the deployed code sets."""
     if task.receiver is not None:
         return Need(task.receiver, MAX_TO_ONE_KEY)
     try:
@@ -33,7 +37,7 @@ def need_of(task: Task) -> Need:
             function = decode_exact(bytes(_PARTS.decode(task.work)[1]))
         else:
             function = decode_exact(task.work)[0]
-    except (DecodeError, msgspec.DecodeError):  # its attempt will report that
+    except (DecodeError, msgspec.DecodeError):  # the task's attempt will report the error
         return Need(task.name, inf)
     return Need(class_name(function), options_of(function).concurrency or inf)
 
@@ -44,13 +48,13 @@ class NodeRoom:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self.used = Counter[Name]()
-        self.pools: dict[Pool, None] = {}  # those for functions
+        self.pools: dict[Pool, None] = {}  # each horde's pool for task functions
         # The killed attempts whose threads go on, with their functions and the ids of their tasks.
         self.orphans: dict[Pid, tuple[Name, str]] = {}
 
 
 class Room:
-    """The room of one horde. Any process of the node may call the methods."""
+    """One horde's task limits and queues. Any process of the node may call the methods."""
 
     def __init__(self, node: Node, max_functions: int) -> None:
         self.wall = node.clock.wall
@@ -65,7 +69,7 @@ class Room:
 
     @contextmanager
     def _changing(self, *others: Pool) -> Generator[None]:
-        """Change the pools, and then offer the free places, first in those of other hordes."""
+        """Lock the pools for a change, then offer the free places, in the ``others`` first."""
         waiters: list[Waiter] = []
         with self.lock:
             yield
@@ -83,7 +87,7 @@ class Room:
             yield
 
     def take(self, need: Need, tasks: int) -> bool:
-        """Take a place for a run of so many tasks, if there is room."""
+        """Take one place for a run of ``tasks`` tasks; return False if a limit is reached."""
         return self._pool(need.name).take(need, tasks)
 
     def wait(self, key: bytes, waiter: Waiter, waits: Iterable[Wait]) -> None:
@@ -108,7 +112,7 @@ class Room:
                 pool.give_turn(name)
 
     def waiter(self, key: bytes) -> Waiter | None:
-        """Return who waits for a key, if it is in a queue."""
+        """Return the waiter that represents a key in the queues, or None if it is not queued."""
         tickets = self.functions.tickets.get(key) or self.requests.tickets.get(key)
         return tickets[0].waiter if tickets else None
 
@@ -118,11 +122,11 @@ class Room:
         return all(wait.need.name in names for wait in waits)
 
     def has_offer(self, key: bytes) -> bool:
-        """Return whether a place is held for a key."""
+        """Return whether a place is reserved for one of a key's tasks."""
         return key in self.functions.offered or key in self.requests.offered
 
     def waited(self, need: Need, due_at: float) -> float:
-        """Return the seconds for which a due task has had no room."""
+        """Return the seconds for which a due task has waited for a concurrency limit."""
         queue = self._pool(need.name).queues.get(need.name)
         return 0.0 if queue is None else max(0.0, self.wall() - max(due_at, queue.full_since))
 
@@ -133,17 +137,17 @@ class Room:
             return list(Wait(one.need, one.first()[0], one.tasks) for one in queues if one.tasks)
 
     def tick(self) -> None:
-        """Do what is due once a second."""
+        """Expire unused offers, and remove idle queues. This runs once a second."""
         with self._changing():
             for pool in self.pools:
                 pool.tick()
 
     def open(self) -> None:
-        """Let the places that other hordes free under a function's limit be offered here, too."""
+        """Register this horde, so that it is served when another horde frees a shared limit."""
         self.shared.pools[self.functions] = None
 
     def close(self) -> None:
-        """Let no further function begin, and give back the places that are held for some."""
+        """Let no further task function begin, and release the places reserved for functions."""
         with self.lock:
             self.shared.pools.pop(self.functions, None)
             self.functions.size = 0

@@ -1,7 +1,7 @@
 """The runs of saved tasks on one node. ``room.py`` limits their number.
 
-A run is not linked to its key. So it survives a crash or a restart of that process, and the next
-process on this node takes its outcome.
+A run is not linked to its key's process. So it survives a crash or a restart of that process, and
+the next process on this node takes its outcome.
 """
 
 from collections import Counter
@@ -25,8 +25,8 @@ from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
-OVERDUE = 60.0  # seconds for which a task may wait for room without a warning
-WARNING_INTERVAL = 600.0  # seconds between two such warnings for one function
+OVERDUE = 60.0  # seconds for which a task may wait for a concurrency limit without a warning
+WARNING_INTERVAL = 600.0  # seconds between two warnings about overdue tasks of one function
 UNCLAIMED_TICKS = 30  # seconds for which a run outlives the process of its key
 TOO_MANY_ORPHANS = (
     "too many killed attempts of its function still block their threads; give its blocking calls "
@@ -35,7 +35,7 @@ TOO_MANY_ORPHANS = (
 
 
 class Owner(Protocol):
-    """The tasks of one process of a key."""
+    """The task manager of a key's process, which is notified when one of its runs ends."""
 
     @property
     def is_alive(self) -> bool: ...
@@ -44,22 +44,23 @@ class Owner(Protocol):
 
 @dataclass(slots=True, eq=False)
 class Run:
-    """One attempt of a function, or of some requests to one key."""
+    """One attempt to call a task's function, or to send saved requests to one receiver."""
 
     tasks: list[Task]
     owner: Owner
     need: Need
     began: float
-    delay: float  # the seconds for which its first task had been due
-    pids: list[Pid] = field(default_factory=list[Pid])  # empty until its attempt is saved
+    delay: float  # how many seconds after its due time the run began
+    pids: list[Pid] = field(default_factory=list[Pid])  # empty until the run is started
     outcomes: list[Outcome] | None = None
-    unhandled: set[str] = field(default_factory=set[str])  # requests that no method has seen
+    # The ids of saved requests that the receiver has certainly not handled in this run.
+    unhandled: set[str] = field(default_factory=set[str])
     new_trace: str | None = None  # the header of the trace that a delayed task has begun
     unclaimed_ticks: int = 0
 
 
 class Runner:
-    """The runner of one horde. Any process of the node may call the methods."""
+    """Runs a horde's saved tasks on this node. Any process of the node may call the methods."""
 
     def __init__(self, node: Node, server: Pid, horde: str, max_functions: int) -> None:
         self.node = node
@@ -69,7 +70,8 @@ class Runner:
         self.room = Room(node, max_functions)
         self.lock = self.room.lock
         self.orphans = self.room.shared.orphans
-        self.runs: dict[str, Run] = {}  # by the id of the first task, until the key has its outcome
+        # The runs by the id of their first task, kept until the key has saved the outcome.
+        self.runs: dict[str, Run] = {}
         self.subjects = node.own(Subjects)
         self.is_stopping = False
         self.warned_at: dict[Name, float] = {}
@@ -81,23 +83,23 @@ class Runner:
         self.node.make("green", self._end_with_server).start()
 
     def begin_stop(self) -> None:
-        """Let no further function begin, because the horde is about to stop."""
+        """Let no further task function begin, because the horde is about to stop."""
         self.is_stopping = True
         self.room.close()
 
     def running_functions(self) -> list[Run]:
-        """Return the runs of functions whose outcomes are not saved yet."""
+        """Return the attempts of task functions whose outcomes are not saved yet."""
         return [run for run in self.runs.copy().values() if run.tasks[0].receiver is None]
 
     def reserve(self, run: Run) -> bool:
-        """Take a place for a run if there is room. It must be the turn of its key."""
+        """Take a place for a run if the limits allow it. Call this inside ``Room.turn_of``."""
         has_room = self.room.take(run.need, len(run.tasks))
         if has_room:
             self.runs[run.tasks[0].id] = run
         return has_room
 
     def start(self, run: Run, sender: Sender, key: str) -> None:
-        """Start a run whose attempt is saved. ``key`` names its key in the log."""
+        """Start a ``Run`` once the key has saved the attempt. ``key`` names the key in the log."""
         proc = self.node.make("green", self._run, (run, sender, key))
         run.pids.append(proc.pid)
         proc.start()
@@ -112,8 +114,13 @@ class Runner:
                 outcomes.append(Blocked(TOO_MANY_ORPHANS))
             else:
                 outcomes.append(self._attempt(run, key))
-        except Exception as error:  # noqa: BLE001 - of a policy; or there is no thread
-            LOG.error("the task %s of %s cannot be attempted", first.name, key, exc_info=error)
+        except Exception as error:  # noqa: BLE001 - a policy has raised, or no thread is available
+            LOG.error(
+                "the task %s of %s cannot be attempted now, and will be tried again later",
+                first.name,
+                key,
+                exc_info=error,
+            )
             outcomes.append(Blocked(error_text(error)))
         self._ended(run, outcomes)
 
@@ -136,7 +143,11 @@ class Runner:
         return outcome
 
     def _ended(self, run: Run, outcomes: list[Outcome]) -> None:
-        """Free the place of a run. A thread that goes on still counts for its own function."""
+        """Record a run's outcomes, free its place, and notify its key.
+
+        A killed attempt whose thread is still running keeps counting against its function's
+        ``concurrency``.
+        """
         orphans = {
             pid: (run.need.name, run.tasks[0].id) for pid in run.pids if pid in self.node.orphans
         }
@@ -174,7 +185,10 @@ class Runner:
         self._ended(run, [Blocked("its attempt was killed")])
 
     def tick(self) -> None:
-        """Do what is due once a second."""
+        """Clean up abandoned runs and ended threads, and warn of delays.
+
+        This runs once a second.
+        """
         for run in [*self.runs.copy().values()]:
             if not run.owner.is_alive:
                 run.unclaimed_ticks += 1
@@ -197,9 +211,9 @@ class Runner:
             self.warned_at[name] = now
             is_own_limit = self.room.shared.used[name] >= limit
             LOG.warning(
-                "a task %s of the horde %s is overdue by %s, because this node has no room under "
-                "%s. Tasks of this function that are known to wait here: %d. They are kept, and "
-                "run as places become free",
+                "a task %s of the horde %s is overdue by %s, because this node has reached the "
+                "limit %s. Tasks of this function that are known to wait here: %d. They are kept, "
+                "and run as other tasks finish",
                 name,
                 self.horde,
                 duration_text(seconds),

@@ -10,7 +10,11 @@ from otpy.terms.secrets import SHORTEST_PIECE, is_secret_name
 def named_arguments(
     function: Any, args: Iterable[Any], keywords: dict[str, Any]
 ) -> dict[str, Any] | None:
-    """Return the positional arguments by name, or None if a secret could have the wrong name."""
+    """Return the positional arguments by parameter name.
+
+    Return None if the names are uncertain, because a secret under the wrong name would not be
+    hidden.
+    """
     try:
         found = signature(function)
         found.bind(*args, **keywords)

@@ -1,8 +1,9 @@
-"""One attempt to send saved requests to a key, which answers each with the reply of its receipt.
+"""One attempt to send the saved requests of ``horde.tell`` to their receiver.
 
-The requests of an attempt are sent without waiting for each other. Each names the one before it,
-so the receiver handles none out of order. To give a request up, the sender asks the receiver to
-save an error as its reply. That is how it learns for certain whether the request was handled.
+The requests of an attempt are sent without waiting for each other. The receiver answers each
+request with the reply that its receipt holds. Each request names the one before it, so the receiver
+handles none out of order. To give a request up, the sender asks the receiver to save an error as
+its reply. That is how the sender learns for certain whether the request was handled.
 """
 
 from collections.abc import Iterator
@@ -56,14 +57,15 @@ from otpy.terms.reasons import is_word
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import text_of
 
-TIMEOUT = 30.0  # seconds for one answer
-REFUSALS = ("unknown_request", DELETING, OUT_OF_ORDER)  # no method has seen such a request
+TIMEOUT = 30.0  # seconds to wait for the receiver's answer to one request
+# The reasons which prove that the receiver has not handled a request.
+REFUSALS = ("unknown_request", DELETING, OUT_OF_ORDER)
 NODE_LOST = "the node of its receiver was lost before the answer"
 NO_IDS = "its receiver needs otpy 0.5, and a horde with store= and without save_interval"
 
 
 class Telling:
-    """The attempt of one request. Raises ``DecodeError``."""
+    """One attempt to send one saved request. The constructor may raise ``DecodeError``."""
 
     def __init__(self, task: Task, sender: Sender, sent_at: float, previous: Task | None) -> None:
         self.task = task
@@ -79,7 +81,7 @@ class Telling:
             wants_reply=task.then is not None,
         )
         self.sent: RequestId[Any] | None = None
-        self.doubts = 0  # the times that it was sent without a proof that it was not handled
+        self.doubts = 0  # how many sends of this request the receiver may have handled
 
     def _known(self) -> Pid | None:
         return current().node.own(Targets).known.get((self.horde, self.child))
@@ -87,14 +89,15 @@ class Telling:
     def send_ahead(self) -> None:
         """Send the request without waiting, if its receiver is known and has no ``max_queue``."""
         pid = self._known()
-        # A node that was lost earlier must not count as one that this request has killed.
+        # Send only to a connected node, or an earlier loss of the node would be blamed on this
+        # request.
         if self.child[0]._otpy_limit is None and pid is not None and is_connected(current(), pid):
             self.doubts += 1
             with span_of(request_name(self.once.request), self.task.trace):
                 self.sent = gen_server.send_request(pid, self.once.sent())
 
     def response(self, timeout: float) -> Any:
-        """Take the response to the request that was sent ahead, if there is such a request."""
+        """Wait for the response to ``send_ahead``; return None if that has sent nothing."""
         sent, self.sent = self.sent, None
         response: Any = None if sent is None else gen_server.receive_response(sent, timeout)
         if response is not None and response[0] == "error":
@@ -102,7 +105,11 @@ class Telling:
         return response
 
     def outcome(self) -> Outcome:
-        """Wait for the answer. After any error, ask again in the way that gives proofs."""
+        """Wait for the receiver's answer, and return the outcome of the attempt.
+
+        If ``send_ahead`` got no reply, make an ordinary call, whose error says whether the request
+        may have been handled.
+        """
         try:
             match self.response(TIMEOUT):
                 case ("reply", answer):
@@ -143,7 +150,8 @@ class Telling:
         called = "horde", "tell", (self.horde, self.child)
 
         def call(left: float | None) -> Any:
-            # An earlier attempt may have changed the arguments in a receiver on this node.
+            # Decode a fresh copy, because a receiver on this node may have changed the arguments in
+            # an earlier attempt.
             request = decode_exact(self.task.work)[2]
             once = self.once._replace(request=request, previous=None, given_up=given_up)
             search = KeyRequest(node, key, self.child, called, node.clock.now(), left or 0.0)

@@ -11,7 +11,7 @@ LINK = "link "  # stands before the header of a task that is to begin a new trac
 
 
 def saved_trace(is_delayed: bool) -> str | None:
-    """Return the present trace as a new task keeps it, or None outside of a trace."""
+    """Return the current trace's header for saving with a new task, or None outside a trace."""
     header = None if TRACING.tracer is None else TRACING.tracer.header()
     return LINK + header if header and is_delayed else header
 

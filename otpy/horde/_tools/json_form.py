@@ -15,7 +15,7 @@ from otpy.terms.values import type_of
 
 
 class JsonForm:
-    """Converts values, and notes whether it has hidden a secret."""
+    """Converts values to JSON data, and notes in ``has_hidden`` whether it has hidden a secret."""
 
     def __init__(self, with_secrets: bool) -> None:
         self.with_secrets = with_secrets
@@ -70,6 +70,6 @@ class JsonForm:
 def _is_secret(value: object, name: str) -> bool:
     """Return whether a report would hide a value, or a part of it."""
     if not isinstance(value, (str, bytes)):
-        return hasattr(type(value), "get_secret_value")  # as pydantic's ``SecretStr`` has
+        return hasattr(type(value), "get_secret_value")  # for example, pydantic's ``SecretStr``
     text = f"{name!r}: {value!r}"
     return redacted(text) != text

@@ -1,8 +1,8 @@
-"""The questions about stored keys that a node with a ``store`` adds to those of inspection.
+"""The questions about stored keys that inspection tools can ask a node with a ``store``.
 
 Each answer has ``items`` and ``failed``, which is None or says why items may be missing.
-``seconds`` limits each wait for the database. If a prefix also has rows that are no keys of the
-wanted class, ``only`` is the name of that class.
+``seconds`` limits each wait for the database. ``prefix`` selects the rows of a class by the
+beginning of their ids. If other rows share that prefix, ``only`` names the wanted class.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -30,7 +30,7 @@ from otpy.terms.errors import OtpyError
 from otpy.terms.texts import text_of
 
 Answer = dict[str, Any]
-SHORT_WAIT = 1.5  # seconds; in an outage, a process can still be inspected
+SHORT_WAIT = 1.5  # seconds to wait for the database; short, so inspection works in an outage
 
 
 def add_questions(node: Node) -> None:
@@ -129,7 +129,7 @@ def _count(node: Node, horde: str, prefix: str, only: str | None, seconds: float
 
 
 def _find(node: Node, text: str, horde: str | None = None, seconds: float = SHORT_WAIT) -> Answer:
-    """Return the keys that have a text as their label, or are that very string."""
+    """Return the stored keys that match ``text``, read both as a label and as a plain string."""
     keys = [*dict.fromkeys((key_from(text), text))]
 
     def items(name: str) -> list[views.View]:
@@ -152,7 +152,7 @@ def _page(
     with_secrets: bool,
     asker: str,
 ) -> Answer:
-    """Return the next keys of a class, and the ``cursor`` for those after them, or None."""
+    """Return one page of a class's keys, and the ``cursor`` of the next page or None."""
     if with_secrets and cursor is None:
         LOG.warning("%s: %s exports states of the horde %s with secrets", node.name, asker, horde)
     try:
@@ -170,7 +170,7 @@ def _page(
 def _delete(
     node: Node, horde: str, prefix: str, only: str | None, text: str, seconds: float, asker: str
 ) -> Answer:
-    """Delete the key of a class that has a text as its label, and return it."""
+    """Delete the stored key of a class whose label is ``text``, and return its description."""
 
     def items(_: str) -> Iterator[views.View]:
         names = _names(node, horde)
@@ -207,7 +207,7 @@ def _tasks(
 
 
 def _task_details(node: Node, horde: str, row_id: str, task_id: str, seconds: float) -> Answer:
-    """Return the arguments and the frames of a task, if its row still has it."""
+    """Return the arguments and the saved traceback of a task, if the task still exists."""
 
     def items(_: str) -> Iterator[views.View]:
         names = _names(node, horde)
@@ -222,7 +222,10 @@ def _task_details(node: Node, horde: str, row_id: str, task_id: str, seconds: fl
 def _task_batch(
     node: Node, horde: str, command: str, task_ids: dict[str, list[str]], seconds: float, asker: str
 ) -> Answer:
-    """Retry, discard or fail tasks, which are given by row. An item is an id with its result."""
+    """Retry, discard or fail the tasks in ``task_ids``, which lists them by the id of their row.
+
+    Each item of the answer is a task's id with its result.
+    """
     order = TaskCommand(_names(node, horde), command, seconds, asker)
     rows = (
         (row, ids)
@@ -235,7 +238,11 @@ def _task_batch(
 def _task_command(
     node: Node, horde: str, row_id: str, command: str, task_id: str, seconds: float, asker: str
 ) -> Answer:
-    """Retry or discard one task, as otpy 0.5 asks. The item says whether the key had the task."""
+    """Retry or discard one task.
+
+    The command line of otpy 0.5 asks this instead of ``_task_batch``. The answer's item says
+    whether the key had the task.
+    """
 
     def items(_: str) -> Iterator[bool | str]:
         names = _names(node, horde)

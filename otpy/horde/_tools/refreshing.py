@@ -32,12 +32,13 @@ def row_classes(node: Node) -> Answer:
 def refresh_step(
     node: Node, horde: str, name: str, cursor: Any, seconds: float, asker: str
 ) -> Answer:
-    """Take one step. Return its result as the only item, and the next ``cursor`` or None."""
+    """Refresh one batch of rows. Answer with its result, and the next ``cursor`` or None."""
     if (cls := _server_classes().get(name)) is None:
         return {"items": [], "failed": f"{node.name} has not loaded {name}"}
     if cursor is None:
         LOG.warning("%s: %s refreshes the rows of %s in %s", node.name, asker, name, horde)
-    seconds = max(seconds, TIMEOUT)  # a step makes many queries, and waits for locked rows
+    # A batch needs extra time, because it makes many queries and waits for locked rows.
+    seconds = max(seconds, TIMEOUT)
     try:
         step = Step(*ask_table(current(), horde, seconds, REFRESH_ROWS, cls, cursor))
     except OtpyError as error:

@@ -1,7 +1,7 @@
 """The arguments of a saved task as an operator sees them, without their secrets.
 
 Most secrets are recognized by their names, so each positional argument gets the name of its
-parameter. If this release cannot tell that name, the argument is hidden.
+parameter. If the deployed code does not reveal that name, the argument is hidden.
 """
 
 from collections.abc import Iterable
@@ -19,8 +19,8 @@ from otpy.terms.plain import sendable
 from otpy.terms.secrets import HIDDEN, HIDDEN_STATE, is_secret_name, redacted
 from otpy.terms.texts import shown
 
-MAX_ARGUMENTS = 30  # of one task
-MAX_TEXT = 1_000  # characters of one argument
+MAX_ARGUMENTS = 30  # the most arguments that are shown for one task
+MAX_TEXT = 1_000  # the most characters that are shown for one argument
 
 
 def arguments_of(task: Task, cls: type | None) -> list[str]:
@@ -37,7 +37,7 @@ def arguments_of(task: Task, cls: type | None) -> list[str]:
 
 
 def _is_private(cls: Any) -> bool:
-    """Return whether a class keeps values out of reports. One that is not loaded might."""
+    """Return whether a class hides values from reports. A class that is not loaded counts too."""
     return getattr(cls, "_otpy_hides_state", True) or formats_status(cls)
 
 
@@ -45,14 +45,14 @@ def _texts(task: Task) -> list[str]:
     if task.receiver is not None:
         _, (receiver, _), request = _parts(task.work)
         return [HIDDEN_STATE] if _is_private(receiver) else _of_request(request)
-    if not task.work:  # a timer
+    if not task.work:  # a timer has no function, so show the arguments of its method
         return _of_request(_parts(task.then or b"")[0])
     function, args, keywords = _parts(task.work)
     return _positional(function, args, keywords) + _named(keywords)
 
 
 def _parts(data: bytes) -> Any:
-    """Decode a tuple, with gaps for the functions and classes that this release lacks."""
+    """Decode a tuple, with placeholders for functions and classes that this node lacks."""
     try:
         return decode(data)
     except DecodeError:
@@ -72,7 +72,7 @@ def _positional(function: Any, args: Iterable[Any], keywords: dict[str, Any]) ->
 
 
 def _named(arguments: dict[str, Any]) -> list[str]:
-    if type(arguments) is not dict:  # a gap
+    if type(arguments) is not dict:  # a placeholder for arguments that could not be decoded
         return [_value(arguments)]
     return [
         f"{name}={HIDDEN if is_secret_name(name) else _value(value)}"

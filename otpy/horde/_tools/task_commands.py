@@ -27,11 +27,11 @@ Result = tuple[str, str]  # "done", "gone", "refused" or "unconfirmed", and the 
 
 
 class TaskCommand(NamedTuple):
-    """One of the ``VERBS``, for tasks of one horde."""
+    """An operator's command to retry, discard or fail saved tasks of one horde."""
 
     names: RowNames
     command: str
-    seconds: float  # for the answer of a key
+    seconds: float  # how long to wait for each key's answer
     asker: str
 
     def run(self, rows: Iterable[tuple[Columns, list[str]]]) -> dict[str, Result]:
@@ -56,7 +56,8 @@ class TaskCommand(NamedTuple):
         tasks = body_in(self.names, row, None).books.tasks
         lines: dict[object, list[str]] = {}
         for id_ in ids:
-            # A receiver gets failed requests in the order in which they are retried.
+            # Keep the requests to one receiver in sequence, because the receiver gets them in the
+            # order in which they are retried.
             receiver = tasks[id_].receiver if id_ in tasks else None
             lines.setdefault(receiver or id_, []).append(id_)
         return [*lines.values()]
@@ -75,7 +76,10 @@ class TaskCommand(NamedTuple):
         return results
 
     def send(self, child: KeyedChild, id_: str) -> bool | str:
-        """Return whether a key had a task, or why it refuses. Raises as ``horde.call`` does."""
+        """Send the command for one task; return whether the key had the task, or why it refuses.
+
+        Raises the same errors as ``horde.call``.
+        """
         horde = self.names.horde
         who = f"{current().node.name}: {self.asker}"
         LOG.warning(

@@ -23,11 +23,11 @@ from otpy.terms.secrets import HIDDEN_STATE
 from otpy.terms.texts import shown
 
 View = dict[str, Any]
-MAX_TEXT = 4_000  # characters of a state
+MAX_TEXT = 4_000  # the most characters that are shown of a state
 
 
 def of_class(names: RowNames, row: Columns) -> View:
-    """Describe the class of a row. It has its present name if this node has loaded it.
+    """Describe the class of a row, under its current name if this node has loaded the class.
 
     ``has_all_rows`` says that every row with the ``prefix`` is a key of this class.
     """
@@ -64,7 +64,7 @@ def listed(names: RowNames, row: Columns) -> View:
 
 
 def with_full_names(names: RowNames, row: Columns) -> View:
-    """Describe a key as ``listed`` does, with the names that its functions have in the metrics."""
+    """Like ``listed``, but add each task's ``full_name``, which the metrics use as a label."""
     view = listed(names, row)
     if not view["tasks"]:
         return view
@@ -100,7 +100,7 @@ def detailed(names: RowNames, row: Columns) -> View:
 
 
 def exported(names: RowNames, row: Columns, with_secrets: bool) -> View:
-    """Return the ``line`` of a key, its ``error``, and whether it ``lacks_secrets``."""
+    """Export a key: return its JSON ``line``, any ``error``, and whether secrets were hidden."""
     line: View = listed(names, row) | {"key": None}
     del line["id"]
     for name in ("alarm", "saved_at"):
@@ -139,10 +139,11 @@ def _visible(cls: Any, state: Any) -> Any:
         return HIDDEN_STATE
     if not formats_status(cls):
         return state
-    if hasattr(cls, "hand_off"):  # ``format_status`` may not find the secrets in what that returns
+    # The row holds the result of ``hand_off``, in which ``format_status`` may not find the secrets.
+    if hasattr(cls, "hand_off"):
         return HIDDEN_STATE
     try:
         status = object.__new__(cls).format_status("normal", {"state": state, "log": []})
         return status.get("state", state)
-    except Exception as error:  # noqa: BLE001 - it may need what ``init`` sets
+    except Exception as error:  # noqa: BLE001 - ``format_status`` may need what ``init`` sets
         return f"{HIDDEN_STATE}: format_status raised {error_name(error)} without a process"

@@ -1,30 +1,31 @@
-"""The failed starts of a key that has moved here, or whose node was lost.
+"""Tracks the failed starts of a key that has moved to this node, or whose node was lost.
 
 Such a key is started again and again, because its ``init`` may only be waiting for the end of an
 outage. These rules apply until its first start here, unless it has a hand-off to lose:
 
 1. Callers wait until the starts have kept failing for ``CALLERS_PATIENCE``.
-2. From then on a caller gets a start without a pause, and its error if that fails, just as for a
-   key that was not running. The error of the previous start may be out of date.
-3. The starts end when the key has had no request for its ``idle_timeout``, because a running key
+2. From then on each caller triggers an immediate start, and gets the error if that start fails,
+   just as for a key that was not running. The error of the previous start is not used, because it
+   may be out of date.
+3. The retries end when the key has had no request for its ``idle_timeout``, because a running key
    would have stopped by then. That does not hold for a key that a timer kept running.
 """
 
 from dataclasses import dataclass
 from typing import Any
 
-CALLERS_PATIENCE = 5.0  # seconds
+CALLERS_PATIENCE = 5.0  # seconds of failing starts after which callers get the error
 
 
 @dataclass(slots=True)
 class FailedStarts:
-    """The failures in a row of one key."""
+    """The consecutive failed starts of one key."""
 
     since: float
     used_at: float  # when a request last waited for the key
-    reason: Any = None  # of the latest failure
-    fails_callers: bool = False  # True if the callers that wait get that reason
-    is_hurried: bool = False  # True once the next start was asked for without a pause
+    reason: Any = None  # why the latest start failed
+    fails_callers: bool = False  # True if waiting callers are now failed with ``reason``
+    is_hurried: bool = False  # True once a caller has cut the current pause short
 
     def failed(self, now: float, reason: Any) -> None:
         """Note a failed start."""

@@ -1,12 +1,13 @@
-"""The rows that keys without an entry have in a horde's replicated map.
+"""The rows that a horde's replicated map holds for keys, apart from full entries.
 
-- A *parcel* has keys of one shard that have stopped for a move, with their hand-offs. The owner of
-  the shard takes them and deletes the row. Until then, the parcel outlives any single node.
+- A *parcel* holds keys of one shard that have stopped for a move, with their hand-offs. The owner
+  of the shard takes them and deletes the row. Until then, the parcel outlives any single node.
 - An *active* key is one that the owner of its shard starts again if its node is lost. Its row also
   says whether the key is in the horde's table, so that a key that was just deleted does not return.
 - A *timed* key is one that a timer of its own keeps running past its ``idle_timeout``. Its next
-  node needs that for ``failed_starts.py``. A key with an entry has this row, too. It is a row of
-  its own because otpy 0.5 passes unknown rows on, but would misread a new value in an active row.
+  node needs to know this for rule 3 of ``failed_starts.py``. A key with an entry has this row, too.
+  The row is separate because otpy 0.5 passes unknown rows on, but would misread a new value in an
+  active row.
 """
 
 from collections import Counter, OrderedDict
@@ -20,20 +21,23 @@ from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.horde._routing._machines.directory import shard_of
 from otpy.terms.values import is_tuple
 
-PARCEL = "parcel"  # begins the key of a row whose value is a shard and the encoded keys
-ACTIVE = "active"  # begins the key of a row that ends with the identity of an active key
-TIMED = "timed"  # the same for a timed key
-STORED = "stored"  # the value of an active row for a key that is in the table; otherwise it is True
+PARCEL = "parcel"  # prefix of a parcel's map key; the value is the shard and the encoded keys
+ACTIVE = "active"  # an active key has the map key ``(ACTIVE, identity)``
+TIMED = "timed"  # a timed key has the map key ``(TIMED, identity)``
+STORED = "stored"  # the value of an active row if the key is in the database; otherwise True
 
 
 class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A key between two processes. ``origin`` is its last node, and why it has left."""
+    """A key that has stopped for a move, and has not started again yet.
+
+    ``origin`` holds the name of its last node, and the reason why it left.
+    """
 
     identity: bytes
-    data: bytes | None  # the hand-off
-    is_unsaved: bool  # True if that has changes which its store lacks
+    data: bytes | None  # the encoded state for the next process, if any
+    is_unsaved: bool  # True if ``data`` has changes that are not in the store
     origin: tuple[str, str] | None
-    held_by: str | None = None  # the node that has stopped it for lack of a quorum
+    held_by: str | None = None  # the node that stopped the key for lack of a quorum
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -41,20 +45,23 @@ _decode = msgspec.msgpack.Decoder(list[Moved]).decode
 
 
 class KeyRows:
-    """The rows as one supervisor knows them."""
+    """One horde server's index of the parcels, active keys and timed keys in the map."""
 
     def __init__(self, replicated: ReplicatedMap) -> None:
         self.map = replicated
-        self.parcels: dict[Key, int] = {}  # the shard of each
-        self.parcel_counts = Counter[int]()  # by shard
+        self.parcels: dict[Key, int] = {}  # the shard of each parcel
+        self.parcel_counts = Counter[int]()  # the number of parcels in each shard
         self.parcel_shards = 0  # one bit for each shard that has a parcel
-        self.active: dict[bytes, bool] = {}  # True for a key that is in the table
-        self.timed = OrderedDict[bytes, None]()  # in the order of ``next_timed``
-        self.packing: dict[int, list[Moved]] = {}  # by shard, until ``write``
+        self.active: dict[bytes, bool] = {}  # for each active key, whether it is in the database
+        self.timed = OrderedDict[bytes, None]()  # the timed keys; ``next_timed`` rotates them
+        self.packing: dict[int, list[Moved]] = {}  # keys for the next ``write``, by shard
         self.packed_bytes = 0
 
     def changed(self, keys: Iterable[Key]) -> list[Key]:
-        """Read rows again that changes of other nodes have named; return the other keys."""
+        """Update the index for map keys that other nodes have changed.
+
+        Return the map keys that are not about parcels, active keys or timed keys.
+        """
         others: list[Key] = []
         for key in keys:
             if not is_tuple(key) or key[0] not in (PARCEL, ACTIVE, TIMED):
@@ -74,7 +81,7 @@ class KeyRows:
         return others
 
     def set_active(self, identity: bytes, is_stored: bool) -> bool:
-        """Add or update the row of an active key; return whether that has changed the map."""
+        """Mark a key for a restart if its node is lost; return whether the map has changed."""
         if self.active.get(identity) == is_stored:
             return False
         self.active[identity] = is_stored
@@ -82,14 +89,14 @@ class KeyRows:
         return True
 
     def clear_active(self, identity: bytes) -> bool:
-        """Remove the row of an active key; return whether it had one."""
+        """Undo ``set_active``; return whether the map has changed."""
         if self.active.pop(identity, None) is None:
             return False
         self.map.delete((ACTIVE, identity))
         return True
 
     def set_timed(self, identity: bytes) -> bool:
-        """Add the row of a timed key; return whether that has changed the map."""
+        """Mark a key as kept running by a timer; return whether the map has changed."""
         if identity in self.timed:
             return False
         self.timed[identity] = None
@@ -97,7 +104,7 @@ class KeyRows:
         return True
 
     def clear_timed(self, identity: bytes) -> bool:
-        """Remove the row of a timed key; return whether it had one."""
+        """Undo ``set_timed``; return whether the map has changed."""
         if identity not in self.timed:
             return False
         del self.timed[identity]
@@ -105,14 +112,14 @@ class KeyRows:
         return True
 
     def next_timed(self, count: int) -> list[bytes]:
-        """Return some timed keys. Repeated calls go through all of them in turn."""
+        """Return the next ``count`` keys that ``set_timed`` has marked, in an endless rotation."""
         batch = list(islice(self.timed, count))
         for identity in batch:
             self.timed.move_to_end(identity)
         return batch
 
     def pack(self, moved: Moved) -> None:
-        """Add a key to the next parcel of its shard."""
+        """Add a moving key to the parcel that the next ``write`` creates for its shard."""
         self.packing.setdefault(shard_of(moved.identity), []).append(moved)
         self.packed_bytes += len(moved.data or b"")
 

@@ -1,4 +1,4 @@
-"""The life of one process of a key, like an activation in Orleans.
+"""The life cycle of one process of a key, like an activation in Orleans.
 
 | phase    | the process                         | event                       | next phase |
 |----------|-------------------------------------|-----------------------------|------------|
@@ -20,24 +20,30 @@
 ``terminate`` runs in the phases "saved", "deleted" and "unsaved". Rules:
 
 1. Only a request creates a key. A start for an alarm or a deletion needs a row. So does any other
-   start without a request, if the key has had a row. An alarm of ``init`` proves that it has.
-2. A reply leaves when the changes so far are saved, and replies leave in order. With a
+   start without a request, if the key has had a row. If ``init`` sets an alarm, a recovered key
+   must have had a row, because alarms are saved.
+2. A reply is sent when the changes so far are saved, and replies are sent in order. With a
    ``save_interval`` they wait only for a snapshot.
 3. The changes of a callback that crashes are not saved, and its replies and effects are dropped.
-4. An alarm rings only when its attempt is saved: a later alarm, whose pause grows with each
-   attempt. That one stays if the handler does not finish. A new alarm cancels the attempt.
-5. Unless saves are shared, the store gets each change. Requests wait while too many are unsaved.
-6. A change that the store refuses is dropped with those after it, and the earlier ones are saved.
+4. ``handle_alarm`` runs only after its attempt is saved. The attempt is saved as a later alarm,
+   whose delay grows with each attempt, and which fires if the handler does not finish. A new alarm
+   cancels the attempt.
+5. Unless several messages may share a save, the store gets each change. Requests wait while too
+   many changes are unsaved.
+6. A change that the store refuses is dropped with all later changes, and the earlier ones are
+   saved.
 7. After other errors a change is dropped only while the store can be read: when all callers have
    timed out, or after ``PATIENCE`` in which the store has saved other keys.
 8. A process that ends because its row has changed is started again.
-9. After such an end or the loss of a node, the start is a *recovery*. The process checks its row
-   before its first request, because another one may have gone on with the key.
-10. With the table, a message is handled only after a check of the row that began after its arrival,
-    or that the horde's options still count. A save for which its reply must wait is a check, too.
-11. A *violation* is an error with which the database's driver objects to the data. It is a refusal
-    once it has lasted ``VIOLATION_TIME`` and a caller waits for that save or behind it. Until then,
-    and always with a ``save_interval``, rule 7 applies, because a foreign key may hold later.
+9. After the end in rule 8, or the loss of a node, the start is a *recovery*. The process checks its
+   row before its first request, because another process may have saved the key meanwhile.
+10. With the table, a message is handled only after a check of the row that began after the message
+    arrived, or that is still recent enough for the horde's options. If the reply must wait for a
+    save anyway, that save counts as the check.
+11. A *violation* is an error with which the database's driver objects to the data. It counts as a
+    refusal (rule 6) once it has lasted ``VIOLATION_TIME`` and a caller waits for that save or
+    behind it. Until then, and always with a ``save_interval``, rule 7 applies, because a foreign
+    key may hold later.
 """
 
 from collections.abc import Callable, Iterable
@@ -78,18 +84,21 @@ TRANSITIONS: dict[Phase, dict[str, Phase]] = {
         "lost": "unsaved",
     },
 }
-LAST_REQUESTS_TIME = 0.5  # seconds for which a process that is to move still takes requests
-BATCH_TIME = 0.1  # seconds after which no further message joins those that share a save
+LAST_REQUESTS_TIME = 0.5  # seconds for which a process still takes requests before a move
+BATCH_TIME = 0.1  # seconds for which further messages may join a batch that shares one save
 SAVE_PAUSES = Doubling(0.1, 2.0)  # seconds between a failed save and the next attempt
 ALARM_PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of two attempts of an alarm
-PATIENCE = 300.0  # seconds
-VIOLATION_TIME = 1.0  # seconds for which a violation is retried although a caller waits
+PATIENCE = 300.0  # seconds for which one key's saves may fail while others succeed (rule 7)
+VIOLATION_TIME = 1.0  # seconds for which a constraint violation is retried while a caller waits
 MAX_SNAPSHOTS = 200
 MAX_SNAPSHOT_BYTES = 2**24
 
 
 class Life:
-    """The life of a key that has no store. Its process calls the methods, except ``hurry``."""
+    """The life cycle of a key's process without a store.
+
+    Only that process calls the methods, except for ``hurry``.
+    """
 
     __slots__ = ("ending", "has_had_request", "phase", "reason", "refuses_from")
 
@@ -98,14 +107,14 @@ class Life:
         self.phase: Phase = "starting"
         self.ending: Ending | None = None
         self.has_had_request = False
-        self.refuses_from = inf  # when it begins to leave requests to its successor
+        self.refuses_from = inf  # from this time on, requests are left to the next process
 
     def _on(self, event: str) -> None:
         self.phase = TRANSITIONS[self.phase][event]
 
     @property
     def is_moving(self) -> bool:
-        """True from ``hurry`` on."""
+        """True once ``hurry`` has announced that the key will move to another node."""
         return self.refuses_from < inf
 
     @property
@@ -123,7 +132,10 @@ class Life:
         self._on("started")
 
     def hurry(self, now: float) -> None:
-        """Leave requests to a successor soon. A long queue would use up the time to stop."""
+        """Stop taking requests soon, because the key is about to move.
+
+        Working off a long queue would use up the time that the process has for stopping.
+        """
         self.refuses_from = now + LAST_REQUESTS_TIME
 
     def takes_requests(self, now: float) -> bool:
@@ -145,23 +157,29 @@ class Life:
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """An alarm that waits at the gate. ``due`` is the time for which it was set."""
+    """An attempt to fire the alarm, which waits for a save. ``due`` is the alarm's time."""
 
     due: float | None
 
 
 @dataclass(slots=True)
 class Rejection:
-    """A time in which the store could be read, but has saved no change of this key."""
+    """A period in which the store can be read, but rejects each save of this key."""
 
     since: float
     others_saved_since: float = inf
-    refusal_from: float = inf  # while each attempt is a violation: when that has lasted long enough
+    # When a run of constraint violations will have lasted ``VIOLATION_TIME``; infinite if the
+    # latest error was of another kind.
+    refusal_from: float = inf
     has_caller: bool = False  # True if a caller is known to have waited since ``refusal_from``
 
 
 class SavedLife(Life):
-    """The life of a key that has a store. Methods that return waiters let those pass."""
+    """The life cycle of a key's process with a store.
+
+    Several methods return ``Waiters``. Those are the replies and effects that no longer wait for a
+    save, and the caller must send or run them.
+    """
 
     __slots__ = (
         "alarm",
@@ -188,33 +206,35 @@ class SavedLife(Life):
         self.phase = "loading"
         self.saves: Saves = saves
         self.gate = Gate()
-        self.replies: Waiters = []  # they enter the gate with the next snapshot
-        self.effects: list[Callable[[], object]] = []  # these too, but no caller waits for them
+        self.replies: Waiters = []  # replies that will wait for the save of the next snapshot
+        self.effects: list[Callable[[], object]] = []  # functions to run after the next save
         self.books = NO_BOOKS
         self.is_new = True
         self.must_check_row = reason == "recovery"
-        self.checked_at = -inf  # when the load or the latest check began
-        self.covered: list[Any] = []  # the messages that were queued then, the oldest last
+        self.checked_at = -inf  # when the latest load or check of the row began
+        # The queued messages that the latest row check covers, the oldest last.
+        self.covered: list[Any] = []
         self.deletes_itself = False
         self.alarm = NO_ALARM
         self.attempt: Attempt | None = None
-        self.batch_left = 0  # messages that may still share the next save
+        self.batch_left = 0  # how many more messages may share the next save
         self.batch_ends = 0.0
-        self.pause = 0.0  # seconds after the latest failed save; 0 while saves succeed
-        self.saves_oldest_first = False  # to find the change that the store does not take
+        self.pause = 0.0  # seconds between a failed save and its retry; 0 while saves succeed
+        # True while snapshots are saved one by one, to find the change that the store rejects.
+        self.saves_oldest_first = False
         self.rejection: Rejection | None = None
 
     # The start.
 
     def found_row(self, alarm: Alarm, books: Books = NO_BOOKS) -> None:
-        """Begin with a row, or with what a predecessor knew of it."""
+        """Take the alarm and the books from the loaded row, or from the previous process."""
         self._on("loaded")
         self.is_new = False
         self.books = self.gate.saved_books = books
         self.alarm = self.gate.saved_alarm = alarm
 
     def found_no_row(self, has_had_row: bool) -> bool:
-        """Return whether the key starts as a new one."""
+        """Note that the key has no row; return whether it may start as a new key (rule 1)."""
         is_unwanted = self.reason in ("alarm", "deletion")
         is_deleted = has_had_row and self.reason != "request"
         self._on("missing" if is_unwanted or is_deleted else "loaded")
@@ -227,7 +247,10 @@ class SavedLife(Life):
 
     @property
     def counts_changes(self) -> bool:
-        """False in the ``init`` of a stored key, whose row replaces its alarm and its tasks."""
+        """Whether changes to the alarm and the saved tasks take effect now.
+
+        They are ignored in the ``init`` of a key that has a row, because the row's values apply.
+        """
         return self.phase != "starting" or self.is_new
 
     # The check of the row.
@@ -242,13 +265,13 @@ class SavedLife(Life):
         return self.checked_at <= valid_after or (is_request and self.must_check_row)
 
     def checked(self, began: float, queued: Iterable[Any], is_for_request: bool) -> None:
-        """Note that the state is that of the row, and which messages had arrived before."""
+        """Note that the state matches the row. The ``queued`` messages need no further check."""
         self.checked_at = began
         self.covered = [*queued][::-1]
         self.must_check_row &= not is_for_request
 
     def reloaded(self, alarm: Alarm, books: Books, digest: bytes | None) -> None:
-        """Go on with a row that another process has saved."""
+        """Take the alarm, the books and the digest from a row that another process has saved."""
         self.is_new = False
         self.alarm = self.gate.saved_alarm = alarm
         self.attempt = None
@@ -260,7 +283,7 @@ class SavedLife(Life):
     def takes_requests(self, now: float) -> bool:
         unsaved = self.gate.unsaved
         if unsaved and self.saves != "interval":
-            if self.rejection is not None:  # they would be dropped with the rejected change
+            if self.rejection is not None:  # new changes would be dropped with the rejected one
                 return False
             data = unsaved[-1].data
             if self.saves == "each" and (data is None or len(unsaved) >= self._room_for(data)):
@@ -268,7 +291,7 @@ class SavedLife(Life):
         return now < self.refuses_from and not self.books.is_deleting
 
     def begin_message(self, queued: int, now: float) -> None:
-        """Note that a message is handled. Only those that are queued already share its save."""
+        """Note the start of a message. Only messages that are already queued may share its save."""
         if self.gate.unsaved:
             self.batch_left -= 1
         elif self.saves == "shared":
@@ -288,7 +311,7 @@ class SavedLife(Life):
         self.replies.append(reply)
 
     def record(self, data: bytes | None, digest: bytes | None) -> Waiters:
-        """Take a snapshot after a callback."""
+        """Take a snapshot after a callback; return the replies and effects that need not wait."""
         replies, self.replies = self.replies, []
         effects, self.effects = self.effects, []
         gate = self.gate
@@ -310,16 +333,17 @@ class SavedLife(Life):
         return not is_same or self.deletes_itself or bool(self.effects)
 
     def record_read(self) -> Waiters:
-        """Do as ``record`` after a callback that has changed nothing."""
+        """Like ``record``, but without a snapshot, for a callback that has changed nothing."""
         replies, self.replies = self.replies, []
         return replies if self.saves == "interval" else self.gate.enter(replies)
 
     def _room_for(self, data: bytes | None) -> int:
-        """Return how many snapshots of this size are kept."""
+        """Return how many unsaved snapshots of this size may be kept in memory."""
         return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
 
     def _room(self, data: bytes | None) -> int:
-        # The second half is for the messages that cannot be held back.
+        # If each change is saved, requests are held back at ``_room_for``. Other messages cannot be
+        # held back, so the limit is doubled for them.
         return self._room_for(data) * (2 if self.saves == "each" else 1)
 
     def is_out_of_room(self, data: bytes | None) -> bool:
@@ -340,7 +364,7 @@ class SavedLife(Life):
             self.attempt = None
 
     def is_alarm_due(self, wall: float) -> bool:
-        """Return whether an attempt must begin. A process that moves leaves it to its successor."""
+        """Return whether to fire the alarm now. A moving key leaves that to its next process."""
         is_time = self.alarm.at is not None and self.alarm.at <= wall
         return is_time and self.attempt is None and not self.is_moving
 
@@ -354,7 +378,7 @@ class SavedLife(Life):
         return self.record(data, digest) + self.gate.enter([self.attempt])
 
     def ring(self, attempt: Attempt) -> bool:
-        """Return whether the handler runs for an attempt that has passed the gate."""
+        """Clear the alarm once its attempt is saved; return whether to run ``handle_alarm``."""
         if attempt is not self.attempt:
             return False
         self.set_alarm(None)
@@ -363,7 +387,7 @@ class SavedLife(Life):
     # Saving.
 
     def next_save(self) -> Snapshot:
-        """Return the snapshot to write. There must be one."""
+        """Return the snapshot to write next. At least one snapshot must be unsaved."""
         return self.gate.unsaved[0 if self.saves == "each" or self.saves_oldest_first else -1]
 
     def saved(self, snapshot: Snapshot) -> Waiters:
@@ -377,7 +401,7 @@ class SavedLife(Life):
         return passing
 
     def failed(self) -> None:
-        """Note that the store is away. The save is repeated after ``pause``."""
+        """Note that the store is unavailable. The save is retried after ``pause``."""
         self._on("failed")
         self.pause = SAVE_PAUSES.after(self.pause)
         self.rejection = None
@@ -411,7 +435,7 @@ class SavedLife(Life):
         return self.are_all_awaited and not any(map(is_waiting, self.gate.waiters()))
 
     def caller_waits(self, now: float) -> bool:
-        """Note that a caller waits at present; return whether the next attempt is the last one."""
+        """Note that a caller is waiting; return whether a rejected save gets just one more try."""
         rejection = self.rejection
         if rejection is None or now < rejection.refusal_from:
             return False
@@ -419,7 +443,7 @@ class SavedLife(Life):
         return True
 
     def is_refusal(self, now: float, has_caller: Callable[[], bool]) -> bool:
-        """Return whether the save that was just ``rejected`` counts as refused, by rule 11."""
+        """Return whether to give up a save that keeps violating a constraint (rule 11 above)."""
         rejection = self.rejection
         if rejection is None or now < rejection.refusal_from:
             return False
@@ -427,7 +451,7 @@ class SavedLife(Life):
 
     @property
     def are_all_awaited(self) -> bool:
-        """True if no unsaved change has been answered, or comes from a cast."""
+        """True if each unsaved change comes from a call that has not been answered yet."""
         return all(one.is_awaited for one in self.gate.unsaved)
 
     def refused(self, snapshot: Snapshot) -> bool:
@@ -438,7 +462,10 @@ class SavedLife(Life):
         return bool(self.gate.unsaved)
 
     def drop_changes(self) -> bool:
-        """Give up the snapshots; return whether they had more than otpy's own attempts."""
+        """Discard the unsaved snapshots; return whether they held changes by the user's code.
+
+        otpy's own records of the attempts of alarms and tasks do not count.
+        """
         gate = self.gate
         dropped, gate.unsaved = gate.unsaved, []
         return any(
@@ -464,7 +491,7 @@ class SavedLife(Life):
         return self.ending in ("graceful", "deletion")
 
     def take_waiters(self) -> Waiters:
-        """Remove all that waits, and return it."""
+        """Remove and return all replies and effects that wait for a save."""
         replies, self.replies = self.replies, []
         effects, self.effects = self.effects, []
         return self.gate.take_waiters() + effects + replies

@@ -1,1 +1,1 @@
-"""Pure state machines."""
+"""State machines for a horde's membership. They do no I/O, and read no clock."""

@@ -1,12 +1,13 @@
 """The rules for which servers may be members of a horde that has a database.
 
-Of two servers, each tries to prove that the other one has its database, and tells it the verdict.
+When two servers meet, each tries to prove that both use the same database, and sends its verdict to
+the other.
 
-1. A server is admitted when the first attempt is over. If that could not decide, as in an outage,
-   it is admitted all the same, because unsaved changes may have to move there.
-2. If either side has found another database, the two stay apart, or part. So one side is enough,
-   and the other may run otpy 0.4 or be unable to write.
-3. Only a later proof of the same side revokes that verdict. Neither an outage nor a split does.
+1. A server is admitted when the first attempt is over. If the attempt was inconclusive, as in an
+   outage, the server is admitted anyway, because unsaved changes may have to move there.
+2. If either side finds that the databases differ, the two do not join, or they separate. One
+   verdict is enough, so this works even if the other side runs otpy 0.4 or cannot write.
+3. Only a later proof by the same side revokes that verdict. An outage or a network split does not.
 """
 
 from dataclasses import dataclass
@@ -16,28 +17,28 @@ from otpy.terms.pid import Pid
 
 Verdict = Literal["pending", "unproven", "same", "other"]
 Status = Literal["waiting", "admitted", "foreign"]
-MAX_ABSENT = 1_000  # servers out of reach whose verdicts are kept; names may never return
+MAX_ABSENT = 1_000  # the most unreachable servers to remember; their nodes may never return
 
 
 @dataclass(slots=True)
 class Candidate:
-    """The server on another node."""
+    """A horde server on another node, and what is known about its database."""
 
     pid: Pid
-    found: Verdict = "pending"  # by this server
-    told: Verdict = "pending"  # by that one
+    found: Verdict = "pending"  # this server's verdict on whether both use the same database
+    told: Verdict = "pending"  # the verdict that the other server has sent
     is_present: bool = False
 
     @property
     def status(self) -> Status:
-        """Whether it may be a member."""
+        """Whether the other server may be a member, given both verdicts."""
         if "other" in (self.found, self.told):
             return "foreign"
         return "waiting" if self.found == "pending" else "admitted"
 
 
 class Admission:
-    """The machine of one server."""
+    """One horde server's record of which other servers use the same database."""
 
     def __init__(self) -> None:
         self.candidates: dict[str, Candidate] = {}
@@ -57,7 +58,7 @@ class Admission:
         return [x.pid for x in self.candidates.values() if x.is_present and x.status in statuses]
 
     def met(self, pid: Pid) -> Candidate | None:
-        """Note that a server is within reach; return its record if that is news."""
+        """Note that a server is reachable; return its record, unless it was reachable already."""
         one = self.candidates.get(pid.node)
         if one is None or (one.pid != pid and (one.pid < pid or not one.is_present)):
             one = self.candidates[pid.node] = Candidate(pid)
@@ -67,7 +68,7 @@ class Admission:
         return one
 
     def found(self, pid: Pid, verdict: Verdict) -> bool:
-        """Handle the outcome of an attempt; return whether it changes this server's verdict."""
+        """Record the result of a database proof; return whether this server's verdict changes."""
         one = self.candidate(pid)
         if one is None or verdict == one.found:
             return False

@@ -1,7 +1,7 @@
 """The rules for when a supervisor of a horde is gone, and whether children may run here.
 
 Without a quorum, a supervisor is gone when it has ended, or has been out of reach for
-``takeover_after``. With a quorum, the time of one node proves nothing, because the other node may
+``takeover_after``. With a quorum, one node's timeout proves nothing, because the other node may
 reach a majority all the same, or this one may have been the one that was cut off. Rules:
 
 1. A supervisor without a majority stops its children after ``takeover_after``, and kills them
@@ -10,8 +10,8 @@ reach a majority all the same, or this one may have been the one that was cut of
    need to notice that and to follow rule 1.
 3. A supervisor is gone when a majority within reach says so. It cannot have had a majority in that
    time, because two majorities have a node in common.
-4. That verdict is recorded for the directory of keys, until its supervisor returns and deletes it.
-   Otherwise each restart of a voter would hold up the keys until there is a new one.
+4. That verdict is recorded for the directory of keys, until the gone supervisor returns and deletes
+   it. Otherwise each restart of a voter would hold up the keys until there is a new verdict.
 """
 
 from collections.abc import Iterable
@@ -27,15 +27,17 @@ from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
 CHILDREN_TIMEOUT = 5.0  # seconds in which children must end without a quorum, or are killed
-MARGIN = 1.0  # seconds for timers that fire late
-LEAVING = "leaving"  # begins the key of a supervisor: True if it stops, else its ``max_children``
-LOST = "lost"  # begins the key of the supervisors that one has lost
-GONE = "gone"  # begins the key of a supervisor that a majority has lost
+MARGIN = 1.0  # seconds that are added to timeouts, to allow for timers that fire late
+# The map key ``(LEAVING, supervisor)`` holds True if that supervisor is stopping, and otherwise its
+# ``max_children``.
+LEAVING = "leaving"
+LOST = "lost"  # ``(LOST, supervisor)`` lists the peers that the supervisor has lost
+GONE = "gone"  # ``(GONE, supervisor)`` is set once a majority has lost that supervisor
 May = Literal["start", "keep", "stop"]  # what a supervisor may do with children
 
 
 class Liveness:
-    """The machine of one supervisor."""
+    """One supervisor's view of which other supervisors are gone, and whether it has a quorum."""
 
     def __init__(
         self,
@@ -50,10 +52,10 @@ class Liveness:
         self.timeout = takeover_after  # seconds out of reach before a takeover
         if quorum is not None:
             self.timeout += net_ticktime + CHILDREN_TIMEOUT + MARGIN
-        self.without_quorum: float | None = None  # since when
+        self.without_quorum: float | None = None  # when the quorum was lost; None while it holds
         self.absent: set[Pid] = set()  # supervisors that are out of reach, and may still run
-        self.divided_at = float("-inf")  # when there last were any
-        self.unreached: set[Pid] = set()  # absent supervisors, and new ones that it has not met
+        self.divided_at = float("-inf")  # the last time at which a supervisor was absent
+        self.unreached: set[Pid] = set()  # ``absent``, plus new supervisors not yet contacted
 
     def members(self) -> list[Pid]:
         """Return the supervisors within reach, this one included. Any thread may call this."""
@@ -64,7 +66,7 @@ class Liveness:
         return quorum is None or 2 * sum(one.node in quorum for one in supervisors) > len(quorum)
 
     def has_quorum(self) -> bool:
-        """Return whether a majority of the quorum is within reach, or there is no quorum."""
+        """Return whether a majority is within reach. Always True without a ``quorum`` option."""
         return self._is_majority(self.members())
 
     def may(self, now: float) -> May:
@@ -72,7 +74,8 @@ class Liveness:
         exchange = self.exchange
         if self.has_quorum():
             self.without_quorum = None
-            # Other nodes may have taken children over that were this node's before a split.
+            # Start nothing until the map is up to date, because other nodes may have taken over
+            # this node's children during a network split.
             behind = self.quorum is not None and exchange.is_behind()
             return "keep" if behind or not exchange.is_synced() else "start"
         if self.without_quorum is None:
@@ -80,12 +83,15 @@ class Liveness:
         return "stop" if now - self.without_quorum >= self.takeover_after else "keep"
 
     def must_kill(self, now: float) -> bool:
-        """Return whether the time is over in which the children had to stop."""
+        """Return whether the quorum has been missing for so long that children must be killed."""
         since = self.without_quorum
         return since is not None and now - since >= self.takeover_after + CHILDREN_TIMEOUT
 
     def agreed(self) -> int | None:
-        """Return the latest own event that a majority has seen; None without a quorum."""
+        """Return the number of this supervisor's latest map change that a majority has seen.
+
+        Return None if the horde has no ``quorum`` option.
+        """
         if self.quorum is None:
             return None
         me = self.exchange.me
@@ -97,7 +103,7 @@ class Liveness:
         return 0
 
     def announce(self, supervisors: Iterable[Pid], now: float) -> None:
-        """Tell the others which of these supervisors this one has lost, if that has changed."""
+        """Publish which of ``supervisors`` have been out of reach for too long (rule 2 above)."""
         if self.quorum is None:
             return
         exchange = self.exchange
@@ -112,7 +118,7 @@ class Liveness:
             exchange.map.delete((GONE, exchange.me))
 
     def was_gone(self, pid: Pid) -> bool:
-        """Return whether a majority has found a supervisor gone, which has not returned since."""
+        """Return whether a majority has declared a supervisor gone, and it has not returned."""
         return bool(self.exchange.map.versions((GONE, pid)))
 
     def note_absences(self, supervisors: Iterable[Pid], now: float) -> None:
@@ -123,7 +129,9 @@ class Liveness:
             one
             for one in (*before, *exchange.away, *supervisors)
             if (since := exchange.absent_since(one, now)) is not None
-            and now - since < WRITTEN_OFF_TIME - ABSENCE_TIMEOUT  # before the exchange forgets it
+            # Stop tracking a long-absent supervisor shortly before ``Exchange`` discards its own
+            # record of that supervisor.
+            and now - since < WRITTEN_OFF_TIME - ABSENCE_TIMEOUT
             and exchange.ended_at(one, now) is None
         }
         self.absent = {
@@ -135,7 +143,10 @@ class Liveness:
             self.divided_at = now
 
     def is_whole_since(self, time: float) -> bool:
-        """Return whether no child can have run twice since then. Any thread may call this."""
+        """Return whether no network split can have duplicated a child since ``time``.
+
+        Any thread may call this.
+        """
         is_whole = not self.absent and self.unreached.issubset(self.members())
         return is_whole and self.divided_at + CHILDREN_TIMEOUT < time
 
@@ -154,10 +165,10 @@ class Liveness:
         exchange = self.exchange
         ended_at = exchange.ended_at(pid, now)
         if ended_at is not None and now - ended_at < LAST_CHANGES_TIMEOUT and exchange.awaits(pid):
-            return False  # its hand-offs may be among these changes
+            return False  # wait for the supervisor's last changes, which may carry hand-offs
         if self.quorum is None:
             return ended_at is not None or self._is_lost(pid, now)
-        if ended_at is not None:  # if it was killed, its children may still be stopping
+        if ended_at is not None:  # a killed supervisor's children may still be stopping
             return now - ended_at >= CHILDREN_TIMEOUT + MARGIN
         if not self._is_lost(pid, now):
             return False

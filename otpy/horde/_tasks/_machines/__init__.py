@@ -1,1 +1,1 @@
-"""The pure machine of saved tasks."""
+"""State machines for saved tasks. They do no I/O, and take the time as an argument."""

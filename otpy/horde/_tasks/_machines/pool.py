@@ -1,4 +1,4 @@
-"""The places for runs of one kind, and the queues in which keys wait for them.
+"""Limits concurrent task runs to a number of *places*, for which keys wait in queues.
 
 Each function has a queue, and so has each receiver of saved requests. A queue is ordered by the
 time since which its tasks are due, and the queues are served in turn.
@@ -15,14 +15,15 @@ from heapq import heapify, heappop, heappush
 from itertools import count
 from typing import NamedTuple, Protocol
 
-OFFER_TICKS = 2  # an offer ends at this tick, so that a key that hangs holds up no others
-Name = str | bytes  # of a function, or the digest of a receiver
+# A reserved place is freed after this many ticks, so that a key that hangs blocks no others.
+OFFER_TICKS = 2
+Name = str | bytes  # names a queue: a function's name, or the digest of a request's receiver
 
 
 class Waiter(Protocol):
-    """The process of a key, or what starts one."""
+    """Is notified when a place is reserved for a key: the key's process, or else the waker."""
 
-    is_starting: bool  # an offer does not age while this is True
+    is_starting: bool  # True while the key is starting; its reserved place does not expire then
 
     def notify(self) -> None: ...
 
@@ -44,12 +45,12 @@ class Wait(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Ticket:
-    """The place of a key in a queue."""
+    """The position of one key in one queue."""
 
     key: bytes
-    waiter: Waiter | None  # None once the key has left
+    waiter: Waiter | None  # None once the key has left the queue
     queue: "Queue"
-    tasks: int  # those without an offer
+    tasks: int  # how many of the key's tasks have not been offered a place yet
     offers: int = 0
 
 
@@ -59,9 +60,9 @@ class Queue:
 
     need: Need
     full_since: float
-    turn: float  # the number of its latest offer
-    has_turn: bool = False  # True while it is in ``Pool.turns``
-    tasks: int = 0  # the sum of its tickets
+    turn: float  # ``Pool.turn`` when this queue was last served; the lowest is served next
+    has_turn: bool = False  # True while this queue is in ``Pool.turns``
+    tasks: int = 0  # the waiting tasks of all tickets in this queue
     heap: list[tuple[float, int, Ticket]] = field(default_factory=list[tuple[float, int, Ticket]])
 
     def first(self) -> tuple[float, Ticket]:
@@ -73,18 +74,20 @@ class Queue:
 
 
 class Pool:
-    """The machine. ``used`` counts against the limits of the queues, and pools may share it.
+    """Shares ``size`` places fairly among the queues.
 
-    ``offer`` must follow each change, or new tasks would overtake those that wait.
+    ``used`` counts each queue's tasks against that queue's limit, and several pools may share the
+    counter. Call ``offer`` after each change, or new tasks would overtake the waiting ones.
     """
 
     def __init__(self, size: int, used: Counter[Name]) -> None:
         self.size = size
         self.used = used
-        self.taken = 0  # runs and offers
+        self.taken = 0  # places that are in use, or reserved by an offer
         self.queues: dict[Name, Queue] = {}
         self.tickets: dict[bytes, list[Ticket]] = {}
-        self.offered: dict[bytes, int] = {}  # keys that have offers, with the age in ticks
+        # Keys with reserved places, and the offer's age in ticks.
+        self.offered: dict[bytes, int] = {}
         self.turns: list[tuple[float, int, Queue]] = []
         self.turn = 0
         self.latest: Name | None = None  # the queue that has last taken a place
@@ -94,7 +97,7 @@ class Pool:
         return self.taken < self.size and self.used[need.name] < need.limit
 
     def take(self, need: Need, tasks: int) -> bool:
-        """Take a place for a run of so many tasks, if there is room."""
+        """Take one place for a run of ``tasks`` tasks; return False if a limit is reached."""
         if not self._has_room(need):
             return False
         self.taken += 1
@@ -127,7 +130,8 @@ class Pool:
         ticket = Ticket(key, waiter, queue, wait.tasks)
         self.tickets.setdefault(key, []).append(ticket)
         queue.tasks += wait.tasks
-        if len(queue.heap) > 2 * queue.tasks:  # a busy key leaves a ticket behind with each look
+        # Remove empty tickets, because a key leaves one behind each time it queues again.
+        if len(queue.heap) > 2 * queue.tasks:
             queue.heap = [one for one in queue.heap if one[2].tasks]
             heapify(queue.heap)
         heappush(queue.heap, (wait.since, next(self.numbers), ticket))
@@ -163,7 +167,10 @@ class Pool:
         return waiters
 
     def tick(self) -> None:
-        """End old offers, whose keys will queue again, and forget the queues that have room."""
+        """Expire unused offers, and remove empty queues that are below their limits.
+
+        A key whose offer has expired queues again.
+        """
         for key in [*self.offered]:
             waiter = self.tickets[key][0].waiter
             self.offered[key] += not (waiter and waiter.is_starting)
@@ -174,7 +181,7 @@ class Pool:
             if not queue.tasks and queue not in served and self._has_room(queue.need):
                 del self.queues[name]
             else:
-                self.give_turn(name)  # another pool may have freed a part of its limit
+                self.give_turn(name)  # another horde may have freed some of the function's limit
 
 
 def waits_of(tasks: Iterable[tuple[Need, float]]) -> list[Wait]:

@@ -1,19 +1,22 @@
 """When the saved tasks of a key are attempted, and what becomes of each attempt.
 
-A task first *runs*, until it has an outcome. That is then *delivered* to a method of the key. Both
-steps are attempts, which the key puts at its gate. Rules:
+A task first *runs*, until it has an outcome. The outcome is then *delivered* to a method of the
+key. Both steps are attempts, which wait for a save of the key's row. Rules:
 
-1. An attempt is saved before it begins, with the time of the next one. So a replaced process begins
-   none, and attempts that kill their node are counted, have growing pauses, and end.
-2. While a task runs, its time moves on like a lease, so that no other program attempts it.
-3. A task leaves the books in the same snapshot as the changes of the method that got its outcome.
+1. An attempt is saved before it begins, with the time of the next one. So a process whose row
+   another process has taken over begins no attempt, and attempts that kill their node are counted,
+   have growing pauses, and are finally given up.
+2. While a task runs, the time of its next attempt is pushed back like a lease, so that no other
+   program attempts it.
+3. A task is removed from the row in the same snapshot as the changes of the method that got its
+   outcome.
 4. A result is saved before its delivery, so a method that crashes does not make its task run again.
    A task that has succeeded never reaches ``on_error``.
 5. A task ends only by its delivery, by a success that nobody waits for, or on request. If it fails
-   without ``on_error``, or its deliveries do, it is kept.
+   without ``on_error``, or its deliveries keep failing, it is kept.
 6. Requests to one key are sent in their order, by one attempt at a time. Only the receiver's answer
-   ends one, because the sender cannot know whether it was handled. The loss of the receiver's node
-   counts as an attempt that did not finish.
+   ends a request, because the sender cannot know whether it was handled. The loss of the receiver's
+   node counts as an attempt that did not finish.
 7. An attempt that a graceful move interrupts does not count, and neither does a blocked one.
 """
 
@@ -27,14 +30,15 @@ from msgspec.structs import replace
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.terms.backoff import Backoff
 
-MAX_TASKS = 1_000  # of one key
-MAX_BYTES = 2**20  # of their arguments and outcomes
-MAX_UNFINISHED = 10  # attempts in a row that may end with their process or node
-WINDOW = 50  # requests that one attempt sends
-LEASE = 10.0  # seconds; it is renewed when half of that is left
+MAX_TASKS = 1_000  # the most saved tasks that one key may have
+MAX_BYTES = 2**20  # the limit on the arguments and outcomes of all tasks of one key
+MAX_UNFINISHED = 10  # give up after this many attempts in a row die with their process or node
+WINDOW = 50  # the most saved requests that one attempt sends
+LEASE = 10.0  # seconds for which a running task is reserved; renewed when half is left
 PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of attempts that do not finish
 BLOCKED_PAUSES = Backoff(1.0, 30.0)
-HAS_RETURNED = "its function has returned, but "  # begins the error of a task that may be done
+# Prefix of the error of a task whose work may have been done.
+HAS_RETURNED = "its function has returned, but "
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +54,7 @@ class Ended:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """An attempt that is to be repeated after a pause. Without one, only an operator can help."""
+    """A failed attempt, retried after ``pause`` seconds. With None, it awaits an operator."""
 
     error: str
     pause: float | None
@@ -59,7 +63,7 @@ class Failed:
 
 @dataclass(frozen=True, slots=True)
 class Blocked:
-    """An attempt that lacked its code, or did not reach its receiver."""
+    """An attempt that could not run, for example as its function or receiver is unavailable."""
 
     error: str
 
@@ -75,15 +79,16 @@ Outcome = Ended | Failed | Blocked | Lost
 
 
 class Holder(Protocol):
-    """The owner of the books, which takes its snapshots from them."""
+    """The object that holds a key's current tasks and receipts, and saves them with the state."""
 
     books: Books
 
 
 class Schedule:
-    """The machine of one process. ``draw`` returns a random number from 0 to 1.
+    """Decides when each saved task of one key is attempted.
 
-    ``waited`` returns the seconds for which a due task has had no room.
+    ``draw`` returns a random number from 0 to 1. ``waited`` returns the seconds for which a due
+    task has waited for the node's concurrency limits.
     """
 
     def __init__(
@@ -95,10 +100,11 @@ class Schedule:
         self.waited = waited
         self.holder = holder
         self.draw = draw
-        self.running: set[str] = set()  # from the start of the attempt's save
+        self.running: set[str] = set()  # ids of tasks whose attempt is running or being saved
         self.delivering: set[str] = set()
-        self.results: dict[str, Ended] = {}  # the values themselves, which may not be storable
-        self.lacks_room: set[str] = set()  # due tasks that wait for others of the node
+        # Outcomes by task id, kept in memory because they may not be storable.
+        self.results: dict[str, Ended] = {}
+        self.lacks_room: set[str] = set()  # ids of due tasks that wait for a concurrency limit
 
     def _change(self, task: Task, **changes: Any) -> None:
         self.holder.books = self.holder.books.with_tasks([replace(task, **changes)])
@@ -125,10 +131,10 @@ class Schedule:
         return task
 
     def retry(self, task: Task, wall: float) -> None:
-        """Let a task begin anew, with the outcome that it may have."""
+        """Reset a task's attempts, and make it due now. A saved outcome is kept."""
         if task.id in self.running | self.delivering:
             return
-        if task.at is None:  # it has left its line, and joins it at the end
+        if task.at is None:  # re-add a failed task, so that it comes after the pending ones
             self.holder.books = self.holder.books.with_tasks(removed=[task.id])
         task = replace(task, failures=0, unfinished=0, blocks=0, deliveries=0, frames=None)
         self._change(task, at=wall, began=wall)
@@ -155,7 +161,8 @@ class Schedule:
             return "it has succeeded"
         if (task.error or "").startswith(HAS_RETURNED):
             return "its function has returned, so it may have succeeded"
-        is_leased = task.unfinished and wall < _time(task)  # another node may have that attempt
+        # An unfinished attempt may still be running on another node until its lease ends.
+        is_leased = task.unfinished and wall < _time(task)
         if task.id in self.running or (is_leased and task.receiver is None):
             return "it is running"
         if task.receiver is not None and not task.is_unhandled:
@@ -163,14 +170,15 @@ class Schedule:
         return None
 
     def prepare_deletion(self, wall: float) -> list[Task]:
-        """Mark the key, and remove and return the tasks for which its deletion does not wait."""
+        """Mark the key for deletion, and remove and return its failed and its delayed tasks."""
         books = self.holder.books
         dropped = [
             task
             for task in books.tasks.values()
             if (not books.is_deleting if task.at is None else _is_delayed(task, wall))
         ]
-        # The others count as begun, or they would look delayed to a node whose clock is behind.
+        # Mark the remaining tasks as begun. Otherwise a node whose clock is behind would take them
+        # for delayed tasks, and drop them.
         begun = [replace(task, began=wall) for task in books.tasks.values() if task.began is None]
         if begun or not books.is_deleting:
             rest = books.with_tasks(begun, removed=[task.id for task in dropped])
@@ -180,7 +188,7 @@ class Schedule:
     # Attempts.
 
     def begin(self, wall: float, reserve: Callable[[list[Task]], bool]) -> list[str]:
-        """Begin the attempts that are due; return the ids of the deliveries among them.
+        """Begin the due attempts; return the ids of tasks whose outcomes are to be delivered.
 
         ``reserve`` gets the tasks of each run, and returns whether the node has room for it.
         """
@@ -197,7 +205,8 @@ class Schedule:
                 deliveries.append(task)
             else:
                 changed += self._begin_run(line, wall, reserve)
-        # A method that has crashed before must not use up the attempts of the others.
+        # Retry deliveries one at a time and last, so that a ``then`` or ``on_error`` that crashes
+        # again does not use up the attempts of other deliveries.
         again = sorted((task for task in deliveries if task.deliveries), key=_time)
         deliveries = [task for task in sorted(deliveries, key=_time) if not task.deliveries]
         if not self.delivering:
@@ -245,7 +254,9 @@ class Schedule:
             return []
         self.running.add(first.id)
         changed = [replace(task, is_unhandled=False) for task in tasks]
-        if count > 1:  # any request of the last attempt may have killed a node, so each goes alone
+        # Any request of the unfinished attempt may have killed a node, so mark them all to be sent
+        # one at a time.
+        if count > 1:
             suspects = (x for x in line[1:WINDOW] if not (x.is_unhandled or x.unfinished))
             changed += (replace(task, unfinished=1) for task in suspects)
         return changed
@@ -274,12 +285,15 @@ class Schedule:
         task = self.holder.books.tasks.get(attempted.id)
         if task is None or task.outcome is not None or task.refusals != attempted.refusals:
             return False
-        losses = 0 if task.receiver is None else max(0, task.unfinished - 1)  # before this attempt
+        # How many earlier attempts of a saved request ended with a lost node.
+        losses = 0 if task.receiver is None else max(0, task.unfinished - 1)
         task = replace(task, at=wall, unfinished=0, began=task.began or wall)
         if isinstance(outcome, Lost):
             later = wall + self._unfinished_pause(losses + 1)
             self._change(task, at=later, unfinished=losses + 1, blocks=0, error=outcome.error)
-        elif isinstance(outcome, Blocked):  # a receiver is often out of reach between two losses
+        elif isinstance(outcome, Blocked):
+            # Keep the count of lost nodes, because a receiver that keeps killing its node is often
+            # unreachable in between.
             self._block(replace(task, unfinished=losses), outcome.error, wall)
         elif isinstance(outcome, Failed):
             at = None if outcome.pause is None else wall + outcome.pause
@@ -292,7 +306,7 @@ class Schedule:
         return True
 
     def note(self, id_: str, **facts: Any) -> None:
-        """Save what a run has found out about a task, unless that is gone."""
+        """Update fields of a task with what its run has found out, if the task still exists."""
         if (task := self.holder.books.tasks.get(id_)) is not None:
             self._change(task, **facts)
 
@@ -312,18 +326,18 @@ class Schedule:
         self._change(task)
 
     def take_delivery(self, id_: str) -> Task | None:
-        """Return the task of a delivery that has passed the gate, unless it is gone."""
+        """Return the task whose delivery was saved and may begin, or None if it was called off."""
         if id_ not in self.delivering:
             return None
         self.delivering.remove(id_)
         return self.holder.books.tasks.get(id_)
 
     def undeliverable(self, task: Task, error: str, wall: float) -> None:
-        """Note that this release lacks the method, or cannot read the outcome."""
+        """Postpone a delivery because this code lacks its method or cannot read the outcome."""
         self._block(replace(task, deliveries=task.deliveries - 1), error, wall)
 
     def interrupt(self, wall: float) -> None:
-        """Leave the attempts under way to a successor, which begins them at once."""
+        """Make the current attempts due again without counting them, because the key is moving."""
         for task in self.holder.books.tasks.values():
             if task.at is not None and task.id in self.running:
                 self._change(task, at=wall, unfinished=max(0, task.unfinished - 1))
