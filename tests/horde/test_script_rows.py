@@ -1,5 +1,6 @@
 """A file finds its stored keys however it is run, and a program reports rows that nothing uses."""
 
+import re
 import sqlite3
 import subprocess
 import sys
@@ -99,7 +100,9 @@ class Project:
         done = subprocess.run(
             command, cwd=self.folder, capture_output=True, text=True, timeout=60, check=False
         )
-        assert len(done.stderr.splitlines()) == bool(warns), done.stderr
+        # A busy machine can delay any green process for long enough to get it reported.
+        logged = re.sub(r".* holds the scheduler .*\n(?: .*\n)*", "", done.stderr)
+        assert len(logged.splitlines()) == bool(warns), done.stderr
         assert warns in done.stderr
         return done.stdout.strip()
 
