@@ -114,6 +114,27 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     server, which starts again when its turn comes. Every node keeps a record of about 2 kB for each
     server whose tasks wait.
 
+    **In a graceful stop,** running tasks get a quarter of the program's deadline to finish. That
+    time begins when the children begin to stop, after any ``--drain``, and all hordes share it. The
+    stop does not wait at all for a task that has already run for longer than this quarter. A task
+    that does not finish runs again on the next node.
+
+    Meanwhile a durable server still answers calls, and runs its timers, ``then`` and ``on_error``.
+    It leaves further task functions to the next node, with one exception. A child that stops before
+    the horde, such as a web server, may be waiting for the result of a task. So until it is the
+    horde's turn to stop, a server still begins tasks if it owes a reply, or has had a request
+    during the stop. These tasks get their own quarter of the deadline, but at most half of the time
+    that is left for the horde.
+
+    If the stop has no deadline, as in ``supervisor.stop(tree)``, tasks get 2 s. They never get more
+    than a quarter of that call's ``timeout``, or of a ``shutdown=`` in the horde's child spec. They
+    get the same time when a supervisor restarts the horde along with a sibling.
+
+    otpy does not wait for tasks if a tree ends without being asked to stop: at the end of a script,
+    by an exit signal, through ``auto_shutdown`` or with a lost leadership. Nor does it wait in the
+    cleanup after a test, or when a server moves because of ``redistribute`` or
+    ``process_redistribution="active"``.
+
     **Limits.** A server can have 1,000 pending tasks, timers and requests from ``tell``, with 1 MiB
     of arguments in all. Each step saves all of them again, so aim for tens.
 
