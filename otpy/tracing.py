@@ -55,6 +55,11 @@ def start() -> None:
     on another node and is not called by its class, the caller's span is just ``Buy``.
     ``error.type`` is ``CallTimeout``, ``noproc`` or the class of an exception. Nodes that have not
     called this function answer without spans.
+
+    ``horde.start_task`` and ``horde.tell`` continue the trace, and so do their ``then`` and
+    ``on_error`` methods, even after a restart. They do not carry OpenTelemetry's baggage along. A
+    saved task with ``after=`` may run days later, so it begins a new trace, which is linked to the
+    old trace. This is the only case in which otpy starts a trace itself.
     """
     if TRACING.tracer is None:
         TRACING.tracer = _OpenTelemetry()

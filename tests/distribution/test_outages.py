@@ -13,6 +13,7 @@ from otpy.distribution.transport import Timings
 from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
 from tests.distribution.meshes import LOG_TIMEOUT, meshed, needs_ipv6
+from tests.docs.output import shows
 from tests.helpers.ports import free_port
 
 pytestmark = pytest.mark.second_tier
@@ -73,6 +74,7 @@ def test_each_outage_has_one_warning_and_a_line_at_its_end(join, lines, warned_o
         f"{A}, which listens on 127.0.0.1:{a.router.port}, cannot reach {B} at "
         f"127.0.0.1:{entry.port}. Nothing answers there. Check that the node runs"
     )
+    shows("unreachable", lines(f"cannot reach {B}")[0])
     b = join(B, discovery=[], port=entry.port, net_ticktime=TICK)
     eventually(lambda: lines(f"{A} has now reached {B}"))
     b.router.crash()

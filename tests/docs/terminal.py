@@ -4,6 +4,7 @@ import subprocess
 import sys
 
 from otpy.testing import eventually
+from tests.docs.output import shows
 
 
 class Terminal:
@@ -19,6 +20,10 @@ class Terminal:
 
     def prints(self, text, timeout=None):
         eventually(lambda: text in self.log.read_text(), timeout)
+
+    def shows(self, name, timeout=None):
+        """Wait until the log has the block of output with this name."""
+        eventually(lambda: shows(name, self.log.read_text()), timeout)
 
     def end(self):
         self.process.kill()

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from otpy.testing import eventually
+from tests.docs.output import shows
 from tests.docs.terminal import Terminal
 
 ROOT = Path(__file__).parents[2]
@@ -33,13 +34,13 @@ def python(tmp_path, own_cluster):
         if named := re.match(r"# (\w+\.py)\n", block):
             (tmp_path / named[1]).write_text(block)
 
-    def run(*words):
+    def run(*words, code=0, stream="stdout"):
         command = [sys.executable, *words]
         done = subprocess.run(
             command, cwd=tmp_path, env=own_cluster, capture_output=True, text=True
         )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
+        assert done.returncode == code, done.stdout + done.stderr
+        return getattr(done, stream)
 
     return run
 
@@ -60,6 +61,21 @@ def start(python, tmp_path, own_cluster):
 @pytest.mark.parametrize("block", [block for block in BLOCKS if PRINTED.search(block)], ids=len)
 def test_a_program_prints_what_its_comments_say(python, block):
     assert python("-c", block).splitlines() == PRINTED.findall(block)
+
+
+def program_of(page):
+    text = (ROOT / "docs" / "tutorial" / f"{page}.md").read_text()
+    return re.search(r"```python run\n(.*?)```", text, re.DOTALL)[1]
+
+
+def test_the_first_pages_show_what_their_programs_print(python):
+    def printed(page):  # the test above compares these comments with a run
+        return "\n".join(PRINTED.findall(program_of(page)))
+
+    shows("server", printed("1-server"))
+    shows("timers", printed("2-timers"))
+    shows("first-crash", python("-c", program_of("3-supervisors"), stream="stderr"))
+    shows("carts", printed("4-names"))
 
 
 def test_the_durable_server_of_the_readme_continues_in_the_next_run(python):
@@ -91,10 +107,13 @@ def test_the_supervisor_of_the_readme_restarts_its_workers(start, tmp_path):
 def test_the_shop_survives_a_kill_and_a_deploy(start, python):
     a = start("shop:children", "a")
     b = start("shop:children", "b")
-    assert python("buy.py") == "2 left\n"
+    a.shows("leader")
+    b.shows("standby")
+    shows("buy", python("buy.py"))
     assert "keeps the stock" not in b.log.read_text()
     a.end()
-    b.prints("b@127.0.0.1 keeps the stock")
+    b.shows("takeover")
+    eventually(lambda: shows("ls-after-kill", python("-m", "otpy", "ls", code=1)))
     assert python("buy.py") == "1 left\n"
     start("shop:children", "c")
     b.process.send_signal(signal.SIGINT)
@@ -107,14 +126,11 @@ def test_a_cart_survives_the_kill_of_all_nodes(start, python):
     assert python("add.py", "lamp") == "['lamp']\n"
     for node in nodes:
         node.end()
-    start("carts:children", "c")
+    start("carts:children", None)
     assert python("add.py", "desk") == "['lamp', 'desk']\n"
-    assert "desk" in python("-m", "otpy", "inspect", "ann", "--timeout", "60")
+    shows("inspect-cart", python("-m", "otpy", "inspect", "ann", "--timeout", "60"))
 
 
-def test_the_test_of_one_server_passes(python):
-    assert "1 passed" in python("-m", "pytest", "-q", "-p", "no:randomly", "test_stock.py")
-
-
-def test_the_test_of_the_tutorial_passes(python):
-    assert "1 passed" in python("-m", "pytest", "-q", "-p", "no:randomly", "test_shop.py")
+def test_the_tests_of_the_tutorial_pass(python, own_cluster):
+    own_cluster["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # other plugins add to the output
+    shows("pytest", python("-m", "pytest", "-q", "-p", "otpy.testing.plugin"))

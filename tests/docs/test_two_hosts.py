@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from otpy.testing import eventually
+from tests.docs.output import shows
 from tests.docs.terminal import Terminal
 
 pytestmark = pytest.mark.second_tier
@@ -64,9 +66,11 @@ def test_two_hosts_sell_no_fourth_lamp_through_a_deploy(tmp_path, postgres_url):
         first.start()
         second.start()
         assert first.python("peers.py").count("store-") == 2
-        assert first.python("order.py", "ann") == "['lamp']"
+        eventually(lambda: shows("ls-two-hosts", first.python("-m", "otpy", "ls")), TIMEOUT)
+        shows("order", first.python("order.py", "ann"))
         first.stop()
-        assert first.python("order.py", "ann") == "['lamp', 'lamp']"
+        first.terminal.shows("hand-over")
+        shows("order-again", first.python("order.py", "ann"))
         first.start()
         second.stop()
         second.start()

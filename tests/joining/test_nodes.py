@@ -18,6 +18,7 @@ from otpy.inspection.cluster import inspecting
 from otpy.runtime import _default
 from otpy.testing import eventually
 from otpy.testing.proxy import Proxy
+from tests.docs.output import shows
 from tests.helpers.ports import free_port
 from tests.joining.databases import LOOPBACK, WAIT, each_store, problems
 
@@ -153,7 +154,7 @@ def test_only_services_are_reported_and_the_report_ends(db, hasty):
     eventually(lambda: stranger.name in problems(here).get("cluster_apart", ""), WAIT)
     text = problems(here)["cluster_apart"]
     assert f"{here.name} at 127.0.0.1:{here.router.port}" in text
-    assert "OTPY_COOKIE" in text
+    shows("apart", text)
     assert not any(one.name in text for one in others)
     stranger.stop()
     eventually(lambda: not problems(here), WAIT)

@@ -1,4 +1,4 @@
-"""The commands that ``docs/operations.md`` shows."""
+"""The commands that ``docs/operations.md`` shows without their output."""
 
 import re
 from pathlib import Path
@@ -6,7 +6,6 @@ from pathlib import Path
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE = (DOCS / "operations.md").read_text()
 COMMANDS = dict.fromkeys(
-    re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(?:\$ )?(otpy .*)$", PAGE, re.MULTILINE)
+    re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(otpy .*)$", PAGE, re.MULTILINE)
 )
 TASKS = [line for line in COMMANDS if line.startswith("otpy tasks")]  # these need a store
-REFRESHES = [line for line in COMMANDS if "--refresh-rows" in line]  # and these a table

@@ -1,6 +1,5 @@
 """``otpy keys --refresh-rows`` with real nodes, from a program that lacks their classes."""
 
-import shlex
 import signal
 import sqlite3
 import subprocess
@@ -10,9 +9,9 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
+from tests.docs.output import command_of, shows
 from tests.released.released import FIFTH, unpack_for_tests
 from tests.tools.looking import Shop, Terminal
-from tests.tools.manual_commands import REFRESHES
 
 pytestmark = pytest.mark.second_tier
 REFRESH = ("keys", "shop", "Order", "--refresh-rows")
@@ -109,10 +108,10 @@ def unopened(tmp_path):
 
 
 def test_the_command_of_the_manual_fills_the_table_and_starts_no_key(shop):
-    (line,) = REFRESHES
     shop.sql("INSERT INTO orders VALUES (3, 0)")
-    summary = "Refreshed the rows for 30 keys of sales.Order.\n"
-    assert shop.run(*shlex.split(line)[1:]) == (summary, "")
+    printed, errors = shop.run(*command_of("refresh")[1:])
+    shows("refresh", printed)
+    assert not errors
     assert shop.rows() == ROWS
     assert shop.eval("a", "sales.STARTS") == "[]"
     shop.nodes["a"].until("refreshes the rows of sales.Order in shop")
