@@ -5,7 +5,8 @@ from pathlib import Path
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGE = (DOCS / "operations.md").read_text()
+SCRIPTS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL))
 COMMANDS = dict.fromkeys(
-    re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(otpy .*)$", PAGE, re.MULTILINE)
+    re.findall(r"`(otpy [^`\n]+)`", PAGE) + re.findall(r"^(otpy .*)$", SCRIPTS, re.MULTILINE)
 )
 TASKS = [line for line in COMMANDS if line.startswith("otpy tasks")]  # these need a store
