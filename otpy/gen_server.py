@@ -1,7 +1,12 @@
-"""GenServer: a process that handles calls and casts one after the other.
+"""Start servers, and send them requests.
 
-Names, argument orders and guarantees are those of Elixir's ``GenServer``. A call that gets no
-reply raises ``CallExit`` where Elixir exits.
+A server is a process that owns a state and handles one request at a time. You write it as a
+subclass of ``GenServer``, and mark its methods with ``gen_server.request``. Then
+``gen_server.call`` sends a request and waits for the reply, and ``gen_server.cast`` sends one
+without waiting.
+
+The names, the order of arguments and the guarantees are those of Elixir's ``GenServer``. Where a
+failed call would make the caller exit in Elixir, it raises ``CallExit`` here.
 """
 
 from collections.abc import Awaitable, Iterable
@@ -91,37 +96,63 @@ CALLBACKS = ("init", "handle_call", "handle_cast", "handle_info", "handle_contin
 
 
 class GenServer(CallbackModule, Generic[S]):
-    """Base class of servers with a state type: ``class Counter(GenServer[int], green=True)``.
+    """The base class of servers. A server owns a state, and handles one request at a time.
 
-    Class options:
+    ``init`` returns the first state, and each method with ``gen_server.request`` is a request that
+    other processes can send. For example::
 
-    - ``name``: a str or class (local), ``Global(...)``, ``Via(...)``, or a function that returns
-      one of these for the start argument. Start functions use it unless they get another name.
-    - ``every``: the interval of ``handle_tick``, in seconds or as a ``timedelta``. It changes two
-      defaults. ``backoff`` is True, so a failing job does not make its supervisor give up. From
-      the second failed tick in a row, pauses begin at a tenth of the interval, or at most a minute.
-      A crash after three good ticks counts as the first failure again.
-      ``shutdown`` is "infinity": a supervisor lets a running job finish, and calls ``terminate``.
-    - ``stall_limit``: the seconds that one callback may take, ``init`` included. After them the
-      process exits with ``("stall_limit", seconds)``, without ``terminate``. By default the limit
-      is that of the nearest supervisor class above it that has one; ``math.inf`` lifts that.
-    - ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id``: as in ``ChildSpec``.
-    - ``green``: run on the node's user scheduler instead of a thread of its own. A class with any
-      ``async def`` callback runs as a task on the node's event loop.
-    - ``max_queue`` and ``overflow``: a limit of the mailbox, as in ``process.limit_mailbox``.
-    - ``isolated``: run in an OS process of its own, which a crash in C ends alone and a kill really
-      ends. It is killed if it has more than ``max_memory`` bytes resident. Values are copied.
-    - ``start_timeout``: the seconds that an isolated server has for its imports and ``init``; 60 by
-      default, None for no limit. A longer ``timeout`` of a start function extends it.
-    - ``hide_state``: keep the state and the start argument out of crash reports, ``sys.get_status``
-      and ``otpy inspect``.
-    - ``interrupt="never"``: do not interrupt the thread, even if it is still busy after the process
-      has ended.
+        class Cart(GenServer, name="cart"):
+            def init(self, arg):
+                return Ok([])
 
-    An ``async def`` callback may have an ordinary decorator. If all of them have one, the server
-    gets a thread, which waits while the event loop runs each callback. Such a callback cannot
-    receive, link or monitor through ``aio``, and its asyncio tasks do not act for the server. An
-    undecorated ``async def init`` lifts these limits.
+            @gen_server.request
+            def add(self, items, item):
+                items.append(item)
+                return len(items)
+
+        supervisor.start_link([Cart])
+        assert gen_server.call("cart", Cart.add("tea")) == 1
+
+    To have the state's type checked, write ``class Cart(GenServer[list[str]])``. A server in a
+    horde can have further callbacks: ``handle_alarm``, ``hand_off``, ``load_state``, ``save_state``
+    and ``may_move``, which the reference of ``otpy.horde`` describes.
+
+    Options go in the ``class`` statement, as ``name`` does above:
+
+    - ``name`` lets callers find the server without its pid. A string or a class is a name on this
+      node, ``Global(...)`` is a name in the whole cluster, and ``Via(...)`` is a name in a
+      registry. You can also give a function that takes the start argument and returns a name. A
+      name that you pass to a start function takes precedence.
+    - ``every`` calls ``handle_tick`` at this interval, in seconds or as a ``timedelta``. It also
+      changes the defaults of ``backoff`` and ``shutdown``, as ``GenServer.handle_tick`` explains.
+    - ``stall_limit`` is the number of seconds that one callback may take, including ``init``. If a
+      callback takes longer, the process exits with ``("stall_limit", seconds)``, and ``terminate``
+      does not run. By default, the server inherits the limit of the nearest supervisor class above
+      it that has a limit. Pass ``math.inf`` for no limit.
+    - ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id`` tell a supervisor how to
+      treat the server. They are the fields of ``ChildSpec``.
+    - ``green=True`` runs the server on a thread that it shares with the node's other green
+      processes, so its code must not block. By default, a server has a thread of its own. A class
+      with any ``async def`` callback runs as an asyncio task on the node's event loop.
+    - ``max_queue`` and ``overflow`` limit the number of waiting messages, as in
+      ``process.limit_mailbox``.
+    - ``isolated=True`` runs the server in an OS process of its own. A crash in C code then ends
+      only this server, and a kill stops it whatever it is doing. Values that you send to it are
+      copied.
+    - ``max_memory`` kills an isolated server whose resident memory exceeds this number of bytes.
+    - ``start_timeout`` is the number of seconds that an isolated server has for its imports and
+      ``init``. The default is 60, and None means no limit. If a start function has a longer
+      ``timeout``, the longer time applies.
+    - ``hide_state=True`` keeps the state and the start argument out of crash reports,
+      ``sys.get_status`` and ``otpy inspect``.
+    - ``interrupt="never"`` tells otpy not to interrupt the server's thread, even if the thread is
+      still busy after the process has ended.
+
+    You may wrap an ``async def`` callback in an ordinary, synchronous decorator. If all async
+    callbacks are wrapped like this, the server gets a thread, which waits while the event loop runs
+    each callback. The callbacks then cannot receive, link or monitor through ``aio``, and the
+    asyncio tasks that they start do not act for the server. To lift these limits, give the class an
+    undecorated ``async def init``.
     """
 
     _otpy_loop: ClassVar[type[Loop]] = Loop  # a behaviour built on this one may have another
@@ -174,9 +205,13 @@ class GenServer(CallbackModule, Generic[S]):
         return CALLBACKS if cls._otpy_every is None else (*CALLBACKS, "handle_tick")
 
     def init(self, arg: Any, /) -> InitResult[S]:
-        """Return the initial state as ``Ok(state)``; or ``IGNORE`` or ``Stop(reason)``.
+        """Set the server up, and return its first state as ``Ok(state)``.
 
-        By default the state is ``arg``.
+        This runs at every start, including restarts. ``arg`` is the start argument: the 5 in the
+        child ``(Counter, 5)``, or the key of a server in a horde. If you do not define ``init``,
+        the state is ``arg``.
+
+        Return ``Stop(reason)`` to make the start fail, or ``IGNORE`` to start no process.
         """
         return Ok(arg)
 
@@ -205,11 +240,20 @@ class GenServer(CallbackModule, Generic[S]):
         return None
 
     def handle_tick(self, state: S, /) -> Next[S]:
-        """Do the periodic work of a class with ``every=``; the result is that of ``handle_info``.
+        """Do the periodic work of a class with ``every=``. Return the same as from ``handle_info``.
 
-        It is called after ``init``, and then at that interval. Calls never overlap or pile up: the
-        ticks that fall within a long call are skipped. A standby has no ticks, and a ``Leader`` has
-        them only while it leads.
+        The first tick comes right after ``init``. Ticks never overlap or pile up, because otpy
+        skips the ticks that fall within a long one. A standby has no ticks, and a ``Leader`` has
+        ticks only while it leads.
+
+        ``every=`` also changes the defaults of two class options:
+
+        - ``backoff`` becomes True, so that a failing job is restarted after pauses and does not
+          make its supervisor give up. From the second failed tick in a row, the pauses begin at a
+          tenth of the interval, or at a minute if that is shorter. After three good ticks, a crash
+          counts as the first failure again.
+        - ``shutdown`` becomes "infinity", so that a stopping supervisor lets a running tick finish.
+          The server then runs ``terminate``.
         """
         raise RuntimeError(f"{type(self).__qualname__} has every=, but no handle_tick(self, state)")
 
@@ -218,10 +262,15 @@ class GenServer(CallbackModule, Generic[S]):
         raise RuntimeError(f"GenServer {_me()} was asked to continue but has no handle_continue")
 
     def terminate(self, reason: Any, state: S, /) -> Awaitable[None] | None:
-        """Clean up before the process ends.
+        """Clean up before the process ends. This may be an ``async def`` in any server.
 
-        Called after ``Stop``, an exception or ``gen_server.stop``; if the process traps exits, also
-        after an exit signal of its parent. It may be an ``async def`` in any server.
+        It runs when a callback returns ``Stop`` or raises an exception, and after
+        ``gen_server.stop``. When the supervisor stops the server, it runs only if the server traps
+        exits, has ``every=``, is a ``Leader``, or is the server of a key in a horde. A server that
+        traps exits also runs it after any other exit signal from its parent.
+
+        It does not run if ``init`` fails or the process is killed, so do not rely on it to save
+        data.
         """
 
     def code_change(self, old_vsn: Any, state: S, extra: Any, /) -> Any:
@@ -368,29 +417,49 @@ def call(
     server: Dest, request: Untyped, timeout: Seconds | None = 5.0, wait: bool = False
 ) -> Any: ...
 def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool = False) -> Any:
-    """Send a request, wait for the reply and return it.
+    """Send a request to a server, wait for the reply, and return the reply.
 
-    ``timeout`` is seconds, a ``timedelta``, or None to wait forever; else ``BadArgument``.
-    Raises ``CallTimeout``, or ``CallExit`` with the reason: "noproc" if there is no such process,
-    "calling_self", ("nodedown", node), ("standby", holder), or the server's exit reason. In a
-    coroutine it raises ``WouldBlockLoop``.
+    ``server`` is a pid or a name, as in ``gen_server.call("cart", Cart.add("tea"))``. In a
+    coroutine, write ``await aio.call(...)`` instead, because this function raises
+    ``WouldBlockLoop`` there.
 
-    With ``wait=True`` the call waits through a restart or a hand-over: it waits for the name to
-    have a holder, and sends a request that was surely never handled to the next one. It raises
-    ``MaybeHandled`` if the request may have been handled, and otherwise ``NotHandled``.
+    ``timeout`` is in seconds, a ``timedelta``, or None to wait forever. Any other value raises
+    ``BadArgument``. If no reply comes in time, the call raises ``CallTimeout``, but the server may
+    still handle the request. If the call fails for another reason, it raises ``CallExit``, whose
+    ``reason`` is one of these:
 
-    If a full mailbox refuses or drops the call, the reason is ``("mailbox_full", limit)``. The
-    timeout begins after any wait for a busy node. The timeout of a call within the node waits while
-    another thread is at the prompt of ``pdb``, and then begins again.
+    - "noproc": there is no such process.
+    - "calling_self": the server has called itself, which would deadlock.
+    - ``("nodedown", node)``: the server's node is unreachable.
+    - ``("standby", holder)``: the process is a standby, which is waiting for a name that ``holder``
+      has.
+    - ``("mailbox_full", limit)``: a full mailbox has refused or dropped the request.
+    - The server's exit reason, if the server ended before it replied.
 
-    A shutdown lets the calling callback wait for its reply. The exception is an idle worker: one
-    that owes no reply, and whose call has no timeout and was put off with ``NoReply``. It is ended
-    after half a second, unless the server is busy or has a task, request or timer under way. otpy
-    cannot see a thread or another server to which the call was passed, so give that call a timeout.
+    **Waiting through a restart.** With ``wait=True``, the call survives a restart of a named
+    server, or a takeover by another node. It waits until a process has the name. If that process
+    ends and has certainly not handled the request, otpy sends the request to the next process. A
+    call that still fails raises ``MaybeHandled`` if the request may have been handled, and
+    otherwise ``NotHandled``.
 
-    With ``wait=True``, a call that the server left unanswered with ``NoReply`` before it ended
-    raises ``MaybeHandled``. A failed call to a BEAM node also raises it. A node that stops
-    gracefully stays connected for up to a second, until its peers have no such call under way.
+    For example, you get ``MaybeHandled`` if the server put the reply off with ``NoReply`` and then
+    ended, or if a call to a BEAM node fails. A node that stops gracefully stays connected for up to
+    a second, until other nodes have no call with ``wait=True`` under way to it.
+
+    **When the timeout runs.** If the connection to the server's node is busy, the timeout begins
+    only after the wait for that connection. The timeout of a call within one node is suspended
+    while another thread is at the prompt of ``pdb``, and then starts over.
+
+    **When the caller is shut down.** A callback that is in a call may normally wait for its reply
+    before its process stops. The exception is an idle worker, such as a process that has asked a
+    queue for its next job. otpy ends the caller after half a second if all of the following hold:
+
+    - The caller owes no reply itself.
+    - The call has no timeout, and the server has put it off with ``NoReply``.
+    - The server is not busy, and has no task, request or timer under way.
+
+    otpy cannot see that the server has passed the call on to a thread or to another server. Give
+    such a call a timeout, so that the caller is not taken for an idle worker.
     """
     if wait and type_of(wait) is not Proof:  # a ``Proof`` marks one attempt of such a call
         return call_name(call, server, request, in_seconds(timeout), wait)
@@ -484,7 +553,13 @@ def _traced_call(
 
 
 def cast(server: Dest, request: Any) -> None:
-    """Send a request without an answer; a missing server is not an error."""
+    """Send a request to a server without waiting for a reply.
+
+    For example, ``gen_server.cast("cart", Cart.add("tea"))`` makes the server run ``add``, and
+    discards the result. You do not learn whether the request was handled. If there is no such
+    server, the request is dropped and no exception is raised. Use ``gen_server.call`` when you need
+    to know.
+    """
     # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
     me = THREAD.proc
     if me is None or (sched := me.sched) is None:
@@ -546,10 +621,14 @@ def _traced_cast(
 
 
 def caller() -> From:
-    """Return the ``from_`` of the call that this server is handling, to ``reply`` to it later.
+    """Return a handle for the call that this server is handling, so that you can answer later.
 
-    If there is none, as in a cast, a reply to the result is discarded. Raises ``BadArgument``
-    outside of a server's callback, also in a task that the callback has started.
+    Return ``NoReply()`` from the request method, and pass the handle to ``gen_server.reply`` once
+    you have the answer. If the request came as a cast, nobody is waiting, and a reply to the handle
+    is discarded.
+
+    Raises ``BadArgument`` outside a server's callback. That includes a task that the callback has
+    started, so get the handle first and pass it to the task.
     """
     me = current()
     if not isinstance(me.server, Loop) or running_task() not in (None, getattr(me, "task", None)):
@@ -560,9 +639,11 @@ def caller() -> From:
 
 
 def reply(from_: From, value: Any) -> None:
-    """Answer a call whose ``handle_call`` returned ``NoReply``; any process may do it, once.
+    """Answer a call for which the server has returned ``NoReply``. Any process may do this, once.
 
-    If the value cannot be sent, the call fails with ``("not_sendable", why)``.
+    ``from_`` is the result of ``gen_server.caller``, or the argument of ``handle_call``. If
+    ``value`` cannot be sent, the call fails with the reason ``("not_sendable", why)``. Type
+    checkers do not check ``value`` against the request's annotation.
     """
     if not isinstance(from_, From):
         raise BadArgument(f"reply({shown(from_)}): expected the from_ of a handle_call")

@@ -581,16 +581,37 @@ def start_link(
     auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
     green: bool = False,
 ) -> Pid:
-    """Start a supervisor with these children, or a ``Supervisor`` class with ``arg``.
+    """Start a supervisor and its children, and return the supervisor's pid.
 
-    The flags are those of ``init``. With a class none may be given, because its ``init`` returns
-    them. With ``green=True`` (or ``class S(Supervisor, green=True)``) the supervisor runs on the
-    user scheduler, which suits tens of thousands of green children. Otherwise it has a thread of
-    the pool, and green processes cannot delay it.
+    The supervisor starts the children in order, restarts them when they fail, and stops them in
+    reverse order. It is linked to the caller. A child is a server's class, a pair of a class and
+    the argument for its ``init``, or a ``ChildSpec``, as in
+    ``supervisor.start_link([Stock, (Counter, 5)])``.
 
-    Raises ``BadFlags``, ``BadChildSpec``, ``AlreadyStarted`` or ``StartError``. If a child does
-    not start, the reason is ("shutdown", ("failed_to_start_child", id, why)). In a coroutine it
-    raises ``WouldBlockLoop``, like every function here that calls a supervisor.
+    - ``name`` lets you refer to the supervisor without its pid.
+    - ``strategy`` says which children restart when one child fails. The default, "one_for_one",
+      restarts only that child. "rest_for_one" also restarts the children after it in the list, and
+      "one_for_all" restarts all children.
+    - ``max_restarts`` and ``max_seconds`` keep a failure from repeating forever. If more than
+      ``max_restarts`` restarts are needed within ``max_seconds``, the supervisor stops all its
+      children and ends. Restarts of a child with ``backoff`` do not count.
+    - ``auto_shutdown`` ends the supervisor when children with ``significant=True`` have ended by
+      themselves and are not restarted. "any_significant" waits for one such child, and
+      "all_significant" for all of them.
+    - ``green=True`` runs the supervisor on the thread that green processes share, which suits tens
+      of thousands of green children. By default it uses a thread of the node's pool, so green
+      processes cannot delay it. For a class, you can also write
+      ``class S(Supervisor, green=True)``.
+
+    Instead of a list, you can pass a subclass of ``Supervisor``, whose ``init`` gets ``arg``. That
+    ``init`` then chooses the strategy, the limit on restarts and ``auto_shutdown``, so you cannot
+    pass them here.
+
+    Raises ``BadFlags`` for a wrong option, ``BadChildSpec`` for a wrong child, and
+    ``AlreadyStarted`` if the name is taken. If a child does not start, it raises ``StartError``
+    with the reason ``("shutdown", ("failed_to_start_child", id, why))``. In a coroutine, use
+    ``aio.supervisor.start_link``, because every function of this module that calls a supervisor
+    raises ``WouldBlockLoop`` there.
     """
     max_seconds = in_seconds(max_seconds)
     current_for_blocking("supervisor.start_link")

@@ -188,37 +188,58 @@ def request(
     *, raises: Expected = (), read_only: bool = False
 ) -> Callable[[Method[S, P, T]], RequestMethod[S, P, T]]: ...
 def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False) -> Any:
-    """Make a method of a ``GenServer`` a request: ``def bid(self, state, price) -> bool``.
+    """Turn a method of a ``GenServer`` into a request that other processes can send.
 
-    ``Auction.bid(5)`` then builds a ``Request[bool]`` for any function that calls or casts. The
-    server runs the method, which may be ``async def``, with its state and these arguments. The
-    result is the reply, which a cast discards. To replace the state, answer later or stop, return
-    ``Reply``, ``NoReply`` or ``Stop`` as from ``handle_call``.
+    The method takes the server's state, followed by its own arguments, and returns the reply. It
+    may be ``async def``. For example::
 
-    Annotations may mix these with one plain type, as in ``int | NoReply[Lot]``. mypy does not check
-    the reply if the annotations of an async method, or of one with such a result, contain ``Any``.
+        class Auction(GenServer):
+            @gen_server.request(raises=ValueError)
+            def bid(self, bids, price):
+                if price <= max(bids):
+                    raise ValueError("too low")
+                bids.append(price)
+                return price
 
-    ``raises`` is an exception class, or a tuple of them. These are raised in the caller, or logged
-    after a cast. The server continues, and keeps what the method has already changed. Any other
-    exception crashes it. ``receive_response`` returns an expected exception as the reason of an
-    "error", and ``multi_call`` lists its node among those without a reply.
+        pid = gen_server.start(Auction, [0])
+        assert gen_server.call(pid, Auction.bid(5)) == 5
 
-    ``read_only=True`` declares that the method does not change the state. A saved key of a horde
-    then does not encode its state, so the request costs the same at any size. The reply still waits
-    until the changes of earlier messages are saved. The declaration of the server's class counts,
-    so a method that overrides this one must repeat it.
+    ``Auction.bid(5)`` does not run the method. It builds a ``Request``, which you can pass to any
+    function that calls or casts. A cast discards the reply. Instead of a plain reply, the method
+    can return ``Reply`` to replace the state, ``NoReply`` to answer later, or ``Stop`` to end the
+    server.
+
+    **Expected exceptions.** ``raises`` is an exception class, or a tuple of classes. If the method
+    raises one of them, the exception is raised in the caller, or logged after a cast. The server
+    continues, and keeps the changes that the method has already made. Any other exception crashes
+    the server. Two functions do not raise an expected exception: ``receive_response`` returns it as
+    the reason of an "error", and ``multi_call`` lists the node among those without a reply.
+
+    **Requests that only read.** A durable server encodes its state after each request, to see
+    whether the state has changed. ``read_only=True`` promises that the method changes nothing, so
+    the server skips that step, and the request costs the same at any size of state. The reply still
+    waits until the changes of earlier messages are saved. A method that overrides this one must
+    repeat the option.
 
     - Under pytest and in a simulation, any server crashes with an ``AssertionError`` if its state
-      changes while such a method runs. The check does not look into the objects of libraries, such
-      as connections. Keep a cache in an attribute of ``self``, or in a ``cached_property``.
-    - Elsewhere a node checks only the first such request to a saved key, for each method. If the
-      state has changed, it warns, and ignores the declaration. A later change in place is not
-      noticed, and may be lost. The same holds for what an asyncio task changes between messages.
-    - A returned new state, an alarm, a saved task and a deletion are saved as usual. So is the id
-      of a request with ``request_id=`` or from ``horde.tell``, which makes that request a write.
+      changes during such a method. The check does not look into the objects of libraries, such as
+      connections. If the method needs a cache, keep it on ``self`` or in a ``cached_property``.
+    - In production, a node checks each such method only once, at its first request to a durable
+      server. If the state has changed, the node logs a warning and ignores the option. If a later
+      request changes the state in place, otpy does not notice, and the change may be lost. So may a
+      change that an asyncio task makes between two messages.
+    - If the method returns a new state, sets an alarm, starts a saved task or deletes the server,
+      otpy saves that as usual. It also saves the id of a request that has ``request_id=`` or comes
+      from ``horde.tell``, so such a request always writes to the database.
 
-    A server that lacks the method, or whose required parameters differ, fails the call with
-    ``NotHandled(("unknown_request", why))``. Raises ``BadArgument``.
+    **Types.** A return annotation may combine ``Reply``, ``NoReply`` and ``Stop`` with one plain
+    type, as in ``int | NoReply[Lot]``. If the method is async or returns one of these three
+    results, mypy checks the reply only if the method's annotations do not contain ``Any``.
+
+    **Deploys.** If the server's code lacks the method, or has other required parameters, the call
+    raises ``NotHandled`` with the reason ``("unknown_request", why)``.
+
+    The decorator raises ``BadArgument`` if the method or an option is not valid.
     """
     kinds = raises if is_tuple(raises) else (raises,)
     if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):

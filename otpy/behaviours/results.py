@@ -44,7 +44,16 @@ class _WithReply:
 
 
 class Ok(msgspec.Struct, Generic[S_co], gc=False):
-    """``init`` succeeded; the process goes on with ``state``."""
+    """What ``init`` returns when the server can start: ``Ok(state)`` gives it its first state.
+
+    With ``continue_=value``, the server calls ``handle_continue(value, state)`` before it handles
+    any message. Use that for slow setup, which would hold up the supervisor if it ran in ``init``.
+
+    With ``timeout``, in seconds or as a ``timedelta``, ``handle_info`` gets a ``Timeout`` message
+    if no other message arrives within that time.
+
+    ``hibernate`` has no effect. It is accepted for code from Elixir.
+    """
 
     state: S_co
     timeout: Seconds | None = None
@@ -53,7 +62,11 @@ class Ok(msgspec.Struct, Generic[S_co], gc=False):
 
 
 class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
-    """Answer the call with ``reply``. Its type is ``Reply[State]`` or ``Reply[State, Answer]``."""
+    """A result that answers the call with ``reply``, and replaces the state with ``state``.
+
+    If you leave ``state`` out, the state stays as it is. The other options are those of ``Ok``. In
+    an annotation, write ``Reply[State]`` or ``Reply[State, Answer]``.
+    """
 
     reply: R_co
     state: S_co = UNSET
@@ -63,7 +76,11 @@ class Reply(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
 
 
 class NoReply(msgspec.Struct, Generic[S_co], gc=False):
-    """Go on without an answer; a call may be answered later with ``gen_server.reply``."""
+    """A result that sends no reply, and replaces the server's state if you give a ``state``.
+
+    A caller keeps waiting, and you can answer later with ``gen_server.reply``. The other options
+    are those of ``Ok``.
+    """
 
     state: S_co = UNSET
     timeout: Seconds | None = None
@@ -72,7 +89,11 @@ class NoReply(msgspec.Struct, Generic[S_co], gc=False):
 
 
 class Stop(msgspec.Struct, _WithReply, Generic[S_co, R_co], gc=False):
-    """Run ``terminate``, then send the ``reply``, if there is one, and end with ``reason``."""
+    """A result that ends the server with the exit reason ``reason``, such as "normal".
+
+    The server first runs ``terminate``, with ``state`` if you give one. It then sends ``reply`` to
+    the caller if you give one, and ends.
+    """
 
     reason: Any
     state: S_co = UNSET

@@ -1,30 +1,40 @@
-"""Dynamic supervisor whose children are spread over all nodes: ``Horde.DynamicSupervisor``.
+"""Start processes anywhere in the cluster, and have them restarted elsewhere when a node ends.
 
-Start it under the same name on every node, best as a child of a supervisor. ``start_child`` can be
-called on any node, and starts the child on the node that the distribution chooses. If that node
-ends, another one starts the child again, whatever its restart type is. ``start_child`` returns when
-two nodes know of the child, and a child is lost only if all nodes that know of it end.
+A horde is a supervisor that runs under the same name on every node, usually from
+``horde.child_spec(name=...)`` in your list of children. This module is for the children that you
+start yourself. For servers that start at their first request, use ``horde.call`` instead. The
+module corresponds to Elixir's ``Horde.DynamicSupervisor``.
 
-- A node that is out of reach counts as ended after ``takeover_after`` seconds, so a connection that
-  breaks for a moment moves no child.
-- After a longer split both sides run all children. When the split heals, the horde stops the copy
-  that started first, and the log counts it. That does not count as a restart.
-- A child that cannot start again, or crashes more than ``max_restarts`` times in ``max_seconds``,
-  is restarted after growing pauses. Only a failure of its very first start goes to the caller.
-- When a supervisor stops gracefully, each of its children moves as soon as it has stopped. The
-  horde suspends the child and calls its ``hand_off(state)``, which may block or be async. A busy
-  child has its ``shutdown`` time for that, and at least 5 s. The successor's ``init`` gets the
-  result from ``handed_over()``. The horde keeps it until an ``init`` has succeeded, also through
-  further moves. The event ``child_moved`` gives the reason of each move.
-- The names that a child and the processes below it take in a ``horde.registry`` while it starts are
-  reserved while it moves or is out of reach. ``start_child`` waits for it, and does not start a
-  second, empty one. A process outside the horde can take a reserved name; the child then waits for
-  the name, with its state.
-- A node starts a child only if it can read all of its specification and hand-off, including every
-  field that does not have its default. A child that no node can read waits with its hand-off, as
-  the problem ``horde_children_wait``, until the module is imported or a newer node joins.
+You can call ``start_child`` on any node, and the horde chooses the node on which the child runs. If
+that node ends, another node starts the child again, whatever the child's ``restart`` option says.
+``start_child`` returns once two nodes know of the child, and the horde forgets a child only if all
+nodes that know of it end.
+
+**Unreachable nodes.** A node counts as ended once it has been unreachable for ``takeover_after``
+seconds, so a connection that breaks for a moment moves no child. In a longer network split, both
+sides run all children. When the split heals, the horde stops the copy of each child that started
+first, and logs how many it has stopped. These stops do not count as restarts.
+
+**Failures.** Only a failure of a child's very first start is raised in the caller. If a later start
+fails, or if the child crashes more than ``max_restarts`` times in ``max_seconds``, the horde
+restarts the child after growing pauses.
+
+**Moves.** When the horde stops gracefully on one node, each child of that node moves as soon as the
+child has stopped. A child can pass its state on with ``hand_off``. The telemetry event
+``child_moved`` gives the reason for each move.
+
+**Names.** While a child starts, the child and the processes below it may take names in a
+``horde.registry``. These names stay reserved while the child moves or is unreachable, so
+``start_child`` waits for the child instead of starting a second, empty one. A process outside the
+horde can still take a reserved name. The child then waits for the name, and keeps its state.
+
+**Deploys.** A node starts a child only if the node can decode the child's whole specification and
+handed-over state, including every field that does not have its default value. If no node can, the
+child waits with its state until the missing module is imported or a node with newer code joins. The
+nodes report this as ``horde_children_wait``.
 """
 
+from inspect import Signature, signature
 from pathlib import PurePath
 from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 
@@ -68,7 +78,11 @@ Status = Literal["alive", "shutting_down", "dead"]
 
 
 class FailingChild(NamedTuple):
-    """A row of ``failing_children``. ``spec`` is None if this node cannot read it."""
+    """A child that ``failing_children`` lists.
+
+    ``spec`` is the child's specification, or None if this node cannot decode it. ``reason`` says
+    why the child is not running. ``given_up`` is True if the horde no longer restarts the child.
+    """
 
     id: Any
     spec: ChildSpec | None
@@ -106,7 +120,11 @@ class HordeOptions(TypedDict, total=False):
 
 
 class DynamicSupervisor:
-    """As a child: ``(horde.DynamicSupervisor, {"name": "jobs"})``; options as ``start_link``."""
+    """Another way to put a horde in a list of children, with its options in a dict.
+
+    ``(horde.DynamicSupervisor, {"name": "jobs"})`` is the same as
+    ``horde.child_spec(name="jobs")``.
+    """
 
     @classmethod
     def child_spec(cls, arg: HordeOptions | AnyOptions, /) -> ChildSpec:
@@ -120,88 +138,38 @@ class DynamicSupervisor:
 def start_link(
     *,
     name: Name,
-    strategy: Literal["one_for_one"] = "one_for_one",
-    members: Literal["auto"] = "auto",
-    max_restarts: int = MAX_RESTARTS,
-    max_seconds: Seconds = MAX_SECONDS,
-    max_children: int | None = None,
+    store: ByName[Store | None] = None,
+    idle_timeout: Seconds | None = None,
+    max_running_keys: int | None = None,
+    max_running_tasks: int = 100,
+    save_interval: Seconds | None = None,
     takeover_after: Seconds = 5.0,
-    process_redistribution: Literal["passive", "active"] = "passive",
-    distribution: ByName[Literal["hash", "least_loaded"] | Choose] = "hash",
+    recover_keys: bool = True,
     quorum: list[str] | tuple[str, ...] | None = None,
     net_ticktime: Seconds = NET_TICKTIME,
-    backoff: ByName[BackoffOption] = None,
-    idle_timeout: Seconds | None = None,
-    save_interval: Seconds | None = None,
+    check_rows: bool = True,
+    share_saves: bool = False,
+    store_concurrency: int = STORE_CONCURRENCY,
+    process_redistribution: Literal["passive", "active"] = "passive",
+    distribution: ByName[Literal["hash", "least_loaded"] | Choose] = "hash",
+    max_children: int | None = None,
     limit_moves: bool = True,
     distribute_moves: bool = True,
     hand_off_timeout: Seconds | None = None,
-    store: ByName[Store | None] = None,
-    store_concurrency: int = STORE_CONCURRENCY,
-    max_running_keys: int | None = None,
-    recover_keys: bool = True,
-    share_saves: bool = False,
-    check_rows: bool = True,
-    max_running_tasks: int = 100,
+    max_restarts: int = MAX_RESTARTS,
+    max_seconds: Seconds = MAX_SECONDS,
+    backoff: ByName[BackoffOption] = None,
+    strategy: Literal["one_for_one"] = "one_for_one",
+    members: Literal["auto"] = "auto",
 ) -> Pid:
-    """Start this node's part of a dynamic supervisor, linked to the caller.
+    """Start this node's part of a horde, linked to the caller, and return its pid.
 
-    Each child is restarted at once up to ``max_restarts`` times in ``max_seconds``. After that, and
-    after a failed start, it pauses for 0.25 to 5 s. ``backoff`` is as in a ``ChildSpec``, for the
-    children that do not have their own: with a policy every restart pauses, and with False none
-    does, and a child is given up after ``max_restarts``.
+    Most programs give ``horde.child_spec`` to a supervisor instead. That function takes the same
+    options, and explains them.
 
-    ``distribution`` chooses the node of a child at every start and move: "hash" always takes the
-    same one for the same specification, "least_loaded" the one with the fewest children, and a
-    function gets the specification and the names of the nodes, and returns one of them. No node
-    gets more than its ``max_children``: a new child for a full node is refused, and one that moves
-    goes elsewhere. A child without a node waits with its hand-off, as the problem
-    ``horde_children_unplaced``. With ``process_redistribution="active"`` children move when a node
-    joins on which they belong.
-
-    With ``limit_moves=False`` this node's ``max_children`` refuses only new children, not those
-    that move or are taken over. With ``distribute_moves=False`` on all nodes, ``distribution``
-    chooses only the first node of a child, and the hash all later ones.
-
-    With ``hand_off_timeout`` a child that moves has that time to finish its callback, and as long
-    again for ``hand_off``. After that it is shut down as usual, and the loss of its state is
-    logged. By default it has its ``shutdown`` time for both, and is then killed. The option does
-    not apply to the processes of keys.
-
-    ``quorum`` is a list of node names. Then children run only on nodes that reach more than half of
-    them. In a split the other side stops its children before they start here: that is
-    ``takeover_after``, ``net_ticktime`` (as for ``start_node``) and 6 s after the loss. That side
-    keeps their state in case the majority returns.
-
-    These options apply to the processes of keys (``horde.call``):
-
-    - ``store`` is the URL of an SQLite, PostgreSQL or MySQL database, or a function that returns
-      it. Its table ``otpy_keys`` has the state of each key whose class has no ``save_state``.
-    - A key checks the version of its row before each message or batch, and with a ``save_interval``
-      at most once a second. ``check_rows=False`` saves that query if all programs of the database
-      form one cluster. A key then checks once after a split or a freeze.
-    - With ``save_interval`` a changed state is saved within that time instead of before each reply;
-      with ``float("inf")`` only when the process stops.
-    - At most ``store_concurrency`` calls of ``load_state`` and ``save_state`` run at a time on this
-      node. A number that you give is exact. By default, a callback does not count while it is in
-      ``horde.call``, and more run if a stop would not finish in time. The ``store`` needs at most
-      two connections.
-    - With ``share_saves=True``, queued requests share one call of ``save_state``, which then does
-      not see each change. The ``store`` always does that.
-    - With ``recover_keys=False``, the keys of a lost node wait for their next request or alarm,
-      unless their class has ``every=``, ``backoff=`` or ``restart="transient"``. Other nodes then
-      need not know of a key, which makes it cheaper.
-    - This node runs at most ``max_running_tasks`` functions of ``horde.start_task`` at a time.
-      Each function has a queue for these places, and the queues are served in turn. A function
-      also waits while as many of its killed attempts still block their threads.
-    - A process stops when it has had no request for ``idle_timeout``, and has no timer pending.
-      A saved task keeps it running while that task runs, but not while it waits for a place. A new
-      process first waits up to 30 seconds for the request that has started it.
-    - If this node runs more than ``max_running_keys``, the least recently used ones stop as if they
-      were idle. Keys without a saved state count, but do not stop.
-
-    Raises ``BadArgument``, ``BadFlags``, ``NotAName`` and ``AlreadyStarted``; ``StartError`` if a
-    connected node runs an incompatible horde; in a coroutine ``WouldBlockLoop``.
+    Raises ``BadArgument``, ``BadFlags`` or ``NotAName`` for a wrong option, ``AlreadyStarted`` if
+    the name is taken on this node, and ``StartError`` if a connected node runs an incompatible
+    horde. In a coroutine it raises ``WouldBlockLoop``.
     """
     max_seconds = in_seconds(max_seconds)
     takeover_after = in_seconds(takeover_after)
@@ -283,7 +251,159 @@ def start_link(
 
 
 def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
-    """Return the specification of a dynamic supervisor as a child; options as ``start_link``."""
+    """Return the child specification of a horde, to put in the list of children of every node.
+
+    A horde spreads servers over the nodes that run it. Most programs need only the first three
+    options. For example, this horde saves its servers in a database, and stops each server after
+    ten minutes without a request::
+
+        children = [horde.child_spec(name="orders", store="sqlite:///shop.db", idle_timeout=600)]
+
+    Give times in seconds or as a ``timedelta``. Below, a *server* is the server of a key, which you
+    reach with ``horde.call``. A *child* is either such a server or a process that you have started
+    with ``horde.dynamic_supervisor.start_child``.
+
+    **The usual options**
+
+    ``name`` is the name that you pass to ``horde.call``. All connected nodes that use the same name
+    form one horde.
+
+    ``store`` makes the servers durable. It is the URL of an SQLite, PostgreSQL or MySQL database,
+    or a function that returns the URL. All nodes need the same database, and each node opens at
+    most two connections for it. The horde saves the states in the table ``otpy_keys``, except for
+    classes that have their own ``save_state``. By default, states are kept only in memory.
+
+    ``idle_timeout`` stops a server that has had no call or cast for this long. The next request
+    starts the server again, but a state that was not saved is lost. By default, idle servers keep
+    running.
+
+    - A server keeps running while it has a pending ``process.send_after``, a ``timeout=`` in its
+      last result, an unanswered call whose caller still waits, or a running saved task.
+    - ``every=``, ``timer.send_interval``, a distant alarm, an ordinary ``Task`` and a saved task
+      that is waiting its turn do not keep a server running. A linked ``Task`` ends with the server,
+      unless ``terminate`` waits for it.
+    - However short the timeout is, a new server waits up to 30 seconds for the request that has
+      caused its start.
+
+    ``max_running_keys`` limits the number of servers that this node keeps in memory. Above the
+    limit, the least recently used servers stop as if they were idle. Servers whose state is not
+    saved count towards the limit, but are never stopped for it. A node must be able to move all its
+    running servers within its time to stop, so set a limit such as 15,000 if you have many keys.
+
+    ``max_running_tasks`` is the number of saved tasks (``horde.start_task``) that this node runs at
+    a time. Further tasks wait. Each function has its own queue, and the queues take turns, so a
+    payment waits for one mail to be sent and not for the whole newsletter.
+
+    - Each running task may hold a database connection. To give one function a lower limit, use
+      ``horde.task_options``.
+    - A waiting task needs no process, so ``idle_timeout`` and ``max_running_keys`` may stop its
+      server. The server starts again when the task's turn comes, or earlier for an alarm or a
+      timer. The node logs a warning if a task is a minute overdue.
+    - An attempt that otpy has killed may still block its thread. While a function has
+      ``max_running_tasks`` such attempts, its further tasks wait.
+
+    ``save_interval`` trades safety for speed. By default, each reply waits until its change is
+    saved. With ``save_interval=5``, replies do not wait, and changes are saved within five seconds.
+    With ``float("inf")``, changes are saved only when the server stops.
+
+    - You lose the changes since the last save if the node is killed, if the database refuses the
+      state, or if the node is on the losing side of a split or freeze that outlasts
+      ``takeover_after``. With a ``store``, a request that crashes loses only its own change.
+    - A graceful stop loses nothing if it meets its deadline. Otherwise it loses the changes that
+      were neither saved nor moved.
+    - In a graceful stop, a horde with a ``store`` first writes all waiting changes, in batches.
+      Only then does it stop servers or wait for saved tasks, so one slow ``terminate`` cannot cost
+      you the changes of other servers. If the database does not answer for a second, the stop goes
+      on, and the servers take their changes to another node if there is one. A server with
+      ``save_state`` saves when it is stopped.
+
+    **When a node is lost**
+
+    ``takeover_after`` is how long a node must be unreachable before the other nodes start its
+    children. Requests to those servers wait meanwhile. A frozen node counts as unreachable only
+    after the node option ``net_ticktime``, which is 10 seconds by default. Until then, some calls
+    to healthy nodes wait too, because the frozen node knows where their servers run.
+
+    ``recover_keys`` says whether the other nodes restart the running servers of a lost node by
+    themselves. If the next request or alarm is soon enough, pass False. Other nodes then need not
+    know of each server, which saves memory. Classes with ``every=``, ``backoff=`` or
+    ``restart="transient"`` are restarted in either case. With False, the servers of a node that
+    stops gracefully start again in the background, at about 1,000 a second.
+
+    ``quorum`` is a fixed list of node names. By default, both sides of a long network split run
+    every child. With a quorum, children run only on nodes that reach more than half of the listed
+    nodes. The smaller side stops its children, and keeps their state in case the majority returns.
+    To leave time for that, the majority delays each takeover until ``takeover_after``,
+    ``net_ticktime`` and six more seconds have passed since it noticed the loss. With the defaults,
+    a takeover comes about 21 seconds after a kill, and about 30 seconds after a freeze.
+
+    ``net_ticktime`` is used only for that delay. If you have changed the option of the same name in
+    ``start_node``, give the horde the same value.
+
+    **Tuning the saves**
+
+    ``check_rows`` guards against other programs that write to the same ``store``. Before each
+    message or batch of messages, a server checks the version of its row, and reloads the state if
+    another program has changed it. This costs a query each time, or at most one a second with a
+    ``save_interval``. If all programs that use the database form one cluster, you can pass False. A
+    server then checks only once after a network split or a freeze.
+
+    ``share_saves`` lets queued requests share one call of your ``save_state``, which then does not
+    see every change. Pass True if that method writes the whole state. A ``store`` always shares
+    saves.
+
+    ``store_concurrency`` is the number of ``load_state`` and ``save_state`` calls that this node
+    runs at a time. A number that you pass is a strict limit, even if it is 16. The default is
+    flexible: a callback does not count while it waits in ``horde.call``, and more callbacks run if
+    a stop would otherwise miss its deadline.
+
+    **Where children run**
+
+    ``process_redistribution`` says what happens when a node joins. With "passive", running children
+    stay where they are. With "active", the children that belong on the new node move there.
+
+    ``distribution`` chooses the node of a child at every start, move and takeover. "hash" always
+    chooses the same node for the same specification, and "least_loaded" chooses the node with the
+    fewest children. You can also pass a function that takes the specification and the names of the
+    nodes, and returns one of the names.
+
+    ``max_children`` limits the number of children on this node. The horde refuses a new child for a
+    full node, and sends a moving child to another node. If no node has room, the moving child waits
+    with its state, and the nodes report ``horde_children_unplaced``.
+
+    With ``max_children``, or with a ``distribution`` other than "hash", all servers are *fully
+    replicated*: every node keeps a record of every server, which costs several times as much. A
+    server is also fully replicated if it has a name in a ``horde.registry``, or if its class
+    overrides ``child_spec``. Plan for at most 10,000 such servers on a node.
+
+    ``limit_moves`` can be False to apply this node's ``max_children`` only to new children, and not
+    to children that move or are taken over.
+
+    ``distribute_moves`` can be False to let ``distribution`` choose only a child's first node. The
+    hash then chooses all later nodes. Set it on all nodes.
+
+    ``hand_off_timeout`` is how long a moving child may take to finish its current callback. The
+    child gets as long again for ``hand_off``. After that, the horde shuts the child down as usual,
+    and logs the loss of its state. By default, the child has its ``shutdown`` time for both steps,
+    and is then killed. This option does not apply to the servers of keys.
+
+    **Restarts**
+
+    ``max_restarts`` and ``max_seconds`` apply to each child separately. The horde restarts a child
+    at once up to ``max_restarts`` times in ``max_seconds``. After that, and after a failed start,
+    it pauses for 0.25 to 5 seconds before each restart.
+
+    ``backoff`` takes the same values as in a ``ChildSpec``, and applies to children that have no
+    ``backoff`` of their own. With a policy such as True, the horde pauses before every restart.
+    With False, it never pauses, and gives a child up after ``max_restarts``.
+
+    **For code from Elixir**
+
+    ``strategy`` and ``members`` accept only their default values.
+
+    Raises ``BadArgument`` if an option is unknown or ``name`` is missing. The values are checked
+    when the horde starts.
+    """
     check_ported("horde.child_spec", options)
     check_keys("horde.dynamic_supervisor.child_spec", options, HordeOptions)
     if "name" not in options:
@@ -296,6 +416,15 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     )
 
 
+# ``help`` shows this signature, without annotations because they would bury the defaults. The
+# function itself takes ``**options``, so that it can suggest the right name for a misspelt option,
+# and so that a specification holds only the options that were given.
+vars(child_spec)["__signature__"] = Signature(
+    [one.replace(annotation=one.empty) for one in signature(start_link).parameters.values()],
+    return_annotation=ChildSpec,
+)
+
+
 def _start_child(options: dict[str, Any]) -> Pid:
     return start_link(**options)
 
@@ -303,33 +432,43 @@ def _start_child(options: dict[str, Any]) -> Pid:
 def start_child(
     horde: Name, child: Any, *, node: str | None = None, timeout: Seconds | None = CALL_TIMEOUT
 ) -> Pid | None:
-    """Start a child and return its pid, or None if it started no process.
+    """Start a child on some node of the horde. Return its pid, or None if it started no process.
 
-    ``child`` is as for ``dynamic_supervisor.start_child``, and must be a value that can be sent.
-    ``node`` names the node of its first start only. A node that has not loaded the child's module
-    is passed over, as in a rolling deploy. When this returns, this node resolves the names that the
-    child has registered in a ``horde.registry``. If another child has such a name and is away, this
-    waits for its return and raises ``AlreadyStarted``. A failing child without a hand-off is
-    replaced.
+    ``child`` is what ``dynamic_supervisor.start_child`` takes, such as ``(Device, "A7")``, and must
+    be a sendable value. ``node`` chooses the node, but only for the child's first start. The horde
+    skips nodes that have not imported the child's module, such as the old nodes in a rolling
+    deploy. If the chosen node is lost during the start, another node repeats the start within the
+    same ``timeout``.
 
-    Raises ``BadChildSpec``, ``NotSendable``, ``StartError`` (``AlreadyStarted`` if its name is
-    taken), ``ChildError`` ("max_children", "not_a_member", "quorum_not_met", or "shutting_down" if
-    this node's supervisor stops); ``CallTimeout`` if the child has not started in time, and then it
-    will not start later. If the child's node is lost during the start, another node repeats the
-    start until that timeout.
+    When this function returns, you can look up on this node the names that the child has taken in a
+    ``horde.registry``. If such a name belongs to another child that is moving or unreachable, the
+    function waits for that child to return, and then raises ``AlreadyStarted``. If the other child
+    keeps failing and has no handed-over state to lose, the new child replaces it.
+
+    Raises:
+
+    - ``BadChildSpec`` or ``NotSendable`` if ``child`` is not valid or cannot be sent.
+    - ``StartError`` if the start fails, or its subclass ``AlreadyStarted`` if the child's name is
+      taken.
+    - ``ChildError`` with the reason "max_children", "not_a_member" or "quorum_not_met", or with
+      "shutting_down" if the horde is stopping on this node.
+    - ``CallTimeout`` if the child has not started in time. The child will not start later.
     """
     me = current_for_blocking("horde.dynamic_supervisor.start_child")
     timeout = check_timeout(timeout)
     try:
         return add_child(_running(me.node, horde), _check_child(child), node, timeout)
     except CallTimeout as error:
-        error.add_note("If a child of this name fails or waits for newer code, `otpy ls` says so.")
+        error.add_note(
+            "A child with this name may be failing, or waiting for newer code. "
+            "Run `otpy ls` to find out."
+        )
         called = ("horde.dynamic_supervisor", "start_child", (horde, child))
         raise with_request(error, called) from None
 
 
 def _running(node: Node, horde: Name) -> Horde:
-    """Return a supervisor that can answer. Raises ``ChildError`` if it is about to stop."""
+    """Return this node's part of a horde. Raises ``ChildError`` if that part is stopping."""
     found = find(node, horde)
     if found.is_leaving:
         raise ChildError("shutting_down")
@@ -339,11 +478,13 @@ def _running(node: Node, horde: Name) -> Horde:
 def terminate_child(
     horde: Name, pid: Pid | Via | FailingChild, *, timeout: Seconds | None = CALL_TIMEOUT
 ) -> None:
-    """Stop a child permanently, on whatever node it runs, or remove one that does not run.
+    """Stop a child for good, on whatever node it runs, or remove a child that is not running.
 
-    ``pid`` is the child's latest pid, the ``Via`` name with which it was started, or a row of
-    ``failing_children``. Raises ``ChildError`` ("not_found", or "shutting_down" if this node's
-    supervisor stops), or ``BadArgument`` for another value.
+    ``pid`` is the child's latest pid, the ``Via`` name with which the child was started, or a row
+    of ``failing_children``. Any other value raises ``BadArgument``.
+
+    Raises ``ChildError`` with the reason "not_found", or with "shutting_down" if the horde is
+    stopping on this node.
     """
     timeout = in_seconds(timeout)
     me = current_for_blocking("horde.dynamic_supervisor.terminate_child")
@@ -359,11 +500,14 @@ def terminate_child(
 def restart_child(
     horde: Name, child: Pid | Via | FailingChild, *, timeout: Seconds | None = CALL_TIMEOUT
 ) -> Pid | None:
-    """Start a child again that was given up, with any unused hand-off; return its pid.
+    """Start a child that the horde has given up, and return its new pid.
 
-    ``child`` is as for ``terminate_child``. Raises ``StartError`` if it is given up again,
-    ``ChildError`` ("not_found", "running", "restarting" for a child that moves or pauses, or
-    "shutting_down"), ``CallTimeout`` and ``BadArgument``.
+    ``child`` identifies the child as in ``terminate_child``. If a handed-over state is still
+    waiting for the child, the new process gets that state.
+
+    Raises ``StartError`` if the horde gives the child up again. Raises ``ChildError`` with the
+    reason "not_found", "running", "shutting_down", or "restarting" if the child is moving or
+    pausing between restarts. It can also raise ``CallTimeout`` and ``BadArgument``.
     """
     timeout = in_seconds(timeout)
     me = current_for_blocking("horde.dynamic_supervisor.restart_child")
@@ -373,7 +517,7 @@ def restart_child(
 
 
 def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None) -> Any:
-    """Return the key of a child in the map. Raises ``ChildError`` and ``BadArgument``."""
+    """Return a child's key in the replicated map. Raises ``ChildError`` and ``BadArgument``."""
     if isinstance(child, FailingChild):
         return child.id
     children = found.children
@@ -390,21 +534,24 @@ def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None
             return key
         for server in found.members() if found.has_keys else ():
             if isinstance(child, Pid) and server.node == child.node:
-                gen_server.call(server, ("enter", child), timeout)  # a key may have no entry yet
-        gen_server.call(found.pid, ("sync",), timeout)  # the server may not have read its entry yet
+                # The server of a key may be missing from the map, so ask its node to add it.
+                gen_server.call(server, ("enter", child), timeout)
+        # The child's entry may still be in the mailbox of this node's supervisor.
+        gen_server.call(found.pid, ("sync",), timeout)
     raise ChildError("not_found")
 
 
 def _claim_of(name: Via) -> bytes:
+    """Return the value under which a child reserves a name; empty for another registry's name."""
     if name.module is not registry:
         return b""
     return claim(local_key(name.key[0]), stored_key(name.key[1]))
 
 
 def failing_children(horde: Name) -> list[FailingChild]:
-    """Return the children of all nodes that pause, wait for their names, or were given up.
+    """Return the children that pause between restarts, wait for a name, or were given up.
 
-    This asks no other node.
+    The list covers all nodes. It comes from what this node knows, so the function does not wait.
     """
     children = find(current().node, horde).children
     rows: list[FailingChild] = []
@@ -422,14 +569,16 @@ def failing_children(horde: Name) -> list[FailingChild]:
 
 
 def which_children(horde: Name) -> list[ChildInfo]:
-    """Return a row for each child of all nodes; every id is "undefined".
+    """Return a ``ChildInfo`` for each child on any node of the horde.
 
-    The pid is None for a child that is being started, pauses, or was given up. A child of a lost
-    node has its old pid until it runs again.
+    The ``id`` of every row is "undefined". The ``pid`` is None for a child that is starting, is
+    pausing between restarts, or was given up. A child of a lost node shows its old pid until it
+    runs again.
 
-    Only a horde with keys asks the other nodes, and lists the keys of those within reach. It warns
-    of a node that does not answer in 5 s. In a coroutine, use the function of ``aio``, because this
-    one then blocks the event loop.
+    If the horde runs servers of keys, this function asks each reachable node for its servers, and
+    warns of a node that does not answer within five seconds. That wait would block an event loop,
+    so use ``aio.horde.dynamic_supervisor.which_children`` in a coroutine. For a horde without keys,
+    the function asks no other node.
     """
     node = current().node
     found = find(node, horde)
@@ -438,7 +587,7 @@ def which_children(horde: Name) -> list[ChildInfo]:
     for group in groups:
         try:
             code = decode(group.code)
-        except DecodeError:  # its module is not loaded here
+        except DecodeError:  # this node has not imported the child's module
             code = "dynamic"
         pids = [*group.pids, *[None] * (group.total - group.running)]
         rows += [ChildInfo("undefined", pid, group.type, code) for pid in pids]
@@ -446,6 +595,7 @@ def which_children(horde: Name) -> list[ChildInfo]:
 
 
 def _with_entries(found: Horde) -> list[ChildInfo]:
+    """Return a row for each child in the replicated map, which lacks the servers of most keys."""
     rows: list[ChildInfo] = []
     for key, (_, entry) in list(found.children.entries.items()):
         if entry.state in ("ending", "ended"):
@@ -455,7 +605,7 @@ def _with_entries(found: Horde) -> list[ChildInfo]:
             pid = found.children.last_pid.get(key)
         try:
             spec: ChildSpec = decode(found.children.spec(key, entry))
-        except DecodeError:  # its module is not loaded here
+        except DecodeError:  # this node has not imported the child's module
             rows.append(ChildInfo("undefined", pid, "worker", "dynamic"))
         else:
             rows.append(ChildInfo("undefined", pid, spec.type, spec.code))
@@ -478,14 +628,15 @@ def count_children(horde: Name) -> ChildCount:
 
 
 def members(horde: Name) -> list[str]:
-    """Return the nodes within reach that run the supervisor and take children, sorted."""
+    """Return the sorted names of the reachable nodes that run the horde and accept children."""
     return sorted(one.node for one in find(current().node, horde).able())
 
 
 def member_status(horde: Name) -> dict[str, Status]:
-    """Return the status of each member by the name of its node: ``Horde.Cluster.members/1``.
+    """Return "alive", "shutting_down" or "dead" for each node of the horde, by the node's name.
 
-    "dead" are nodes of ``set_members`` that are out of reach, or have never been up.
+    A node is "dead" if you have listed it in ``set_members``, and it is unreachable or has never
+    been up. In Elixir, this is ``Horde.Cluster.members/1``.
     """
     found = find(current().node, horde)
     leaving = found.children.leaving
@@ -499,10 +650,11 @@ def member_status(horde: Name) -> dict[str, Status]:
 
 
 def set_members(horde: Name, nodes: list[str] | tuple[str, ...] | None) -> None:
-    """Let only these nodes have children; None stands for all that run the supervisor.
+    """Run the horde's children only on ``nodes``, or with None on every node that runs the horde.
 
-    One call is enough, because all nodes learn it. They need not be up. The children of other nodes
-    move to the members, with their hand-offs. Raises ``BadArgument``.
+    Call this once, on any node, and the other nodes learn of it. The listed nodes need not be up.
+    Children that run elsewhere move to the listed nodes, and hand their state over. Raises
+    ``BadArgument`` if ``nodes`` is not a list of node names.
     """
     me = current_for_blocking("horde.dynamic_supervisor.set_members")
     listed = None if nodes is None else quorum_of(nodes)
@@ -512,24 +664,24 @@ def set_members(horde: Name, nodes: list[str] | tuple[str, ...] | None) -> None:
 
 
 def wait_for_quorum(horde: Name, timeout: Seconds | None = CALL_TIMEOUT) -> None:
-    """Return when children may run on this node. Raises ``CallTimeout``."""
+    """Wait until the horde's ``quorum`` lets children run on this node. Raises ``CallTimeout``."""
     timeout = in_seconds(timeout)
     me = current_for_blocking("horde.dynamic_supervisor.wait_for_quorum")
     gen_server.call(find(me.node, horde).pid, ("wait_for_quorum",), timeout=timeout)
 
 
 def redistribute(horde: Name) -> None:
-    """Move the children of this node that belong on others, now that these have joined.
+    """Move the children of this node that belong on other nodes, for example after a node joins.
 
-    A child whose class has ``may_move(state)`` is asked first, and stays if that returns False. It
-    is asked again after a minute at the earliest.
+    If a child's class has the method ``may_move``, the horde calls it first, and the child stays if
+    the result is False. That child is asked again after a minute at the earliest.
     """
     me = current_for_blocking("horde.dynamic_supervisor.redistribute")
     gen_server.call(find(me.node, horde).pid, ("redistribute",), timeout=None)
 
 
 def stop(horde: Name, reason: Any = "normal", timeout: Seconds | None = None) -> None:
-    """Stop the supervisor of this node. Its children move to the others."""
+    """Stop this node's part of a horde. The children of this node move to the other nodes."""
     timeout = in_seconds(timeout)
     current_for_blocking("horde.dynamic_supervisor.stop")
     gen_server.stop(horde, reason, timeout)

@@ -1,8 +1,4 @@
-"""``election=Horde("warmer")``: the process that has a key of a ``horde.registry`` leads.
-
-It asks no other node. So two processes may lead during a split, and for a moment after they have
-begun at the same time. The registry must run on each node; put it before the process.
-"""
+"""The election ``Horde``, in which the leader is the holder of a key in a ``horde.registry``."""
 
 from dataclasses import dataclass
 from typing import Any, ClassVar
@@ -26,12 +22,20 @@ from otpy.terms.errors import NotRegistered, StoreRefused
 from otpy.terms.names import pid_to_stored
 from otpy.terms.pid import Pid
 
-RETRY_PAUSE = 5.0  # seconds until a follower tries again although nothing has changed
+RETRY_PAUSE = 5.0  # seconds between a follower's attempts while it sees no change of leader
 
 
 @dataclass(frozen=True)
 class Horde(StoreElection):
-    """An election by the key ``name`` of the horde's registry ``registry``."""
+    """An election in which the process that holds a key in a ``horde.registry`` is the leader.
+
+    With ``election=horde.Horde("warmer")``, the candidates compete for the key "warmer".
+    ``registry`` is the name of the registry. It must run on every node, so put
+    ``horde.registry.child_spec(name="horde")`` before the candidate in your list of children.
+
+    A candidate takes the key without asking other nodes. Two processes may therefore lead during a
+    network split, and for a moment if they start at the same time.
+    """
 
     is_local: ClassVar[bool] = True
 
@@ -39,7 +43,7 @@ class Horde(StoreElection):
     registry: str = "horde"
 
     def __post_init__(self) -> None:
-        """Accept any value that can be a key. Raises ``BadArgument``."""
+        """Raise ``BadArgument`` unless ``name`` can be a key of a registry."""
         stored_key(self.name)
 
     def store(self, candidate: str, now: Now) -> "HordeStore":
@@ -49,7 +53,7 @@ class Horde(StoreElection):
         return LocalWatch(self.leads)
 
     def leads(self) -> Pid | None:
-        """Return the process that has the key, as this node knows it."""
+        """Return the pid of the leader as far as this node knows, or None if nobody leads."""
         try:
             return registry.whereis_name((self.registry, (ELECTION, self.name)))
         except NotRegistered:
@@ -60,7 +64,7 @@ class Horde(StoreElection):
 
 
 class HordeStore(Store[bool]):
-    """The registration of one candidate."""
+    """Takes, checks and releases the registry's key for one candidate."""
 
     def __init__(self, election: Horde, pid: Pid, now: Now) -> None:
         self.election = election

@@ -1,30 +1,42 @@
-"""Registry of a horde: processes of all nodes under unique keys, with values. ``Horde.Registry``.
+"""Give processes unique names, by which every node of the cluster can find them.
 
-Start it under the same name on every node, best as a child of a supervisor. Reads ask no other
-node: they return what this node knows, without processes that it knows to have ended or whose node
-is out of reach. Others may register the names of such a node. If none does, they resolve again when
-it returns.
+Put ``horde.registry.child_spec(name="names")`` in the list of children of every node. A server can
+then have a name such as ``Via(horde.registry, ("names", "A7"))``, where "A7" is its *key* in the
+registry. A key can also carry a value. The module corresponds to Elixir's ``Horde.Registry``.
 
-A key that is registered at the same time on two nodes has two holders until these nodes learn of
-each other. Then all nodes choose the same one, unless ``resolve`` decides otherwise:
+Keys and values must be sendable values. If a value is a container, each read returns a new copy.
 
-- a child of a horde that took the key when it started, and of two children the older one;
-- otherwise a process that took the key over from one that was out of reach;
-- otherwise a hash of node and key decides. Clocks and uptime do not count.
+**Lookups.** Every node has a copy of the registry, so a lookup never waits for another node. It
+leaves out processes that are known to have ended, and processes whose node is unreachable. Other
+processes may register the keys of an unreachable node. A key that nobody has taken leads to its old
+process again when the node returns.
 
-The loser receives one exit signal with the reason ``("name_conflict", (key, value), registry,
-winner)``. If it was started with the key as its name, it ends even if it traps exits. A supervisor
-starts it again as a standby, without counting that as a restart. A horde ends such a child
-permanently, with a warning.
+**Conflicts.** If two nodes register the same key at the same time, the key has two holders until
+the nodes hear from each other. All nodes then choose the same winner. You can choose it yourself
+with the option ``resolve`` of ``start_link``. Otherwise the first of these rules that applies
+decides:
 
-Keys and values must be values that can be sent to other nodes. Each read returns a new copy of a
-value that is a container.
+- A child of a horde wins if it took the key while it started. Of two such children, the older child
+  wins.
+- A process wins if it took the key over from an unreachable process.
+- A hash of the node and the key decides. Clocks and uptime play no part.
 
-An entry may have a class that this node has not loaded. The node reports that as a problem, and
-retries every second. Meanwhile the process is still found and counted, but reading the value or
-such metadata raises ``DecodeError``, and ``select`` and ``keys`` leave the entry out. Listeners get
-its "register" later, and no "unregister" before that. In a conflict over it, ``resolve`` is not
-asked, and the first process keeps the key.
+The loser receives one exit signal with the reason
+``("name_conflict", (key, value), registry, winner)``. If the loser was started with the key as its
+name, it ends even if it traps exits. An ordinary supervisor then restarts the loser as a standby,
+which waits for the name, and does not count that as a restart. A horde ends a losing child for
+good, and logs a warning.
+
+**Deploys.** An entry may contain a class that this node has not imported, for example because a
+node with newer code has registered it. This node then reports a problem, and tries to decode the
+entry again every second. Until that works:
+
+- The process can still be found by its name, and is still counted.
+- Reading the value raises ``DecodeError``. So does reading metadata with such a class.
+- ``select`` and ``keys`` leave the entry out.
+- Listeners get neither "register" nor "unregister" for the entry. The "register" message follows
+  once the entry can be decoded.
+- In a conflict over the key, ``resolve`` is not called, and the rules above decide.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -74,9 +86,9 @@ MISSING: Any = object()
 # Attributes that ``Via`` reads from a name service.
 scope = "node"
 waits = False
-_otpy_spans_nodes = (
-    True  # its names begin terms; ``behaviours/_singleton/standby.py`` says who waits
-)
+# A process that takes a name here begins a term, as a singleton does.
+# ``behaviours/_singleton/standby.py`` decides which processes wait for a name that is taken.
+_otpy_spans_nodes = True
 
 
 class HordeRegistryOptions(TypedDict, total=False):
@@ -91,7 +103,10 @@ class HordeRegistryOptions(TypedDict, total=False):
 
 
 class Registry:
-    """As a child: ``(horde.Registry, {"name": "users"})``, with the keywords of ``start_link``."""
+    """Another way to put a registry in a list of children: ``(horde.Registry, {"name": "users"})``.
+
+    The dict takes the options of ``horde.registry.start_link``.
+    """
 
     _otpy_via_module = __name__
 
@@ -113,21 +128,26 @@ def start_link(
     meta: Mapping[Any, Any] | list[tuple[Any, Any]] | tuple[tuple[Any, Any], ...] = (),
     resolve: ByName[Resolve | None] = None,
 ) -> Pid:
-    """Start this node's part of a registry, linked to the caller.
+    """Start this node's part of a registry, linked to the caller, and return its pid.
 
-    ``listeners`` are local names of processes that receive ``("register", name, key, pid, value)``
-    and ``("unregister", name, key, pid)`` for the changes of all nodes.
+    ``listeners`` are the names of processes on this node. For each change on any node, they receive
+    ``("register", name, key, pid, value)`` or ``("unregister", name, key, pid)``.
 
-    ``meta`` is metadata from the start. What ``put_meta`` sets on any node replaces it.
+    ``meta`` is the registry's initial metadata. A value that ``put_meta`` sets on any node replaces
+    the initial value.
 
     ``resolve(key, first, second)`` decides a conflict between two processes that have registered
-    the same key. It gets ``(pid, value)`` of each and returns the pid that keeps the key. It runs
-    once, in a process of its own on one of the two nodes. If it fails or takes more than 5 s, the
-    first process keeps the key, as it does without ``resolve``.
+    the same key. ``first`` and ``second`` are ``(pid, value)`` pairs, and ``first`` is the process
+    that would win without this option. Return the pid that should keep the key. The function runs
+    once, in a process of its own on one of the two nodes. If it fails or takes more than five
+    seconds, ``first`` keeps the key.
 
-    Raises ``BadArgument``, ``NotAName``, ``NotSendable`` and ``AlreadyStarted``; ``StartError`` if
-    a connected node runs an incompatible registry; in a coroutine ``WouldBlockLoop``.
-    ``Horde.Registry.start_link/1``.
+    ``keys`` and ``members`` accept only their default values. They exist for code that was written
+    for Elixir's ``Horde.Registry.start_link/1``.
+
+    Raises ``BadArgument``, ``NotAName`` or ``NotSendable`` for a wrong option, ``AlreadyStarted``
+    if the name is taken on this node, and ``StartError`` if a connected node runs an incompatible
+    registry. In a coroutine it raises ``WouldBlockLoop``.
     """
     current_for_blocking("horde.registry.start_link")
     check_members(members)
@@ -144,7 +164,10 @@ def child_spec(
     meta: Mapping[Any, Any] | list[tuple[Any, Any]] | tuple[tuple[Any, Any], ...] = (),
     resolve: Resolve | None = None,
 ) -> ChildSpec:
-    """Return the child specification of a registry; its id is the registry's name."""
+    """Return the child specification of a registry, to put in the list of children of every node.
+
+    ``horde.registry.start_link`` explains the options. The child's id is the registry's name.
+    """
     check_members(members)
     _options(name, keys, listeners, meta, resolve)
     return ChildSpec(
@@ -184,12 +207,14 @@ def stop(registry: Name, reason: Any = "normal", timeout: Seconds | None = None)
 
 
 def register(registry: Name, key: Any, value: Any) -> Pid:
-    """Register the current process under ``key``; return the pid of the registry's server.
+    """Register the current process under ``key``, and return the pid of the registry's server.
 
-    This node sees the key when the function returns, and the message to the other nodes is on its
-    way. Raises ``AlreadyRegistered`` if a process has the key, even the caller itself;
-    ``BadArgument`` and ``NotSendable`` for a bad key or value; ``NotRegistered`` for an unknown
-    registry. ``Horde.Registry.register/3``.
+    When the function returns, lookups on this node find the key. The function does not wait for the
+    other nodes to learn of it.
+
+    Raises ``AlreadyRegistered`` if any process has the key, even the caller itself. Raises
+    ``BadArgument`` or ``NotSendable`` for a bad key or value, and ``NotRegistered`` for an unknown
+    registry. In Elixir, this is ``Horde.Registry.register/3``.
     """
     node = current().node
     registries, found = find(node, registry)
@@ -208,10 +233,10 @@ def _register(
     pid: Pid,
     via: bool = False,
 ) -> Pid | None:
-    """Register a process; return the one that has the key, or None.
+    """Register a process. Return None if that worked, and otherwise the key's holder.
 
-    The keys that a child of a horde takes while it starts are its names. No other child gets them
-    while it is away.
+    A key that a horde's child takes while it starts is reserved for that child. No other child gets
+    the key while its owner is moving or unreachable.
     """
     made = stored_key(key)
     kept = stored(value)
@@ -318,7 +343,7 @@ def keys(registry: Name, pid: Pid) -> list[Any]:
 
 
 def _readable(found: _Table, key: Any, part: Any) -> Any:
-    """Return the key or the value of an entry; ``MISSING`` if it cannot be read, which is noted."""
+    """Decode an entry's key or value. If that fails, record the failure and return ``MISSING``."""
     try:
         return loaded(part)
     except DecodeError as error:
@@ -362,7 +387,7 @@ def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[A
 
 
 def _selected_in_part(made: list[Clause], row: tuple[Any, Pid, Any]) -> tuple[Any, ...]:
-    """Do as ``selected`` for a row with ``MISSING`` parts; () if the result depends on them."""
+    """Apply the clauses to a row with ``MISSING`` parts; return () if they need such a part."""
     missing = [at for at, part in enumerate(row) if part is MISSING]
     for clause in made:
         if clause.reads(missing):
@@ -403,9 +428,10 @@ def meta(registry: Name, key: Any) -> Any:
 
 
 def put_meta(registry: Name, key: Any, value: Any) -> None:
-    """Set metadata: ``Horde.Registry.put_meta/3``.
+    """Set a value in the registry's metadata, which all nodes share: ``Horde.Registry.put_meta/3``.
 
-    Of two calls on nodes that do not reach each other the later one counts, by the nodes' clocks.
+    If two nodes set the same key while they cannot reach each other, the later value wins. The
+    clocks of the two nodes decide which value is later.
     """
     node = current().node
     _, found = find(node, registry)

@@ -123,7 +123,15 @@ def _restored(kind: type[OtpyError], args: tuple[Any, ...], state: dict[str, Any
 
 
 class StartError(OtpyError):
-    """A start function failed; ``reason`` is that of OTP's ``{error, Reason}``."""
+    """A process could not be started, for example because its ``init`` raised an exception.
+
+    The message names the cause, and ``reason`` has it as a value: the reason that ``init`` gave to
+    ``Stop``, a ``Crash`` for an exception, or "timeout", among others. It corresponds to the reason
+    in OTP's ``{error, Reason}``.
+
+    ``horde.call`` raises this error too, if it cannot start the server of the key. The request was
+    then not handled, so it is safe to send it again.
+    """
 
     def __init__(self, reason: Any, message: str | None = None) -> None:
         why = start_failure(reason) or _why(reason)
@@ -142,7 +150,10 @@ class StartExit(StartError, ProcessExit):
 
 
 class AlreadyStarted(StartError):
-    """The name is taken: OTP's ``{error, {already_started, Pid}}``."""
+    """A process was not started because another process, whose pid is ``pid``, has its name.
+
+    In OTP, this is ``{error, {already_started, Pid}}``.
+    """
 
     def __init__(self, pid: Pid) -> None:
         super().__init__(("already_started", pid), f"already started as {pid!r}")
@@ -185,10 +196,11 @@ def _explained(reason: Any) -> str:
 
 
 class CallExit(OtpyError):
-    """A call ended without a reply: Erlang's ``exit({Reason, {Module, call, Args}})``.
+    """A call ended without a reply, for example because the server crashed or does not exist.
 
-    ``request`` is ``(module, function, args)``. If the exception is not caught, the process exits
-    with ``exit_reason``.
+    ``reason`` says why, and ``gen_server.call`` lists the usual reasons. ``request`` describes the
+    call as ``(module, function, args)``. If a process does not catch the exception, the process
+    exits with ``exit_reason``, as with Erlang's ``exit({Reason, {Module, call, Args}})``.
     """
 
     _hint = ""  # ends the text, if the cause or a likely mistake is known
@@ -219,13 +231,22 @@ class CallExit(OtpyError):
 
 
 class CallTimeout(CallExit, TimeoutError):
-    """No reply within the timeout. The server is not affected; a late reply is dropped."""
+    """No reply came within the timeout.
+
+    The server is not interrupted, so it may still handle the request. A late reply is dropped.
+    """
 
 
 class NotHandled(CallExit):
-    """A call that waits through hand-overs has failed, and its request was surely not handled.
+    """A call has failed, and it is certain that no server has handled the request.
 
-    So it is safe to send it again. If the timeout has passed, this is also a ``CallTimeout``.
+    It is therefore safe to send the request again. For example, no node may have been running the
+    server for as long as the call waited. If the call's timeout has passed, the exception is also a
+    ``CallTimeout``.
+
+    Calls that wait through restarts and takeovers, such as ``horde.call`` and
+    ``gen_server.call(..., wait=True)``, distinguish this case from ``MaybeHandled``. Any call
+    raises ``NotHandled`` if the server's code lacks the request method.
     """
 
     final = False  # True if it was refused on purpose, so that no successor is tried
@@ -235,10 +256,19 @@ class NotHandled(CallExit):
 
 
 class MaybeHandled(CallExit):
-    """A call that waits through hand-overs has failed, and its request may have been handled.
+    """A call has failed, and otpy cannot tell whether the server has handled the request.
 
-    otpy sends such a request again only if it has an id. If the timeout has passed, this is also a
+    Suppose that you send ``Order.pay()``, and the server's node is killed before the reply arrives.
+    The node may have died just before the payment or just after it. The same doubt arises if the
+    server crashes, or if the reply takes too long. In the last case, the exception is also a
     ``CallTimeout``.
+
+    Send the request again only if handling it twice does no harm. Otherwise, first ask the server
+    what has happened. For a durable server, you can instead give ``horde.call`` a ``request_id``,
+    which makes a repeat safe. otpy itself repeats only requests that have such an id.
+
+    Calls that wait through restarts and takeovers, such as ``horde.call`` and
+    ``gen_server.call(..., wait=True)``, distinguish this case from ``NotHandled``.
     """
 
     def __str__(self) -> str:

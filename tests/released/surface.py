@@ -25,7 +25,7 @@ import textwrap
 from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any, get_args, get_type_hints, is_typeddict
 
 import otpy
@@ -232,6 +232,8 @@ def instance_attributes(cls: Any) -> set[str]:
 
 def signature(value: Any) -> str:
     """The parameters with their defaults, as Python source without annotations."""
+    if inspect.isfunction(value) and value is otpy.horde.child_spec:
+        value = FunctionType(value.__code__, {})  # what it takes, and not what it shows in ``help``
     try:
         found = inspect.signature(value)
     except (TypeError, ValueError):

@@ -1,0 +1,151 @@
+"""The optional methods that a horde calls on a server, for the reference of ``otpy.horde``.
+
+This module only documents them. ``GenServer`` cannot have defaults for these methods, because a
+horde treats a class differently as soon as the class has one of them.
+"""
+
+from typing import Any
+
+
+def hand_off(self: Any, state: Any) -> Any:
+    """Return what the next process should get when this server moves to another node.
+
+    The next process gets the result from ``horde.handed_over`` in its ``init``. The result must be
+    a sendable value. The method may block or be ``async def``. For example, this server passes its
+    items on, but opens a new connection on each node::
+
+        def init(self, user):
+            return Ok(Session(connect(), horde.handed_over(default=[])))
+
+        def hand_off(self, session):
+            return session.items
+
+    A server that you reach with ``horde.call`` needs this method only if a part of its state cannot
+    be sent, because by default its whole state moves. In a durable server, the result is also what
+    the horde saves.
+
+    A child of ``horde.dynamic_supervisor.start_child`` keeps nothing unless it has this method. The
+    horde suspends the child before the call, and keeps the result until an ``init`` has succeeded,
+    even through further moves. The state is lost, and the loss is logged, in these cases:
+
+    - ``hand_off`` raises an exception, or its result cannot be sent.
+    - The child stays busy for too long. It gets its ``shutdown`` time, but at least five seconds,
+      or the horde's ``hand_off_timeout`` if you have set one.
+    - The node runs out of time to stop.
+    - No other node is left to take the child.
+    - The child's node lacks the horde's ``quorum`` until another node has taken the child over.
+
+    Nothing is handed over when a node is killed.
+    """
+
+
+def handle_alarm(self: Any, state: Any) -> Any:
+    """Do the work of a durable server when the time that it gave to ``horde.set_alarm`` has come.
+
+    Change the state in place and return None, or return ``NoReply(new_state)`` or ``Stop(reason)``.
+    The method may be ``async def``.
+
+    The horde calls this method at least once, even if the server was idle or all nodes were down
+    when the alarm was due. If the method raises an exception or its node dies, its changes to the
+    state are undone, and it runs again after a growing pause. So make it safe to repeat. The node
+    reports an alarm that keeps failing as ``horde_alarms``.
+    """
+
+
+def load_state(self: Any, key: Any) -> tuple[Any, int] | None:
+    """Read the state of ``key`` from your own database, where ``save_state`` has written it.
+
+    Return ``(state, version)`` as ``save_state`` last got them, or None if the key is new. The
+    horde calls this method when it starts the server. It also calls it after a failed save, to find
+    out whether the database is up and whether the row was written after all.
+
+    The following holds for both ``load_state`` and ``save_state``:
+
+    - They may block or be ``async def``, even in a green server.
+    - They apply only to servers that you reach with ``horde.call`` or ``horde.cast``.
+    - A node normally runs 16 of these callbacks at a time, and the others wait their turn. The
+      option ``store_concurrency`` of ``horde.child_spec`` changes that number. If your class has
+      its own ``start_link`` with a ``timeout``, the wait for a turn to load counts towards it.
+    - Callbacks that wait for other servers of the horde can deadlock, because those servers may
+      need a turn, too. otpy prevents this only if you use ``horde.call`` in the callback itself and
+      have not set ``store_concurrency``. It cannot see a call that goes to a pid or through another
+      process.
+    - The node reports a callback that hangs as ``horde_store_slow``. Give your queries timeouts.
+    """
+
+
+def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
+    """Write the state of ``key`` to your own database, instead of the horde's ``store``.
+
+    ``version`` is 1 for the first save, and grows by one with each save. Write the state and the
+    version only if the row has ``version - 1`` or does not exist yet, and return True. Otherwise
+    return False, which tells otpy that another process has saved this key. The class also needs
+    ``load_state``, whose description has the rules that apply to both methods.
+
+    By default the horde calls this method after each change, and sends the reply afterwards. If
+    calls arrive faster than you can save, it skips the calls whose callers have timed out. The
+    options ``share_saves`` and ``save_interval`` of ``horde.child_spec`` make saves less frequent.
+
+    **Differences from a store**
+
+    - Alarms, saved tasks, deleting and listing are not available.
+    - A reply that you send with ``gen_server.reply`` does not wait for the save.
+    - With a ``save_interval``, a callback that crashes loses all changes since the last save.
+    - All programs that share your table must form one cluster. If a node may start during a network
+      split, the horde also needs a ``quorum``. Otherwise the new node runs servers although the two
+      sides do not know of each other. After a failed save, either side may then mistake the other's
+      write for its own, and lose changes that it has confirmed to callers.
+
+    **When the method raises an exception**
+
+    otpy either repeats the save or gives the change up. Giving a change up loses it, together with
+    the server's later unsaved changes, such as the rest of a batch under ``share_saves=True``.
+    Their callers get ``MaybeHandled``, and the server starts again from its saved state.
+
+    After ``StoreRefused``, otpy gives the change up at once. After any other exception it repeats
+    the save, and further requests wait meanwhile unless the horde has a ``save_interval``. As long
+    as ``load_state`` fails too, otpy gives nothing up, because the database may just be down. If
+    ``load_state`` works, otpy gives the change up in these cases:
+
+    - The change came from a call, and the caller has timed out.
+    - The change came from a cast, or its caller already has the reply, and saving it has failed for
+      five minutes in which the node has saved other servers.
+    - The method has kept raising ``IntegrityError`` or ``DataError`` for a second, and a caller is
+      waiting for that save or is queued behind it. otpy recognizes any class with one of these two
+      names, and its subclasses.
+
+    The last case requires a waiting caller because even such an error can pass. For example, a
+    foreign key may refer to a row that another transaction has yet to commit, so otpy keeps trying
+    after a cast. Any later call to the server ends these attempts, even a call that only reads, and
+    so does ``horde.stop``. otpy then tries once more, and gives the change up if that fails. If a
+    change must outlast such callers, catch the driver's error and raise an exception of your own.
+    With a ``save_interval`` no caller waits for a save, so these two errors count like any other.
+
+    asyncpg has a ``DataError``, but calls a violated constraint
+    ``IntegrityConstraintViolationError``, which otpy does not recognize. Catch that error and raise
+    ``StoreRefused`` if the constraint can never hold.
+
+    A save may raise although it has written the row, for example if the connection breaks during
+    the commit. The caller then gets its reply if all nodes were reachable, and ``MaybeHandled``
+    otherwise.
+
+    **During an outage**
+
+    A server keeps up to 200 unsaved changes, or fewer if they are large, and further requests wait.
+    Ticks and messages that are sent to the pid cannot wait, so beyond twice that number their
+    changes share a save.
+
+    If the state is not a sendable value, the server keeps only one unsaved change, which cannot
+    move to another node. The changes of ticks and messages then always share a save.
+    """
+    raise NotImplementedError
+
+
+def may_move(self: Any, state: Any) -> bool:
+    """Return whether the horde may move this server now in order to balance the nodes.
+
+    ``horde.dynamic_supervisor.redistribute`` asks before it moves a child. The child stays if this
+    method returns False or raises an exception, or if the child is too busy to answer. It is asked
+    again after a minute at the earliest. A child cannot refuse to leave a node that stops.
+    """
+    raise NotImplementedError
