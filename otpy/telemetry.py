@@ -498,15 +498,5 @@ def plain(data: Mapping[str, Any]) -> dict[str, Any]:
     return plain_data(data)[0]
 
 
-def _table() -> str:  # pyright: ignore[reportUnusedFunction]
-    """Return the table of all events, as the documentation shows it."""
-    rows = ["| event | data | metrics |", "|---|---|---|"]
-    for name, event in EVENTS.items():
-        data = [f"`{key}`: {text}" for key, text in (event.metadata | event.measures).items()]
-        metrics = "<br>".join(f"`{metric}`" for metric in event.metrics)
-        rows.append(f"| **`{name}`**<br>{event.meaning}. | {'<br>'.join(data)} | {metrics} |")
-    return "\n".join(rows) + "\n"
-
-
 __all__ = ["EVENTS", "PROBLEMS", "Event", "plain"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

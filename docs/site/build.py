@@ -1,8 +1,10 @@
 """Build the manual as a searchable site: ``python docs/site/build.py``, or ``tox -e docs``.
 
 The pages are written for a repository browser. This script copies them, lets their links to other
-files of the repository lead to pages, adds the reference, and runs Sphinx. ``docs/README.md`` gives
-the navigation: each heading is a section, and the first link of each row below it is a page.
+files of the repository lead to pages, and runs Sphinx. ``docs/README.md`` gives the navigation:
+each heading is a section, and the first link of each row below it is a page.
+
+The build fails if the files that ``reference.py`` generates are not current.
 """
 
 import gc
@@ -74,7 +76,7 @@ def sources() -> dict[str, str]:
     for section in re.split(r"^## ", pages["contents.md"], flags=re.MULTILINE)[1:]:
         title = section.partition("\n")[0]
         rows = re.findall(r"^(?:\||-|\d+\.) \[([^]]+)\]\(([^)#]+)\.md\)", section, re.MULTILINE)
-        entries = [f"{text} <{page}>" for text, page in rows]
+        entries = [f"{text} <{page}>" for text, page in rows if not page.startswith("reference/")]
         pages["index.md"] += toctree(entries, ":hidden:", f":caption: {title}")
     pages["contents.md"] = f"---\norphan: true\n---\n{pages['contents.md']}"
     examples = sorted({file.parent for file in (ROOT / "examples").glob("*/*.py")})
@@ -83,14 +85,14 @@ def sources() -> dict[str, str]:
         code = listing([one for one in files if one.read_text().strip()], folder)
         pages[f"examples/{folder.name}.md"] = f"# {folder.name}\n\n{code}"
     pages["examples/index.md"] += toctree([folder.name for folder in examples], ":hidden:")
-    generated = {f"reference/{name}.md": text for name, text in reference.pages().items()}
-    introduction = pages["reference.md"].partition("\n## ")[0]
-    pages["reference.md"] = introduction + toctree([*generated], ":maxdepth: 1")
-    return pages | generated
+    generated = sorted(page.removesuffix(".md") for page in pages if page.startswith("reference/"))
+    pages["reference.md"] += toctree(generated, ":hidden:")
+    return pages
 
 
 def main(folder: Path) -> int:
     """Write the site into ``folder``; return the exit code, which a warning makes 1."""
+    reference.check(reference.FOLDER, reference.pages())
     source = folder / "source"
     shutil.rmtree(folder, ignore_errors=True)
     shutil.copytree(SITE / "static", source / "static")

@@ -4,21 +4,17 @@ import os
 from typing import Any
 
 from docutils import nodes
-from sphinx.addnodes import desc, pending_xref
+from sphinx.addnodes import pending_xref
 
 import otpy
 
 project = "otpy"
 release = otpy.__version__
 extensions = ["myst_parser", "sphinx_copybutton", "sphinxcontrib.mermaid"]
-myst_enable_extensions = ["colon_fence"]
 myst_fence_as_directive = ["mermaid"]
 smartquotes = False
 myst_heading_anchors = 3
-add_module_names = False
 highlight_language = "python"
-maximum_signature_line_length = 90
-toc_object_entries_show_parents = "hide"
 html_theme = "furo"
 html_title = "otpy"
 html_show_copyright = False
@@ -33,16 +29,30 @@ if "MERMAID_DIST" in os.environ:  # the folder ``dist`` of Mermaid, to see the d
     mermaid_use_local = "mermaid.esm.min.mjs"
 
 
+def register_names(app: Any, doctree: nodes.document) -> None:
+    """Make the headings of a module's page known as Python names, for links and for the search."""
+    folder, _, module = app.env.docname.partition("/")
+    if folder != "reference" or not module.startswith("otpy"):
+        return
+    domain = app.env.get_domain("py")
+    page, *entries = doctree.findall(nodes.section)
+    domain.note_module(module, page["ids"][0], "", "", False)
+    domain.note_object(module, "module", page["ids"][0])
+    for entry in entries:
+        title = entry[0][0]
+        if isinstance(title, nodes.literal):
+            name = title.astext()
+            kind = "data" if name.isupper() else "class" if name[0].isupper() else "function"
+            domain.note_object(
+                f"{module}.{name}", "method" if "." in name else kind, entry["ids"][0]
+            )
+
+
 def link_names(app: Any, doctree: nodes.document) -> None:
     """Make each public name in inline code, such as `gen_server.call`, a link to the reference."""
-    for link in doctree.findall(pending_xref):  # a type in a signature: never a namesake elsewhere
-        if link.get("refdomain") == "py" and link.hasattr("refspecific"):
-            del link["refspecific"]
-            if link["reftarget"] in otpy.__all__:
-                link["reftarget"] = f"otpy.{link['reftarget']}"
     for literal in list(doctree.findall(nodes.literal)):
         name = literal.astext().partition("(")[0].removeprefix("otpy.")
-        in_link = isinstance(literal.parent, (nodes.reference, pending_xref, nodes.title, desc))
+        in_link = isinstance(literal.parent, (nodes.reference, pending_xref, nodes.title))
         if not in_link and ("." in name or name[:1].isupper() or "_" in name):
             link = pending_xref("", refdomain="py", reftype="obj", reftarget=f"otpy.{name}")
             literal.replace_self(link)
@@ -50,5 +60,6 @@ def link_names(app: Any, doctree: nodes.document) -> None:
 
 
 def setup(app: Any) -> None:
-    """Register the transform above."""
+    """Register the transforms above."""
+    app.connect("doctree-read", register_names)
     app.connect("doctree-read", link_names)

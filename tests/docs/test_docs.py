@@ -11,6 +11,8 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
+from collections import Counter
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -20,11 +22,9 @@ from otpy.testing import eventually
 from tests.helpers import forking
 
 ROOT = Path(__file__).parents[2]
-PAGES = [
-    ROOT / "README.md",
-    ROOT / "examples" / "README.md",
-    *sorted((ROOT / "docs").rglob("*.md")),
-]
+GENERATED = sorted((ROOT / "docs" / "reference").glob("*.md"))
+WRITTEN = sorted({*(ROOT / "docs").rglob("*.md")} - {*GENERATED})
+PAGES = [ROOT / "README.md", ROOT / "examples" / "README.md", *WRITTEN]
 
 
 def blocks(kind: str) -> list[Any]:
@@ -207,14 +207,17 @@ def answer_of(address: str) -> tuple[int, str]:
         return error.code, error.read().decode()
 
 
+@cache
 def anchors(page: Path) -> set[str]:
     headings = re.findall(r"^#+ (.+)", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    found = Counter(re.sub(r"[^\w -]", "", one.lower()).replace(" ", "-") for one in headings)
+    return {*found, *(f"{one}-{number}" for one in found for number in range(1, found[one]))}
 
 
 def test_links_between_pages_lead_somewhere() -> None:
-    for page in (*PAGES, ROOT / "CHANGELOG.md"):
-        for path, anchor in re.findall(r"\]\(([^)#:]*)#?([\w-]*)\)", page.read_text()):
+    for page in (*PAGES, *GENERATED, ROOT / "CHANGELOG.md"):
+        text = re.sub(r"^\[`.+`\]: (\S+)$", r"](\1)", page.read_text(), flags=re.MULTILINE)
+        for path, anchor in re.findall(r"\]\(([^)#:]*)#?([\w-]*)\)", text):
             target = page.parent / path if path else page
             assert target.exists(), f"{page.name}: {path}"
             assert not anchor or anchor in anchors(target), f"{page.name}: {path}#{anchor}"
@@ -277,4 +280,5 @@ def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
 def test_the_table_of_contents_has_each_page() -> None:
     docs = ROOT / "docs"
     listed = {*re.findall(r"\]\((\w[^)]*\.md)\)", (docs / "README.md").read_text()), "README.md"}
-    assert listed == {page.relative_to(docs).as_posix() for page in docs.rglob("*.md")}
+    listed = {page for page in listed if not page.startswith("reference/")}
+    assert listed == {page.relative_to(docs).as_posix() for page in WRITTEN}

@@ -16,6 +16,7 @@ sys.path.append(str(ROOT / "docs" / "site"))
 import reference  # noqa: E402 - the generator of the reference
 
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [page for page in PAGES if page.parent != reference.FOLDER]
 EACH_PAGE = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 FENCED = re.compile(r"^ *```.*?^ *```", re.DOTALL | re.MULTILINE)
 # These pages put the names of other systems beside otpy's, so only qualified names are checked.

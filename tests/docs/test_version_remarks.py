@@ -1,7 +1,6 @@
 """What users read describes today's otpy. Remarks on other versions belong in the changelog."""
 
 import re
-import runpy
 from pathlib import Path
 
 import pytest
@@ -15,6 +14,9 @@ ABOUT_VERSIONS = (
     "upgrading-from-older-releases",
 )
 GUIDES = [page for page in sorted((ROOT / "docs").rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
+# The reference brings the docstrings and the help of the commands into this list. Some problems
+# report a node of another version, and must name it.
+GUIDES.remove(ROOT / "docs/reference/problems.md")
 # "An older release" alone is allowed, because it usually means one of the user's own program.
 REMARK = re.compile(
     r"\b(?:otpy|versions?|releases?|since|before|until|as in|nodes? of) 0\.[1-9]\b"
@@ -42,13 +44,3 @@ def test_a_version_is_told_from_a_duration():
 @pytest.mark.parametrize("page", [ROOT / "README.md", *GUIDES], ids=lambda page: page.name)
 def test_a_guide_has_no_remark_on_other_versions(page):
     assert remarks(SWITCHING.sub("", page.read_text())) == []
-
-
-@pytest.mark.second_tier
-def test_the_docstrings_and_the_help_have_no_remark_on_other_versions(monkeypatch):
-    for library in ("django", "opentelemetry", "prometheus_client", "starlette", "uvicorn"):
-        pytest.importorskip(library)
-    monkeypatch.setenv("COLUMNS", "96")  # the reference sets it, and this restores it
-    pages = runpy.run_path(str(ROOT / "docs/site/reference.py"))["pages"]()
-    del pages["problems"]  # some of them report a node of another version, and must name it
-    assert {name: found for name, text in pages.items() if (found := remarks(text))} == {}

@@ -1,0 +1,110 @@
+"""The generated reference is current and complete, and ``help`` shows what it promises."""
+
+import inspect
+import os
+import pydoc
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from otpy import BadArgument, GenServer, gen_server, horde
+from otpy.terms._advice import OPTIONAL_CALLBACKS
+from tests.helpers import forking
+
+DOCS = Path(__file__).parents[2] / "docs"
+sys.path.append(str(DOCS / "site"))
+import reference  # noqa: E402 - the generator of the reference
+
+
+def page(name):
+    return (reference.FOLDER / f"{name}.md").read_text(encoding="utf-8")
+
+
+@pytest.mark.second_tier
+def test_the_reference_is_current_for_any_user_terminal_and_hash_seed(tmp_path):
+    for library in ("django", "opentelemetry", "prometheus_client", "starlette", "uvicorn"):
+        pytest.importorskip(library)
+    other = {"HOME": str(tmp_path), "USER": "other", "COLUMNS": "43", "PYTHONHASHSEED": "78"}
+    done = subprocess.run(
+        [sys.executable, reference.__file__, "--check"],
+        env=os.environ | other,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize(
+    ("texts", "complaint"),
+    [
+        ({"a": "new"}, "a.md is stale"),
+        ({"a": "old", "b": "new"}, "b.md is missing"),
+        ({}, "a.md is left over"),
+    ],
+)
+def test_the_check_names_a_wrong_file_and_the_command_that_mends_it(tmp_path, texts, complaint):
+    reference.write(tmp_path, {"a": "old"})
+    with pytest.raises(SystemExit, match=f"{complaint}. Run: python docs/site/reference.py"):
+        reference.check(tmp_path, texts)
+    reference.write(tmp_path, texts)
+    reference.check(tmp_path, texts)
+
+
+def test_the_index_links_to_each_page():
+    listed = re.findall(r"\(reference/([\w.]+)\)", (DOCS / "reference.md").read_text())
+    assert {*listed} == {file.name for file in reference.FOLDER.glob("*.md")}
+
+
+@pytest.mark.parametrize("name", OPTIONAL_CALLBACKS)
+def test_a_callback_that_no_base_class_has_is_described(name):
+    assert f"\n## `{name}`\n" in page("otpy.horde")
+
+
+def test_the_text_of_a_docstring_is_not_taken_for_markup():
+    def documented():
+        """Pass **options to __init__ of <name>, **not** ``<pid>``::
+
+            f(**options)
+
+        Done.
+        """
+
+    assert reference.text_of(documented) == (
+        r"Pass \*\*options to \_\_init__ of \<name>, **not** `<pid>`:"
+        "\n\n```python\nf(**options)\n```\n\nDone."
+    )
+
+
+@pytest.mark.parametrize("value", [GenServer, gen_server.request, horde.child_spec])
+def test_the_example_of_a_docstring_runs(value, own_cluster):
+    (example,) = re.findall(r"```python\n(.*?)```", reference.text_of(value), re.DOTALL)
+    program = f"from otpy import GenServer, Ok, gen_server, horde, supervisor\n{example}"
+    done = forking.run(["-c", program], env=own_cluster, cwd=own_cluster["HOME"], timeout=30)
+    assert done.returncode == 0, done.stderr
+
+
+def test_help_shows_the_options_of_a_horde_with_their_defaults_and_the_usual_ones_first():
+    shown = inspect.signature(horde.child_spec).parameters
+    assert shown.keys() == horde.dynamic_supervisor.HordeOptions.__annotations__.keys()
+    defaults = {name: one.default for name, one in shown.items() if one.default is not one.empty}
+    assert defaults == horde.dynamic_supervisor.start_link.__kwdefaults__
+    text = "".join(pydoc.plain(pydoc.render_doc(horde.child_spec)).split())
+    assert "child_spec(*,name,store=None,idle_timeout=None," in text
+
+
+def test_each_option_of_a_horde_has_a_paragraph_in_the_order_of_the_signature():
+    starts = re.findall(r"\n\n``(\w+)``(?: and ``(\w+)``)?", inspect.getdoc(horde.child_spec))
+    explained = [name for names in starts for name in names if name]
+    assert explained == [*inspect.signature(horde.child_spec).parameters]
+
+
+def test_the_signature_for_help_does_not_change_what_a_horde_takes():
+    assert horde.child_spec(name="orders").start[1] == ({"name": "orders"},)
+    with pytest.raises(BadArgument, match=r"did you mean .?idle_timeout"):
+        horde.child_spec(name="orders", idle_timout=1)
+    with pytest.raises(BadArgument, match="a name is required"):
+        horde.child_spec()
