@@ -516,22 +516,20 @@ class WeakCookie(NodeError, ValueError):
 
 
 class RemoteError(OtpyError):
-    """A function that ``erpc`` ran on another node returned no value; ``reason`` says why.
+    """A function that ``erpc`` ran on another node returned no value.
 
-    | ``reason``                | in OTP                                | what happened           |
-    |---------------------------|---------------------------------------|-------------------------|
-    | a ``Crash``               | ``error:{exception, Reason, Stack}``  | the function raised     |
-    | ``("exception", reason)`` | ``exit:{exception, Reason}``          | the function exited, or |
-    |                           |                                       | a call that it made     |
-    |                           |                                       | failed (also ``erpc``)  |
-    | ``("signal", reason)``    | ``exit:{signal, Reason}``             | an exit signal ended it |
-    | ``("erpc", "timeout")``   | ``error:{erpc, timeout}``             | ``RemoteTimeout``       |
-    | ``("erpc",                | ``error:{erpc, noconnection}``        | the node cannot be      |
-    | "noconnection")``         |                                       | reached                 |
-    | ``("undef", text)``       | ``error:{exception, undef, Stack}``   | the node does not have  |
-    |                           |                                       | the function loaded     |
-    | ``("not_sendable", why)`` |                                       | the value is not        |
-    |                           |                                       | sendable                |
+    ``reason`` is one of the following. The parentheses give the corresponding error in OTP.
+
+    - A ``Crash``: the function raised an exception (``error:{exception, Reason, Stack}``).
+    - ``("exception", reason)``: the function exited, or made a call that failed, which may be
+      another ``erpc`` call (``exit:{exception, Reason}``).
+    - ``("signal", reason)``: an exit signal ended the function (``exit:{signal, Reason}``).
+    - ``("erpc", "timeout")``: the time ran out, and the error is a ``RemoteTimeout``
+      (``error:{erpc, timeout}``).
+    - ``("erpc", "noconnection")``: the node cannot be reached (``error:{erpc, noconnection}``).
+    - ``("undef", text)``: the node has not loaded the function
+      (``error:{exception, undef, Stack}``).
+    - ``("not_sendable", why)``: the value cannot be sent.
 
     ``label`` is the label of the request if it belongs to a collection.
     """
