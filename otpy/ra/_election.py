@@ -36,12 +36,12 @@ Keys = dict[str, Key]
 class Elections(Machine[Keys]):
     """The machine of the cluster: ``ra.start_cluster("elections", ra.Elections, nodes)``.
 
-    | command                       | effect                                                     |
-    |-------------------------------|------------------------------------------------------------|
-    | ``take, name, who, expired``  | the key is given to ``who`` if it is free, its own, or as  |
-    |                               | it was when it expired; returns the key                    |
-    | ``renew, name, token``        | returns "renewed", "key_gone" or "other_holder"            |
-    | ``release, name, token``      | the key is free, if it has this token                      |
+    It takes three commands:
+
+    - ``take, name, who, expired`` gives the key to ``who``, and returns the key. That succeeds if
+      the key is free, already belongs to ``who``, or has not changed since it expired.
+    - ``renew, name, token`` returns "renewed", "key_gone" or "other_holder".
+    - ``release, name, token`` frees the key, if it has this token.
     """
 
     raises_before_changes = True

@@ -169,7 +169,8 @@ class Ignored(StartError):
 
 ONE_CLUSTER = (
     'Programs that share a store must form one cluster: give web workers node="web", and nodes on '
-    "several machines OTPY_CLUSTER or --discovery"
+    "several machines OTPY_CLUSTER or --discovery (in a web worker, "
+    "node=asgi.worker_node(name, discovery=...))"
 )
 
 
