@@ -34,7 +34,7 @@ class Callers:
 
     @property
     def await_results(self) -> bool:
-        """True while a caller waits for the start or the end of a child that has an entry."""
+        """True while a caller waits for a child in the replicated map to start or to end."""
         return bool(self.starts or self.ends)
 
     def terminate(self, key: Key, caller: From) -> None:

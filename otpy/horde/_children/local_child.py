@@ -79,7 +79,7 @@ class LocalChild:
         return any(hasattr(cls, "hand_off") for cls in self.spec.code)
 
     def left_behind(self) -> bytes | None:
-        """Return the state that a process left for its successor when it exited unasked, if any."""
+        """Return any state that the child's exited process has left for the next process."""
         return None
 
     def wants_restart(self, reason: Any) -> bool:

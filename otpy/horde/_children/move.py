@@ -43,7 +43,7 @@ class Move:
 
     @property
     def is_ending(self) -> bool:
-        """True if the child is known to have run all of its code, so its exit is on the way."""
+        """True if the child is known to have no code left to run, and is about to exit."""
         return False
 
     @property
@@ -60,7 +60,7 @@ class Move:
         return False
 
     def is_queued(self, now: float) -> bool:
-        """Return whether the child waits in line behind other children that are stopping."""
+        """Return whether the child's stop is merely waiting its turn, for example to save."""
         return False
 
     def check(self, now: float, limit: float, deadline: float, has_successor: bool) -> bytes | None:

@@ -57,7 +57,7 @@ class Reports:
 
     def killed(self, key: Key) -> None:
         """Add a child to the pending log line about children that did not stop in time."""
-        self.count(key, "has killed %s, such as %s: it did not stop in time", logging.ERROR)
+        self.count(key, "has killed %s, such as %s: the child did not stop in time", logging.ERROR)
 
     def count(self, key: Key, text: str, level: int = logging.WARNING) -> None:
         """Count a child toward a log line.

@@ -138,7 +138,8 @@ class Runner(InternalServer[Running]):
         if not continue_arg:
             return self._idle(state, self._start(state))
         clock = current().node.clock
-        # The child has run without a runner until it exited, so fill in its history.
+        # This runner was created only after the child had exited. Record the child's first start as
+        # if this runner had made that start.
         child = state.child
         child.pid = state.local.pid
         child.starts = 1

@@ -88,4 +88,6 @@ class Shutdown:
             self.member.node.deadline.report_loss(LOG, text, WARNING)
         else:
             # This is only a warning, because in-memory state is expected to end with the last node.
-            LOG.warning("%s with %s, and no other node goes on with them", stopped, hand_offs)
+            LOG.warning(
+                "%s with %s, and no other node goes on running those children", stopped, hand_offs
+            )

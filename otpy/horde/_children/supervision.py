@@ -61,7 +61,7 @@ MOVE_RETRY = 60.0  # seconds until a child that did not want to move is asked ag
 TIMER_SLACK = 0.01  # seconds added to a timer, so that its deadline has surely passed when it fires
 COMPARE = ("$compare",)
 RECONCILE = ("$reconcile",)
-STOPPED_COPY = "has stopped its copy of %s, such as %s, because another node runs it, too"
+STOPPED_COPY = "has stopped its copy of %s, such as %s, because another node runs the same child"
 
 
 class Supervision:
@@ -337,7 +337,7 @@ class Supervision:
             self._reconcile_later()
 
     def _follow_members(self, members: list[Pid], gone: Gone, now: float) -> None:
-        """Pass stopped children to other nodes, and mark those affected by membership changes."""
+        """Reassign the children that have stopped for a move, and react to changes of members."""
         self._follow_quorum(now)
         self.moves.advance()
         for move in self.moves.take_over():

@@ -54,7 +54,7 @@ class Answers:
         self.is_ticking = False
 
     def ask(self, from_: From, identity: bytes, dead: Pid | None, start: Start) -> None:
-        """Take a question for the pid of a key, and answer it now or when the key has started."""
+        """Handle a lookup of a key's pid. The answer is sent now, or once the key has started."""
         asker = Asker(from_, dead, start, self.node.clock.now())
         self.askers.setdefault(identity, []).append(asker)
         self.check(identity)
@@ -91,8 +91,8 @@ class Answers:
         if children.is_listed(identity):
             return self._check_entry(identity, children.entries[identity][1])
         if any(one.has_seen_failure for one in self.askers[identity]):
-            # The failing key was stopped between two restarts. Its askers must ask again, so that a
-            # caller who has given up meanwhile does not start the key.
+            # The failing key was stopped between two restarts. Make the waiting processes repeat
+            # their lookups, so that the key is not started for a caller who has given up.
             self.askers.answer(identity, ("pending", STARTING), lambda one: one.has_seen_failure)
             return self.check(identity)
         if local is None:
@@ -180,7 +180,7 @@ class Answers:
             self._start(identity)
         return STARTING
 
-    # Keys that have no process anywhere.
+    # Starting a key that is not running on any node.
 
     def _reason(self, askers: list[Asker]) -> Reason | None:
         """Return the reason to start a key for these askers, or None if it should not start."""
@@ -236,8 +236,8 @@ def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
     """
     answer: Answer | None = None
     try:
-        # Only a request may create a key. The key's process cannot enforce that here, because an
-        # entry does not say why its key starts.
+        # Only a request may create a key that has no row yet. Check that here, because a process
+        # that starts from the replicated map is not told why it was started.
         if reason != "request" and not horde.storage.has_row(identity):
             answer = ABSENT
         elif _add_entry(horde, identity) is None:
@@ -257,6 +257,7 @@ def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
 def _add_entry(horde: Horde, identity: bytes) -> Pid | None:
     try:
         child = decode(identity)
-    except DecodeError:  # this node cannot read the key, so another node must take the entry
+    except DecodeError:
+        # This node cannot decode the class or the key, so leave the start to another node.
         return add_encoded(horde, identity, encoded_spec(horde.name, identity)[0])
     return add_child(horde, key_spec(horde.name, child, child), None, None, identity)

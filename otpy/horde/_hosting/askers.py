@@ -25,8 +25,8 @@ class Asker:
     start: Start
     since: float
     has_seen_failure: bool = False
-    # True once the key was started for this question. A second start needs a new question, which
-    # comes only after a pause.
+    # True once this lookup has caused a start of the key. To cause another start, the waiting
+    # process must send a new lookup, which it does only after a pause.
     has_had_start: bool = False
 
     @property
@@ -61,7 +61,10 @@ class Askers(dict[bytes, list[Asker]]):
         self.answer(identity, failed_start(reason), lambda one: bool(one.start))
 
     def ended_at_once(self, identity: bytes) -> None:
-        """Tell the askers that the key ended at once. Its alarm may have deleted it."""
+        """Notify the waiting processes that the key's process ended right after its start.
+
+        This need not be a crash. For example, ``handle_alarm`` may have deleted the key.
+        """
         self.answer(identity, ABSENT, lambda one: one.start in (False, "alarm"))
         self.answer(identity, ("failed", ENDED, CRASHED), lambda one: one.start == "deletion")
         self.answer(identity, ("failed", ENDED, None))

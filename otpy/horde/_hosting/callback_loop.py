@@ -70,7 +70,8 @@ class CallbackKeyLoop(SavedKeyLoop):
                 return
             if is_outdated:
                 if self.save_timer is not None:
-                    self._record()  # take a snapshot, so that lost changes are reported
+                    # Take a snapshot, so that the loss of any unsaved changes is reported.
+                    self._record()
                 raise Superseded("its row was changed")
 
         return self._or_stop(check)

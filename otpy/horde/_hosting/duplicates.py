@@ -17,7 +17,7 @@ Rank = tuple[bool, float, str, Pid]
 
 
 class Contest(NodeMessage, frozen=True, tag="contest"):
-    """Tells a horde server that the server ``rival`` also runs these keys."""
+    """Notifies a horde server that some of its keys also run on the node of ``rival``."""
 
     rival: Pid
     identities: list[bytes]

@@ -73,8 +73,8 @@ class DurableLoop(TableKeyLoop):
         if self.receipts is not None:
             self.receipts.archived.clear()
         if self.tasks is not None:
-            # The program that changed the row may have sent the saved requests too, so they are no
-            # longer known to be unhandled.
+            # The program that changed the row may also have sent this key's saved requests, so the
+            # receivers may have handled any of the requests by now.
             self.tasks.unhandled.clear()
         self._look_at_tasks()
         return True
@@ -166,8 +166,9 @@ class DurableLoop(TableKeyLoop):
         if request.name != ONCE_ONLY or self.life.saves == "interval":
             return SavedKeyLoop.handle(self, call)  # the base class refuses the request as unknown
         once = Once.received(request)
-        # New calls wait until a pending deletion is over. A saved request is refused instead,
-        # because the deletion of its sender may be waiting for the answer.
+        # While this key waits to be deleted, new calls are held back. A request from ``horde.tell``
+        # is refused instead, because the sender may itself be waiting to be deleted, and need the
+        # answer first.
         books = self.life.books
         is_new_call = once.sender is None and once.id not in books.receipts
         if books.is_deleting and is_new_call and not self._is_of_own_task(call):

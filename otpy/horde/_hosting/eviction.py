@@ -12,7 +12,8 @@ from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.loop import KeyLoop, loop_of
 from otpy.runtime.node import Node
 
-# Seconds between two sorts for each running key, so that sorting takes little of the time.
+# The keys are sorted by their last use. The pause between two sorts grows by this many seconds per
+# running key, so that a node with many keys does not spend its time sorting.
 SORT_PAUSE_PER_KEY = 1e-5
 
 

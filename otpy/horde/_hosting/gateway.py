@@ -39,7 +39,7 @@ QUERIES = ("keys", "remove", REFRESH_ROWS, *browsing.QUERIES)
 
 
 class Errand(NamedTuple):
-    """A search for a key's process, which the gateway runs on behalf of a router."""
+    """A search for a key's process, which this node carries out for a request's sender."""
 
     router: From
     search: Search
@@ -68,7 +68,9 @@ class Gateway(InternalServer[Errands]):
                     return Reply(ELSEWHERE)
                 owners = [*horde.directory.servers] if learns else None
                 _go_on(state, Errand(from_, Search(horde.pid, identity, dead, start), owners))
-            case (str("locate"), *_):  # an outdated node asks; it shows the refusal to its user
+            case (str("locate"), *_):
+                # This form of the request comes from an outdated otpy, which shows the text of the
+                # refusal to the user.
                 return Reply(("elsewhere", refusal(from_.pid.node, "a horde")))
             case (str("keys"), str() as name, bool() as with_pids, *_):
                 return Reply(keys_here(current().node, name, with_pids))

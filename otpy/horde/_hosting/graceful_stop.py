@@ -55,7 +55,7 @@ def graceful_stop(horde: Horde) -> GracefulStop | None:
 
 
 def is_in_use(loop: KeyLoop, stop: GracefulStop) -> bool:
-    """Return whether a key owes a reply, or has had a request since the beginning of the stop."""
+    """Return whether a key has an unanswered call, or has had a request since the stop began."""
     has_had_request = loop.life.has_had_request and loop.last_request >= stop.began
     return has_had_request or bool(loop.proc.deferred)
 

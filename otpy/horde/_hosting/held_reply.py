@@ -26,8 +26,9 @@ class HeldReply:
         self.from_ = from_
         self.is_detached = is_copy or type(value) in IMMUTABLE
         self._value = value
-        # The original value and its encoding, if the value is hashable. It may be a sentinel that
-        # the caller compares with ``is``, so ``value`` prefers it to the copy.
+        # The original reply and its encoding, kept only if the reply is hashable. The method
+        # ``value`` prefers the original to the copy, because the reply may be a sentinel that the
+        # caller compares with ``is``.
         self._constant: tuple[Any, bytes] | None = None
 
     def detach(self) -> bool:

@@ -50,7 +50,8 @@ class Horde(Member):
     def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
         super().__init__(options, me, is_identity)
         self.key_options = key_options
-        # The keys on this node that have no entry in the replicated map; see ``host.py``.
+        # The keys on this node, except the keys that have a full record (an "entry") in the
+        # replicated map. ``host.py`` explains which keys need an entry.
         self.keys = keys = dict[bytes, LocalKey]()
         self.resting = resting = OrderedDict[bytes, Moved]()
         self.directory = Directory(
@@ -68,11 +69,13 @@ class Horde(Member):
             key_options.store_concurrency,
             key_options.check_validity,
         )
-        self.barred: set[str] = set()  # nodes that run this horde with another database, or might
+        # The nodes on which this horde uses a different database, or a database that has not been
+        # compared with this node's yet.
+        self.barred: set[str] = set()
         self.runner = Runner(me.node, me.pid, self.name, key_options.max_running_tasks)
         # The keys that have saved their first row, or whose ``has_timer`` has changed.
         self.changed_keys: deque[bytes] = deque()
-        # By class, how many states were encoded to test that they can move to another node.
+        # For each class, how many states have been test-encoded to check that they are sendable.
         self.checked_states: dict[type, int] = {}
         # By class, how many requests ``attributes.py`` has checked for changes to ``self``.
         self.watched_requests: dict[type, int] = {}

@@ -54,7 +54,7 @@ AT_ONCE = 50  # keys that get a process or an entry before the horde server read
 WAKE_INTERVAL = 0.05  # seconds between two batches of starts for moved keys that are not urgent
 OUTAGE_PAUSE = 1.0  # replaces ``WAKE_INTERVAL`` while the store is failing
 WAKE = ("$wake",)
-TOO_LATE = "it had been taken over before its hand-off arrived"
+TOO_LATE = "the child was taken over before its hand-off arrived"
 
 
 class KeyHost:
@@ -80,7 +80,7 @@ class KeyHost:
         self.has_had_keys = False
 
     def has(self, identity: bytes) -> bool:
-        """Return whether a key runs or awaits its start here, or has an entry on any node."""
+        """Return whether a key runs here, waits to start here, or is a listed child of any node."""
         is_here = identity in self.local_keys or identity in self.resting
         return is_here or self.horde.children.is_listed(identity)
 
@@ -149,7 +149,11 @@ class KeyHost:
         router(self.node)
 
     def _must_start(self, local: LocalKey) -> bool:
-        """Return whether to retry a failed start: the key has a hand-off, or must be recovered."""
+        """Return whether to retry a failed start.
+
+        A start is retried if the key has brought a state from an earlier process, or is marked in
+        the replicated map as a key that must keep running.
+        """
         return local.data is not None or local.identity in self.rows.active
 
     def started(self, local: LocalKey, pid: Pid) -> bool:
@@ -171,7 +175,7 @@ class KeyHost:
         return self.update_timer_row(local) or is_news
 
     def update_row(self, local: LocalKey) -> bool:
-        """Publish whether a key must restart if this node is lost; return True if that is new."""
+        """Publish whether a key restarts if this node is lost; return whether the map changed."""
         if self.horde.key_options.recover_keys or local.spec.restart != "temporary":
             return self.rows.set_active(local.identity, local.has_had_row)
         return self.rows.clear_active(local.identity)
@@ -218,7 +222,8 @@ class KeyHost:
         if is_stopped or identity not in self.keys:
             self.not_started(local, error)
             return
-        # Before ``forget``, which would tell the directory that the key has left this node.
+        # Remove the key from ``keys`` first. Otherwise ``forget`` would announce that the key has
+        # left this node.
         del self.keys[identity]
         self.server.forget(identity)
         self.resting[identity] = Moved(identity, None, False, None)
@@ -272,8 +277,8 @@ class KeyHost:
         if local.identity not in self.keys:
             self.horde.children.finished(local.key)
         self.server.forget(local.key)
-        # A duplicate that was dismissed leaves these rows, because the key still runs on another
-        # node.
+        # If this process was stopped as a duplicate, the key still runs on another node, so the
+        # replicated map must keep the key's "active" and "timed" marks.
         if not local.is_dismissed:
             self.rows.clear_active(local.identity)
             self.rows.clear_timed(local.identity)
@@ -350,8 +355,9 @@ class KeyHost:
             return False
         entry = self.horde.children.entry(move.local.key)
         runs_here = entry is not None and entry.owner == self.me.pid and entry.state == "running"
-        # Keep the entry while a member is out of reach. After a network split, the entry's removal
-        # would override a takeover on the other side.
+        # Keep the key's entry in the replicated map while a member is out of reach. The other side
+        # of a network split may have taken the key over, and when the maps merge, an entry that was
+        # ended here would override that side's entry.
         return runs_here and not self.horde.replica.exchange.away
 
     def pass_on_resting(self) -> None:

@@ -81,8 +81,8 @@ class KeyMove(Move):
             self.saves_after_kill = has_quorum and not has_successor and saving.store.is_table
             return None
         self.saves_after_kill = False
-        # Other keys' saves extend the time limit only if this node is leaving, because otherwise
-        # those saves might never end.
+        # If this node is leaving, restart the time limit whenever another key saves. On a node that
+        # stays, other keys may go on saving forever, so the limit would never expire.
         if self.key.table.me in self.key.table.leaving:
             self.since = max(self.since, saving.storage.saved_at)
         if has_failed and now >= min(deadline, self.since + limit) - TERMINATE_TIME:

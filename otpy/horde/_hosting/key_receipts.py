@@ -85,7 +85,8 @@ class KeyReceipts:
             self._tidy()
             receipt = self._find(once.id)
             if receipt is None and not self.loop._has_row():
-                # A copy counts as a change, so the save creates the row.
+                # Force a save, so that the row is created. Replacing ``books`` with a copy is
+                # enough to count as a change.
                 self.life.books = replace(self.life.books)
                 self._save_now()
                 receipt = self._find(once.id)
@@ -116,7 +117,7 @@ class KeyReceipts:
             raise StoreError("the server cannot save its earlier changes")
 
     def _answer(self, reply: HeldReply) -> None:
-        """Answer a call that no callback sees, once the changes so far are saved."""
+        """Answer a call without running a callback, as soon as all earlier changes are saved."""
         self.loop.proc.defer_call(reply.from_)
         self.life.hold(reply)
 

@@ -57,10 +57,11 @@ class KeyTasks:
         self.schedule = Schedule(loop.life, self.node.entropy.random, self._waited)
         self.needs: dict[str, Need] = {}  # the queue and limit of each due task, by task id
         self.runs: dict[str, Run] = {}
-        # The ids of saved requests that were certainly unhandled before their current attempt.
+        # The ids of the saved requests that are being sent now, and that the receiver has certainly
+        # not handled in any earlier attempt.
         self.unhandled: set[str] = set()
-        # The tasks and receipts as ``advance`` last left them. It has nothing to do until they
-        # change.
+        # The tasks and receipts at the end of the last call of ``advance``. That method compares
+        # against this value to skip needless work.
         self.planned: Books | None = None
         self.is_notified = False
         self.timer: Ref | None = None
@@ -148,8 +149,9 @@ class KeyTasks:
         if not due and room.waiter(key) is None:  # nothing to queue, so skip the queues' lock
             return self.schedule.begin(wall, self._reserve)
         for id_ in self.needs:
-            # Drop an earlier process's run with this id. If a save was lost, the callback that
-            # started the task runs again, and derives the same id.
+            # Drop any attempt that an earlier process of this key began under the same task id. An
+            # id can recur after a lost save, because the callback that started the task then runs
+            # again and derives the same id.
             run = self.runner.runs.get(id_)
             if run is not None and run.owner is not self:
                 self.runner.drop(run)
@@ -192,7 +194,8 @@ class KeyTasks:
                 continue
             del self.runs[id_]
             self.schedule.running.discard(id_)
-            # Keep the run until its outcome is saved, so that the next process can adopt it.
+            # The runner keeps the attempt until the outcome is saved. If this process ends before
+            # the save, the key's next process can still collect the outcome.
             self._after_save(self.runner.drop, run)
             for task, outcome in zip(run.tasks, run.outcomes or (), strict=False):
                 if self.schedule.ran(task, outcome, wall) and isinstance(outcome, Blocked | Lost):
@@ -227,8 +230,9 @@ class KeyTasks:
         if task.deliveries == 1:
             self._after_save(self.loop.proc.put, step)
         else:
-            # A retry skips the queue, so that a crash in another message does not count as a failed
-            # attempt of this delivery.
+            # Put a repeated call of ``then`` or ``on_error`` at the front of the mailbox. Otherwise
+            # an unrelated message could crash the process first, and the crash would count against
+            # this task.
             self.life.end_batch()
             self._after_save(self.loop.proc.put_first, [step])
 

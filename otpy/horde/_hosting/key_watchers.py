@@ -29,8 +29,8 @@ from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.pid import Pid
 from otpy.terms.values import type_of
 
-# Seconds by which each answer and each extra read delay the next read for watchers, so that other
-# requests get their turn.
+# Watchers must not crowd out other requests. So the next run of a watched method is delayed by this
+# many seconds for each watcher that is answered, and for each further watched request that is due.
 REST = 0.0005
 # The fraction of ``max_queue`` that limits how many watchers are answered at once, because each of
 # them calls again immediately.
@@ -68,8 +68,8 @@ class KeyWatchers:
         if has_moved and loop.store.checks.failed_after == loop.store.queue.answers:
             return decline(loop.proc, call.from_, "unchecked")
         loop.proc.defer_call(call.from_)
-        # This process started without a row. If the watcher has seen a tag from another writer,
-        # that tag belonged to an earlier row, which was deleted.
+        # This process found no row at its start. If the watcher has seen a row version that another
+        # process wrote, the key must have been deleted since then.
         if has_moved and loop.life.is_new and not _have_one_writer(seen.tag, loop.store.tag):
             return loop.life.hold(HeldReply(call.from_, self._deleted(), is_copy=True))
         self.waiting.setdefault(request, Groups(list))[_group(seen)].append(call.from_)
@@ -84,7 +84,7 @@ class KeyWatchers:
                 self._queue(request)
 
     def _version(self) -> tuple[Any, bool, bytes]:
-        """Return ``pid``, ``has_row`` and ``state`` for a ``Seen``, as of the pending save."""
+        """Return the ``pid``, ``has_row`` and ``state`` of a ``Seen``, counting unsaved changes."""
         loop = self.loop
         gate = loop.life.gate
         has_row = loop._has_row() or (bool(gate.unsaved) and loop.life.saves != "interval")
@@ -133,7 +133,10 @@ class KeyWatchers:
         return loop._run(partial(self._run_method, request), call, Cast(call))
 
     def _let_own_tasks_poll(self, request: bytes) -> None:
-        """Tell the key's own tasks to poll instead of watching, as the deletion waits for them."""
+        """Make the key's own saved tasks poll instead of waiting in ``horde.watch``.
+
+        The key is about to be deleted, and the deletion waits until these tasks have ended.
+        """
         for group in self.waiting[request].values():
             for from_ in [one for one in group if self.is_own_task(one.pid)]:
                 group.remove(from_)

@@ -34,7 +34,8 @@ from otpy.terms.pid import Pid
 # Seconds for which a stop waits for casts; the end of a script uses ``EXIT_TIME`` instead.
 LAST_CASTS_TIME = 1.0
 LONGEST_SHARE = 0.5  # the fraction of the horde's time to stop that saves and tasks may use
-SILENCE_SHARE = 0.125  # the fraction of the time to stop for which one write is awaited
+# A stopping horde waits for a single write for at most this fraction of the remaining time.
+SILENCE_SHARE = 0.125
 
 
 class LastWork:

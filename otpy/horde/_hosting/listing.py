@@ -1,4 +1,7 @@
-"""Lists the keys without an entry, for ``which_children``, ``count_children`` and the tools."""
+"""Lists running keys for ``which_children``, ``count_children`` and the tools.
+
+Most keys have no full record in the replicated map, so each node must be asked for its keys.
+"""
 
 from collections.abc import Iterator
 from concurrent.futures import Future

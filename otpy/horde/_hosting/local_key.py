@@ -39,7 +39,8 @@ class LocalKey(LocalChild):
     saving: Saving | None = field(default=None, repr=False)
     start_error: Any = None  # why the start failed, where the exit reason does not tell
     has_refused_start: bool = False  # True if the latest ``init`` returned ``Stop``
-    winner: Pid | None = None  # the duplicate on another node in whose favour this process stops
+    # If this process is being stopped as a duplicate, the process on another node that stays.
+    winner: Pid | None = None
     superseded: int = 0  # how many processes since the last save lost changes to another writer
     failed_starts: FailedStarts | None = None  # set at a failed start, until a start succeeds
 

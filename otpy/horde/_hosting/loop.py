@@ -87,10 +87,13 @@ class KeyLoop(ChildLoop):
         self.last_request = self.now()
         self.inherited = inherited  # the moved or loaded state as a 1-tuple, or empty
         self.init_reads_state = False  # True once ``init`` has called ``handed_over``
-        self.is_blank = True  # True while this process has no state that a fresh process would lack
+        # True while the process has neither inherited a state nor handled a request.
+        self.is_blank = True
         self.is_quick = False  # True while calls can skip the checks in ``handle``
         self.taken: dict[Pid, int] = {}  # the number of the last cast accepted from each router
-        self.local_casts = 0  # counts accepted casts, except those from other nodes' routers
+        # The number of casts accepted so far, not counting ``horde.cast`` from other nodes. A
+        # program that is ending uses the count to find out whether its own casts are finished.
+        self.local_casts = 0
         self.is_on_local_cast = False  # True if the latest message was counted in ``local_casts``
         self.watch: AttributeWatch | None = None
         # The encoded state for the next process, set during the stop; empty if the next process
@@ -203,12 +206,12 @@ class KeyLoop(ChildLoop):
             return item.step()
         if kind is Displaced:
             return self._meet_rival(item)
-        # Stop gracefully whatever the parent's exit reason is, because the horde server may have
-        # been killed.
+        # Treat every exit of the parent as a request to stop gracefully, even if the parent was
+        # killed.
         if kind is Exit and self.of_parent(item):
             return Loop.handle(self, Exit(item.pid, SHUTDOWN))
         if kind is not Posted and not issubclass(kind, (Call, Cast)):
-            # Note the timers after the callback, which may set the next timer.
+            # Look for pending timers only after the callback, because the callback may set a timer.
             outcome = Loop.handle(self, item)
             has_timeout = self.horde.key_options.idle_timeout is not None
             return self._then(outcome, self._note_timers) if has_timeout else outcome
@@ -231,8 +234,9 @@ class KeyLoop(ChildLoop):
     def _can_wait(self, request: Any) -> bool:
         """Return whether a request may be held back, perhaps until the process has ended."""
         if isinstance(request, Call):
-            # A negative tag marks a call that its sender repeats if it is not handled. Other calls
-            # are held only in a move, because their sender's later casts would overtake them.
+            # A negative tag means that the caller sends the call again if this process never
+            # handles it. Other calls are held back only during a move, because later casts from the
+            # same caller would overtake them.
             return request.from_.tag < 0 or self.life.is_moving
         # A router resends its casts, but a cast sent directly to the pid would be lost.
         return isinstance(request, Posted)
@@ -243,7 +247,7 @@ class KeyLoop(ChildLoop):
             self.proc.limit.settle_held()
 
     def _take(self, post: Posted) -> Cast | None:
-        """Acknowledge a router's message; return the cast in it, if that is next in sequence."""
+        """Acknowledge a message of ``horde.cast``, and return the cast if it arrived in order."""
         router = post.router
         taken = self.taken.get(router, 0)
         limit = self.proc.limit
@@ -329,11 +333,11 @@ class KeyLoop(ChildLoop):
     # Methods that other processes call.
 
     def evict(self) -> bool:
-        """Ask the process to stop as if it were idle; return False if that would lose anything."""
+        """Ask the process to stop as if idle; return False if a stop would lose state or work."""
         return False
 
     def hurry(self) -> None:
-        """Leave the requests to a successor soon, because the process is about to be stopped."""
+        """Announce a move, so that the process soon leaves new requests to the next process."""
         self.life.hurry(self.now())
         self.is_quick = False
 
@@ -430,7 +434,7 @@ class KeyLoop(ChildLoop):
         return ref
 
     def _waiting(self, work: Callable[[], None]) -> Any:
-        """Do work that may wait. In an async process, return the awaitable that does it."""
+        """Call ``work``, which may block. In an async process, return an awaitable for the call."""
         if not self.is_async:
             return work()
         from otpy.runtime.tasks import run_sync

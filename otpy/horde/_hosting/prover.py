@@ -24,8 +24,8 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid
 
 ANSWER_TIMEOUT = 15.0  # seconds to wait for the other node; longer than its query may take
-# Seconds before asking again, so that the other horde can finish starting, or the row can be
-# replicated to another primary.
+# Seconds to wait before asking the other node a second time. That node's horde may still be
+# starting, or the test row may not have been replicated to that node's database server yet.
 SECOND_LOOK = 0.1
 OUTAGE_PAUSE = 0.25  # seconds between two attempts while a database cannot be read
 # Seconds between two attempts while the database cannot be written, or the two databases differ.
@@ -43,7 +43,10 @@ class Prover:
         self.pause = 0.0
 
     def run(self, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
-        """Report the outcome of each attempt. Return when either server is lost."""
+        """Compare the two databases until they match, and pass each result to ``report``.
+
+        Return when the horde server of either node has ended or is out of reach.
+        """
         process.monitor(self.queue.server)
         process.monitor(self.other)
         while verdict != "same":  # keep trying: a failover can make one database look like two

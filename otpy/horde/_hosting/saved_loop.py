@@ -46,7 +46,7 @@ OUTDATED = (SHUTDOWN, "outdated")  # exit reason: another process has changed th
 SUPERSEDED = (SHUTDOWN, "superseded")  # like ``OUTDATED``, but unsaved changes were lost
 LAST_SAVE_TIME = 3.0  # seconds for which a stopping key retries its last save, except in a move
 LAST_SAVE_PAUSE = 0.5  # maximum seconds between two attempts of the last save
-# Seconds for which ``max_running_keys`` spares a key that has had no request yet.
+# A key that has had no request yet is not stopped for ``max_running_keys`` for this many seconds.
 FIRST_REQUEST_TIME = 1.0
 MAX_CAUSE = 1_000  # a save's error is cut to this many characters, to leave room for the hint
 REFUSAL_HINT = (
@@ -228,7 +228,9 @@ class SavedKeyLoop(KeyLoop):
         self._release(life.record_read())
         if life.saves == "interval":
             return None
-        if life.gate.unsaved:  # save the batch of changes that this read may have ended
+        if life.gate.unsaved:
+            # Earlier messages have left unsaved changes. This read-only request may be the last
+            # message of their batch, in which case the changes must be saved now.
             return self._or_stop(self._save_recorded, (), False)
         return self._save_recorded((), False)
 
@@ -404,7 +406,7 @@ class SavedKeyLoop(KeyLoop):
             self.crash(error, None)
 
     def _fail_replies(self, reason: Any) -> None:
-        """Fail the calls whose changes have no snapshot, after earlier calls are answered."""
+        """Fail the calls handled since the last snapshot, once the earlier calls are answered."""
         life = self.life
         replies, life.replies = life.replies, []
         self._release(life.gate.enter([HeldFailure(one.from_, reason) for one in replies]))
@@ -440,7 +442,8 @@ class SavedKeyLoop(KeyLoop):
     # The end.
 
     def evict(self) -> bool:
-        is_unused = not self.life.has_had_request  # a new key's first request may be on its way
+        # Spare a key that has just started, because its first request may still be on the way.
+        is_unused = not self.life.has_had_request
         if is_unused and self.now() - self.last_request < FIRST_REQUEST_TIME:
             return False
         if self.proc.is_busy or self.suspended or self.life.pause or self._has_work():

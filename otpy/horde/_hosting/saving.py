@@ -147,8 +147,9 @@ class Saving:
                 raise Refused(f"{error}, again and again") from error.__cause__
             raise
         except StoreError as error:
-            # The database refuses all writes, for example for lack of a privilege. Give up only if
-            # each change has a caller to get the error; otherwise retry until that is fixed.
+            # ``StoreRefused`` means that the database refuses all writes, for example for lack of a
+            # privilege. Give up only if every unsaved change has a caller who will get the error.
+            # Otherwise keep retrying until the database accepts writes again.
             if isinstance(error, StoreRefused) and life.are_all_awaited:
                 raise Refused(str(error)) from None
             life.failed()
@@ -191,7 +192,8 @@ class Saving:
 
     def delete(self, release: Release) -> None:
         """Delete the key's row. Raises the same errors as ``flush``."""
-        # Receipts outlive the key, so save the requests that they confirm first.
+        # Receipts are kept after the deletion, and each says that a request was handled. So the
+        # changes of those requests must be saved first.
         if self.life.books.receipts:
             self.flush((), release)
         try:
@@ -220,7 +222,7 @@ class Saving:
         return next(iter(self.life.gate.unsaved[-1:]), None)
 
     def is_in_table(self) -> bool:
-        """Return whether the table has the latest snapshot, even if the process does not know."""
+        """Return whether the latest snapshot is saved, by the process or by ``early_write``."""
         if not isinstance(self.store, TableStore) or self.life.phase == "unsaved":
             return False
         early = self.store.early

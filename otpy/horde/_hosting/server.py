@@ -158,7 +158,7 @@ class KeySupervision(Supervision):
     def _reported(self, report: Report) -> None:
         local = self.local_keys.get(report.local.key)
         if local is not None and report.outcome in ("waits", "contests", "paused", "gave_up"):
-            # An entry in the replicated map makes all nodes list the key as failing.
+            # Record the key in the replicated map, so that every node can list the key as failing.
             self.host.enter(local)
         if local is not None and report.outcome == "waits":
             self.answers.still_fails(local)

@@ -24,14 +24,15 @@ from otpy.terms.values import is_tuple
 
 TAG = "shards"  # messages between members have the form ``(TAG, sender, body)``
 MOVES_AT_ONCE = 1_000  # the most keys that an active redistribution moves in a second
-SWEPT_AT_ONCE = 200  # the most rows that one call of ``sweep_timer_rows`` checks
-# Seconds for which a node counts as just back from a network split, which is long enough for other
-# nodes to take in the keys that it had stopped.
+# The maximum number of keys that one call of ``sweep_timer_rows`` checks.
+SWEPT_AT_ONCE = 200
+# For this many seconds, a node counts as having just returned from a network split. That is long
+# enough for the other nodes to receive the keys that the returning node stopped during the split.
 RETURN_TIME = 30.0
 
 
 class InUse(NodeMessage, frozen=True, tag="in_use"):
-    """Say that the horde has had keys, so that a listing must ask the other nodes."""
+    """Announces that the horde has started keys, so a listing of children must ask every node."""
 
 
 KINDS = by_tag((Claim, Grant, Release, Contest, Copies, InUse))
@@ -51,7 +52,8 @@ class Shards:
         self.is_announced = False  # True once the members know that the horde has keys
         # The shard owners when ``misplaced`` last found nothing to move.
         self.placed_among: list[Pid] | None = None
-        self.recovered = 0  # a bit for each shard whose lost keys have been recovered
+        # A bit mask of the shards in which ``_recover`` has already looked for keys to restart.
+        self.recovered = 0
         self.last_lost_node: str | None = None
         # Copies of the replicated map's records, because the map may forget that a member has
         # joined or is leaving before this node learns that the member has ended.
@@ -93,8 +95,8 @@ class Shards:
                 version, entry = children.entries[key]
                 self.host.give_way(key, version.replica.node, entry.pid)
                 self.rows.clear_active(key)
-        # Start no key in a shard to which keys are moving, because those keys look missing until
-        # ``advance`` has unpacked their parcel.
+        # Start no key in a shard while moving keys of that shard wait in the replicated map. Until
+        # ``advance`` has collected the moving keys, they appear to exist nowhere.
         self.directory.ready &= ~self.rows.parcel_shards
         return others
 
@@ -136,7 +138,8 @@ class Shards:
                         moved.identity, "it comes from a node that uses another database"
                     )
             # Drop a state from the minority side of a network split, because the majority may have
-            # used the key since. Unsaved changes are safe to keep, as a store refuses stale ones.
+            # changed the key since. A state that has yet to be saved is safe to keep, because the
+            # store refuses the save if the state is out of date.
             elif not moved.is_unsaved and self._was_replaced(moved.held_by):
                 host.drop(moved)
             else:
@@ -156,7 +159,9 @@ class Shards:
         directory.advance(now)
         self._follow(gone)
         for sender, message in inbox:
-            if isinstance(message, Claim):  # only now, as ``_follow`` may have added the sender
+            # Claims are handled after ``_follow``, because the directory may not have known the
+            # sender before.
+            if isinstance(message, Claim):
                 directory.receive(sender, message, now)
         directory.advance(now)
         if len(directory.contested) > contested:
@@ -200,7 +205,9 @@ class Shards:
         self.joined = self.joined & self.directory.known | children.joined.keys()
         self.leaving = self.leaving & self.directory.known | children.leaving.keys()
         absent = [*self.directory.known, *exchange.away]
-        if horde.options.quorum is not None:  # a node that this one has never met may run keys
+        # With a quorum, also count the members that this node knows only from the replicated map,
+        # because those members may be running keys too.
+        if horde.options.quorum is not None:
             absent += [pid for pid, room in children.joined.items() if type(room) is int]
         for pid in sorted({*absent} - {me, *others}):
             has_left = pid in self.leaving and pid in exchange.ended and not exchange.awaits(pid)
@@ -222,7 +229,7 @@ class Shards:
         reports = self.server.reports
         if pid in self.leaving or pid in self.stopped:
             packed = {moved.identity for moved in self.rows.waiting()} if identities else ()
-            why = f"{pid.node} ended before it had handed it over".replace("%", "%%")
+            why = f"{pid.node} ended before handing the state over".replace("%", "%%")
             for identity in identities:
                 if identity not in packed and not self.host.has(identity):
                     reports.count(identity, f"has lost any unsaved state of %s, such as %s: {why}")
@@ -239,7 +246,7 @@ class Shards:
         return candidate is not None and candidate.status == "foreign"
 
     def _was_replaced(self, node: str | None) -> bool:
-        """Return whether a node has just returned from a split in which it lost its shards."""
+        """Return whether a majority has declared ``node`` gone, either now or very recently."""
         if node is None:
             return False
         was_gone = self.horde.liveness.was_gone
@@ -273,6 +280,6 @@ class Shards:
             self.placed_among = self.directory.owners
         busy = {*self.server.moves.all, *self.server.stays_until}
         free = (key for key in keys if owner(key) in others and key not in busy)
-        # Skip keys that are still starting, because a move might kill them.
+        # Skip the keys that are still starting, because a move may kill a process during ``init``.
         free = (key for key in free if not self.horde.keys[key].starting)
         return list(islice(free, MOVES_AT_ONCE if is_limited else None))

@@ -1,4 +1,4 @@
-"""The start of a key's process: its specification, its loop, and what it takes from a hand-off."""
+"""Starts a key's process: builds the child spec, picks the loop, and reads any hand-off."""
 
 from typing import Any, NamedTuple
 

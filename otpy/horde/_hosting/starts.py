@@ -10,7 +10,8 @@ from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL
 
-MAX_STARTS = 100  # the most concurrent starts in one ``Lane``
+# The maximum number of keys that one queue of starts (a ``Lane``) starts at the same time.
+MAX_STARTS = 100
 Start = Callable[[], None]
 
 
@@ -23,7 +24,7 @@ class Lane:
 
 
 class Starts:
-    """Runs a waker's key starts in named lanes. Any process of the node may call the methods."""
+    """Starts keys through separate named queues. Any process of the node may call the methods."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -32,12 +33,12 @@ class Starts:
         self.is_closed = False
 
     def is_full(self, name: Hashable) -> bool:
-        """Return whether a lane's queue is so long that a new start would wait several rounds."""
+        """Return whether the queue ``name`` holds at least twice as many starts as run at once."""
         lane = self.lanes.get(name)
         return lane is not None and len(lane.waiting) >= 2 * MAX_STARTS
 
     def add(self, name: Hashable, start: Start) -> None:
-        """Queue ``start`` in the lane ``name``, where the next free worker process calls it."""
+        """Add the function ``start`` to the queue ``name``, for the next free worker to call."""
         with self.lock:
             if self.is_closed:
                 return

@@ -38,7 +38,8 @@ class StrayRows:
     def __init__(self, horde: Horde) -> None:
         self.horde = horde
         self.names = horde.storage.names
-        # The classes that had rows when the horde started, each with the tag of one row.
+        # The names of the classes that had rows when the horde started. Each value is the ``tag``
+        # column of one example row.
         self.stored: dict[str, str] | None = None
         self.known: set[str] = set()
         self.has_tried = threading.Event()
@@ -51,7 +52,10 @@ class StrayRows:
             self.horde.node.make("green", self._run, (queue,)).start()
 
     def finish(self) -> None:
-        """Warn of unknown classes for the last time, unless other nodes may have them."""
+        """Warn of rows whose class is unknown, as a final check when the node stops.
+
+        The check is skipped if the horde has other members, because they may have the class.
+        """
         if self.horde.children.joined.keys() <= {self.horde.pid}:
             for name in self._suspects(is_last=True):
                 self._warn(name)
@@ -103,8 +107,9 @@ class StrayRows:
     def _may_be_elsewhere(self, name: str) -> bool:
         with suppress(DecodeError):
             function_of(name)
-            # The class has moved, and its old module only imports it. Other nodes would find the
-            # name for the same reason, so asking them proves nothing.
+            # The stored name can be imported here, so the class must have moved to another module,
+            # from which the old module imports it. Do not ask the other nodes, because they would
+            # find the old name in the same way.
             return False
         nodes = [one.node for one in self.horde.members()[1:]]
         answers = erpc.multicall(nodes, function_of, name, timeout=ANSWER_TIMEOUT, green=True)

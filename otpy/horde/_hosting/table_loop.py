@@ -117,7 +117,10 @@ class TableKeyLoop(SavedKeyLoop):
         return not (kind in (Step, Displaced, System) or (kind is Exit and self.of_parent(item)))
 
     def _check_row(self, taken: Maybe, is_request: bool) -> None:
-        """Bring the state up to date for the message that is ``taken``, and for the queued ones."""
+        """Reload the state if the row has changed. ``taken`` holds the current message, if any.
+
+        The same check also counts for the messages that are already in the mailbox.
+        """
         life = self.life
         began = self.now()
         waiting = queued(self.proc, MAX_SNAPSHOTS) if unread(self.proc) else ()
@@ -127,8 +130,9 @@ class TableKeyLoop(SavedKeyLoop):
             life.must_check_row |= not taken
             return
         if is_outdated:
-            # Without a message, a duplicate in this cluster has caused the check. The flag keeps
-            # that duplicate from being reported as an outside writer.
+            # If ``taken`` is empty, ``_meet_rival`` has asked for this check, so the writer was
+            # probably a duplicate process in this cluster. Setting ``must_check_row`` keeps that
+            # process from being reported as a program outside the cluster.
             life.must_check_row |= not taken
             self._note_other_writer()
             if not self._reload():
@@ -150,7 +154,8 @@ class TableKeyLoop(SavedKeyLoop):
         restart.
         """
         start_sees_state = self.init_reads_state or self.init_continues or self.has_hand_off
-        # If a reply is still owed, the task that will give it may yet change the old state object.
+        # Restart if a call is still unanswered, because the thread or asyncio task that will reply
+        # may yet change the old state object.
         if start_sees_state or self._owes_reply() or self.life.gate.unsaved:
             return False
         # Restart if this node was cut off. The mailbox may hold requests that their senders have

@@ -61,7 +61,9 @@ class TableWatch:
         self.report = report
         self.failing: str | None = None
         self.suspect: Due | None = None  # the latest failing alarm that the waker has seen
-        self.has_backlog = False  # True while many rows are due; only the waker then reads those
+        # True while many rows are due. The search for failing alarms then skips overdue rows, which
+        # the waker reads anyway.
+        self.has_backlog = False
         self.searches_failing_at = 0.0
         self.trouble = Problem(self.node, LOG, "horde_tasks", horde.name, owner=horde.pid)
         self.searches_trouble_at = 0.0

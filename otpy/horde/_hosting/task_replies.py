@@ -30,7 +30,7 @@ CAST_PAUSE = 0.005  # seconds between checks of a reply that waits for its sende
 
 @dataclass(slots=True, eq=False)
 class TaskReply:
-    """A reply that waits until the key has handled the earlier messages of the replier."""
+    """A reply that is held until the key has handled the replying process's earlier messages."""
 
     reply: HeldReply
     senders: Family
@@ -97,7 +97,8 @@ class TaskReplies:
     def _send_after_last_save(self, one: TaskReply) -> None:
         proc = self.proc
         if self.life.phase == "unsaved" and not one.is_from_terminate:
-            return  # drop the reply, which may confirm the very message that crashed the key
+            # Drop the reply, because it may confirm the very message that crashed the process.
+            return
         if proc.pid in one.senders:
             if self._is_state_saved() and (one.is_from_terminate or self._was_heard(one)):
                 one.reply.send(proc)

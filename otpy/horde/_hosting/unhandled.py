@@ -29,7 +29,8 @@ class UnhandledMessages:
     def family(self, sender: Process) -> Family:
         """Return ``sender`` and the processes that started it, which all count as one sender."""
         above = [one for one in (*sender.callers, *sender.ancestors) if isinstance(one, Pid)]
-        # Pids count up, so this leaves out the key and its supervisors.
+        # Pid numbers only grow, so the comparison leaves out the key's process and all older
+        # processes, such as the key's supervisors.
         return frozenset([sender.pid, *(x for x in above if x.number > self.proc.pid.number)])
 
     def record_senders(self) -> None:

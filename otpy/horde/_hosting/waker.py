@@ -59,7 +59,8 @@ class Waker:
         self.rows: dict[object, Waking] = {}  # the due rows, by their ids
         # Ids of known rows that ``_sweep`` has not found again yet.
         self.unseen: set[object] = set()
-        # Stopped keys whose rows are due, each with whether it was queued for a task limit.
+        # The keys that have stopped while an alarm or a saved task was due. The flag is True if the
+        # key had a task that was waiting because of a concurrency limit.
         self.ended: deque[tuple[bytes, bool]] = deque()
         self.polls_at = -inf
         self.read_until = self.clock.wall()  # rows that were due before this have been read
@@ -189,7 +190,7 @@ class Waker:
         self.polls_at = self.clock.now() + POLL_INTERVAL
 
     def _catch_up(self, queue: TableQueue) -> None:
-        """Read the known due rows that still need action again, until the next poll is due."""
+        """Reread the due rows that still need action, stopping in time for the next poll."""
         until = self.clock.wall() + POLL_INTERVAL
         now = self.clock.now()
         rows = [one for one in self.rows.values() if one.rests_until <= until]
@@ -198,8 +199,8 @@ class Waker:
         others = deque(one for one in rows if not one.is_waiting)
         self._read_wanted(queue, timers)
         while others:
-            # Work from both ends, because an alarm that became due during a restart is behind the
-            # whole backlog.
+            # Take rows from both ends of the backlog. Otherwise an alarm that became due during a
+            # restart would have to wait for all older rows.
             for take in (others.pop, others.popleft):
                 self._read_wanted(queue, [take() for _ in range(min(PAGE, len(others)))])
             self._read_ended(queue)

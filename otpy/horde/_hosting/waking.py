@@ -1,4 +1,8 @@
-"""Handles one due row for the waker: starts the key, or queues for a task limit on its behalf."""
+"""Handles a row whose alarm or saved task is due, usually by starting the key's process.
+
+If the due tasks must wait because of a concurrency limit, the key stays stopped, and a ``Waking``
+holds the key's position in the queue.
+"""
 
 from functools import partial
 from math import inf
@@ -29,7 +33,11 @@ Share = tuple[str, Pid | None]  # a group of keys: their class's digest and thei
 
 
 class Plan(NamedTuple):
-    """A row's due tasks that must queue for a limit, and when anything else in the row is due."""
+    """The work that a row holds for a stopped key.
+
+    ``waits`` lists the due tasks that are subject to a concurrency limit. ``wakes_at`` is the time
+    at which the key must start for any other work, such as its alarm.
+    """
 
     waits: tuple[Wait, ...]
     wakes_at: float
@@ -87,14 +95,18 @@ class Waking:
         self.identity = wakings.names.as_known_here(due).identity
         self.plan: Plan | None = None
         self.next_at = -inf  # the earliest time of the next attempt, on the monotonic clock
-        self.rests_until = -inf  # ``plan.wakes_at`` while the key only waits in task queues
+        # While the key's only due work is tasks that wait for a concurrency limit, this is the time
+        # at which other work becomes due.
+        self.rests_until = -inf
         # For this many more sweeps (full reads of the due rows), the key stays in this node's task
         # queues, even if another node owns its shard.
         self.own_sweeps = 0
         self.is_starting = False
         self.is_forgotten = False
         self.attempts = 0
-        self.starts = 0  # attempts that found no process, or a new one; many suggest crashes
+        # The number of attempts to wake the key that found no process, or a different process than
+        # before. A high number suggests that the process keeps crashing.
+        self.starts = 0
         self.pid: Pid | None = None
         self.failure: str | None = None
 
@@ -113,7 +125,7 @@ class Waking:
         return not (self.is_forgotten or self.is_starting) and now >= self.next_at
 
     def needs_plan(self, until: float) -> bool:
-        """Return whether to load the row: it is unread, or more of its work is due by ``until``."""
+        """Return whether to load the row, for the first time or for more work due by ``until``."""
         return self.is_unread if self.plan is None else -inf < self.plan.wakes_at <= until
 
     def update(self, due: Due) -> bool:
@@ -155,7 +167,8 @@ class Wakings:
         self.room = horde.runner.room
         self.starts = Starts(horde.node)
         self.is_store_away = False
-        # Groups of keys that their shard's owner cannot start, so this node queues for them.
+        # The groups of keys that the node which owns their shard cannot start. The due tasks of
+        # these keys wait in this node's queues instead.
         self.helped: set[Share] = set()
         self.probes_at: dict[Share, float] = {}
 
@@ -200,7 +213,7 @@ class Wakings:
             self._probe(waking, share)
 
     def _probe(self, waking: Waking, share: Share) -> None:
-        """Now and then start a waiting key of another node, to test that it has the key's class."""
+        """Occasionally start a waiting key, to test that the shard's owner has the key's class."""
         now = self.node.clock.now()
         if now >= self.probes_at.get(share, -inf) or waking.failure is not None:
             self.probes_at[share] = now + PROBE_INTERVAL
@@ -216,8 +229,8 @@ class Wakings:
         share = self._share(waking)
         lane = share, has_place
         if not has_place and share[1] != self.horde.pid and self.starts.is_full(lane):
-            # Skip the key for now. The node that owns its shard will probably start it before this
-            # long queue would.
+            # Skip the key for now. This node has a long queue of starts, so the node that owns the
+            # key's shard will probably start the key sooner.
             waking.next_at = self.node.clock.now() + START_TIME
         elif not waking.is_starting:
             waking.is_starting = True

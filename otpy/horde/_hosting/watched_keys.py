@@ -20,7 +20,9 @@ from otpy.terms.errors import StoreError
 from otpy.terms.pid import Pid
 from otpy.terms.signals import CancelCallSignal
 
-CHECK_INTERVAL = 1.5  # seconds between two checks at least; each begins at a tick of the horde
+# The minimum number of seconds between two checks. A check begins only at a tick of the horde
+# server, so the actual interval can be longer.
+CHECK_INTERVAL = 1.5
 
 
 class WatchedKeys:

@@ -67,7 +67,9 @@ class HordeReplica(Replica):
         return super().handle(message)
 
     def _greet(self, node: str) -> None:
-        if is_recent(self.me.node, node):  # a node that has just left is greeted when it returns
+        # Skip outdated nodes. The test also skips a node that has just disconnected, but that node
+        # is contacted again when it reconnects.
+        if is_recent(self.me.node, node):
             super()._greet(node)
 
     def _apply(self, message: Received, connected: bool, now: float) -> list[Key]:

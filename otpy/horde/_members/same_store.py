@@ -22,8 +22,9 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import NOCONNECTION
 from otpy.terms.signals import DownSignal
 
-# Seconds after which an unfinished first proof counts as "unproven". This is shorter than the time
-# for which other servers await the answer to a greeting.
+# If the first comparison of two nodes' databases takes longer than this many seconds, the result
+# counts as "unproven". The limit is shorter than the time for which another horde server waits for
+# an answer when it first makes contact.
 PATIENCE = 3.0
 LOOKUP_PAUSE = 1.0  # seconds after which a connected node is asked for its server again
 
@@ -117,20 +118,22 @@ class StoreReplica(HordeReplica):
         candidate = self.admission.met(pid)
         if candidate is None:
             return
-        self._tell(pid, candidate.found)  # this makes the other side start its own proof now
+        # This message makes the other server begin its own comparison of the databases now.
+        self._tell(pid, candidate.found)
         self.me.node.make("green", self._prove, (pid, candidate.found)).start()
         if candidate.found == "pending":
             process.send_after(self.me.pid, ("$proof", pid, "unproven"), PATIENCE)
         self._publish()
 
     def _follow(self, pid: Pid, before: Status | None) -> None:
-        """Greet a server that has just been admitted, or turn away one with another database."""
+        """Replicate with a newly admitted server, or reject a server that has another database."""
         status = self.admission.status(pid)
         if status == before:
             return
         self._publish()
         if status == "admitted":
-            self.exchange.nobody_on(pid.node)  # restart the timeout for the greeting's answer
+            # Restart the timeout within which the other server must answer ``_greet``.
+            self.exchange.nobody_on(pid.node)
             super()._greet(pid.node)
         elif status == "foreign":
             self._turn_away(pid)

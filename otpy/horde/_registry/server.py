@@ -73,8 +73,7 @@ class Registry:
         self.names = Names(self.replica.map, me.node.is_here, reports, asks)
         self.ended = Ended(me.pid, CHANGED)
         problem = Problem(me.node, LOG, "unreadable_values", title)
-        # The keys of entries that could not be decoded, so that a reader or the listeners missed
-        # them.
+        # The keys whose registrations this node could not decode for a lookup or for the listeners.
         self.unread: Unread[Key] = Unread(problem, f"{title} has entries that cannot be read")
 
     def changed(self, node: Node) -> None:

@@ -21,12 +21,12 @@ FAIL_TASK = "$fail_task"
 TOLD = "$told"  # the first element of the answer to ``horde.tell``; the saved reply follows
 ID_REUSED = "id_reused"  # the reason for a refusal if a different request has used the same id
 DELETING = "deleting"  # the reason for refusing a saved request while the server awaits deletion
-# The reason for refusing a saved request whose predecessor has not been handled yet.
+# The reason for refusing a saved request if the sender's previous request is still unhandled.
 OUT_OF_ORDER = "out_of_order"
 REPLY_LOST = ("reply_lost", "the request with this id was handled, but its reply was not saved")
 SUPERSEDED = ("shutdown", "superseded")
-# Retries after the server's process has died. They are limited, because the request may be the
-# cause.
+# The maximum number of retries of a request after the server's process has died. A limit is needed
+# because the request itself may be what kills the process.
 MAX_REPEATS = 3
 
 
@@ -45,7 +45,7 @@ class Once(NamedTuple):
     given_up: bytes | None = None
 
     def sent(self) -> MethodCall:
-        """Return the ``MethodCall`` as which this request is sent."""
+        """Return the ``MethodCall`` that carries this request to the server."""
         return MethodCall(OWNER, ONCE_ONLY, self._asdict(), [])
 
     @staticmethod

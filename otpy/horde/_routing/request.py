@@ -31,7 +31,8 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import MAILBOX_FULL, NOPROC, is_shutdown, is_word
 from otpy.terms.values import is_tuple
 
-# Further attempts go through the router, which pauses between them if a server keeps exiting.
+# How often a caller looks for a server's process by itself. Further attempts go through the node's
+# router, which pauses between attempts if the server keeps exiting.
 DIRECT_ATTEMPTS = 3
 ONCE: Any = Proof.ANY
 

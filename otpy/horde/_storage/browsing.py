@@ -97,7 +97,7 @@ def first_rows(table: Table) -> list[Columns]:
 
 
 def samples(names: RowNames, table: Table) -> Rows:
-    """Return at least one example row, without its state, for each class under each name."""
+    """Return at least one example row, without the state, for each class name in the table."""
     found: Rows = []
     for first in first_rows(table):
         found.append(tuple(first))

@@ -30,7 +30,8 @@ class KeyRow:
         self.row = row
         self.key = key
         self.table: UserTable | None = None
-        # The encoded state that was converted last, and the row that it gave.
+        # The most recently converted state, in encoded form, and the resulting write to the user's
+        # table.
         self.latest: tuple[bytes | None, RowChange | None] = None, None
         self.values: Values | None = None  # the result of the user's function for ``latest``
         # The version that was saved last, and the row that belongs to that version.

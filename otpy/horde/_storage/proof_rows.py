@@ -9,7 +9,8 @@ from otpy.gen_server import GenServer
 from otpy.horde._storage.table import PARTS, Row, Table, Write
 
 PROOF = "otpy proof"
-LIFETIME = 20.0  # seconds after which a proof's row counts as abandoned and may be deleted
+# After this many seconds, a test row counts as abandoned and may be deleted.
+LIFETIME = 20.0
 MAX_ROWS = 100_000
 
 
@@ -26,13 +27,13 @@ def is_proof(identity: bytes) -> bool:
 
 
 def removal(proof: Write) -> Write:
-    """Return the write that deletes the row which ``proof`` has inserted."""
+    """Return the write that deletes a test row. ``proof`` is the result of ``new_proof``."""
     assert proof.row is not None
     return proof._replace(expected=proof.row.tag, row=None)
 
 
 def remove_leftovers(table: Table, wall: float) -> None:
-    """Delete old proofs, whose nodes were killed or lost the database before they cleaned up."""
+    """Delete old test rows, which a node leaves behind if it is killed or loses the database."""
     for identity in table.keys(PROOF, None, MAX_ROWS):
         _, (written_at, _) = decode(identity)
         if abs(wall - written_at) > LIFETIME:

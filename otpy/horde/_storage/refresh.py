@@ -121,7 +121,7 @@ class Refresh:
             return Step(0, 0, [], [], None)
         if suspects := self._without_key(page):
             # Read the page again, because a server may have been deleted meanwhile, together with
-            # its row. Such a row must not be reported as an orphan.
+            # its row in the user's table. That row must not be reported as lacking a server.
             still_there = self.query(partial(self._user_keys, after, page[-1]))
             suspects = self._without_key([row for row in still_there if row in suspects])
         orphans = [plain_child((self.cls, self.user_table.keys_of(x)[0]))[1] for x in suspects]

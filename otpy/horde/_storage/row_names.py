@@ -33,7 +33,9 @@ from otpy.horde._storage.table import PARTS, Due, Row, Table
 from otpy.horde._storage.task_rows import remove_row
 from otpy.terms.errors import NotSendable, StoreError
 
-MAX_CURSORS = 1_000  # cursors of listings for which a node remembers the class name of the row
+# A node remembers the class name of the row at which a page of a listing has ended. This is the
+# maximum number of remembered rows.
+MAX_CURSORS = 1_000
 MAX_PAGE = 200  # rows that a listing reads at a time under an alternative name of a class
 Found = Row | StoreError | None
 
@@ -76,7 +78,8 @@ class RowNames:
 
     def __init__(self, horde: str) -> None:
         self.horde = horde
-        # In a child of ``multiprocessing``, the script is only ``__mp_main__`` while it loads.
+        # While a child of ``multiprocessing`` is loading the script, the script's only module name
+        # is ``__mp_main__``.
         self.script = import_names("__main__") or import_names("__mp_main__")
         self.classes: dict[type, ClassNames] = {}
         self.warned: set[str] = set()
@@ -172,8 +175,9 @@ class RowNames:
         ``own`` is the identity of the saving server, and ``identity`` is the identity of its row.
         """
         has_owner = b"_main__:" in identity and is_of_script(name_in(identity))
-        # With ``python -m``, an alarm can start a server under the row's ``__main__`` name although
-        # the row names no script. Such a server must not record its own file as the row's owner.
+        # With ``python -m``, an alarm can start a server under the row's ``__main__`` class name
+        # even though the row does not record which script it belongs to. In that case the server
+        # must not record its own file as the row's owner.
         has_owner = has_owner and name_in(own) == self.of(cls).names[0]
         owner = self.of(cls).marks if has_owner else frozenset[str]()
         return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())

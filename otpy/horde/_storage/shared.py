@@ -36,8 +36,8 @@ class Storage:
         self.turns = Turns(concurrency, self.now)
         self.names = RowNames("" if table is None else table.horde)
         self.saved_at = -inf  # when any server of the horde last saved successfully
-        # When a ``save_state`` callback last succeeded. This is kept apart from ``saved_at``,
-        # because the callbacks may use a different database than the horde's table.
+        # The time of the last successful ``save_state`` callback. ``saved_at`` cannot serve for
+        # this, because the callbacks may use a different database than the horde's table.
         self.callback_saved_at = -inf
 
     def store_of(self, child: KeyedChild, identity: bytes) -> Store | None:

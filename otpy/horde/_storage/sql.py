@@ -210,9 +210,10 @@ class Postgres(Dialect):
     # batch, or collect and sort all due alarms for each page.
     BEGIN = """SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = '4s';
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off;"""
-    # ``SET TRANSACTION READ WRITE`` makes the look-up fail on a standby, whose rows may be stale.
-    # Other requests make this test first, which costs an extra query (``BEGIN_ON_PRIMARY``). Here
-    # the test can come last, because a failed look-up is repeated through ``ask``.
+    # ``SET TRANSACTION READ WRITE`` makes the look-up fail on a read replica, whose rows may be
+    # stale. Other requests test for a replica first, which costs an extra query
+    # (``BEGIN_ON_PRIMARY``). Here the test can come last, because a failed look-up is repeated
+    # through ``ask``.
     LOOK_UP = f"""{postgres.READ_COMMITTED}; SET LOCAL statement_timeout = '4s';
     SET LOCAL enable_seqscan = off; %s; SET TRANSACTION READ WRITE"""
     # The short ``lock_timeout`` is set after the table is locked, so it limits only waits for rows.

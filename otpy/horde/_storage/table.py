@@ -135,7 +135,7 @@ class Table:
             raise kind(f"the table otpy_keys cannot be used: {error}") from None
 
     def _compare(self, dialect: Dialect) -> None:
-        """Report if the table was dropped and recreated without this node noticing the gap."""
+        """Report if the table was dropped and recreated, which shows in a new creation time."""
         creation = dialect.creation()
         first = self._seen.setdefault(dialect.path, creation)
         if creation not in (None, first):

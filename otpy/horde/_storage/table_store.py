@@ -227,8 +227,8 @@ class TableStore(Store):
         return tag not in (self.known.version, *self.known.attempts)
 
     def knowledge(self, known: Known, latest: Snapshot, earlier: Iterable[Any]) -> tuple[Any, ...]:
-        # A node of otpy 0.4 ignores ``names``. It cannot decode ``MovingBooks``, so it leaves a
-        # server with tasks or receipts to a newer node.
+        # A node of otpy 0.4 ignores ``names``, and cannot decode ``MovingBooks``. A server that has
+        # tasks or receipts is therefore left to a node with a newer otpy.
         books = (
             None if latest.books.is_empty else MovingBooks(packed(Body(b"", None, latest.books)))
         )

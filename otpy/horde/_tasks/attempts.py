@@ -78,7 +78,7 @@ def stored_or_empty(value: Any) -> bytes:
 
 
 def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome:
-    """Run the function of a task once, and judge how it has ended. ``key`` is for the log."""
+    """Run a task's function once, and return the outcome. ``key`` names the server in the log."""
     try:
         function, args, keywords = decode_exact(task.work)
     except DecodeError as unreadable:
@@ -119,7 +119,9 @@ def attempt(task: Task, key: str, note_worker: Callable[[Pid], None]) -> Outcome
         return Ended(True, result, data)
     error = error or TaskFailed(f"retry= has rejected the result {shown(result, MAX_ERROR)}")
     note_error(error)
-    sequel = "that was the last one" if pause is None else f"the next one is in {pause:.1f} s"
+    sequel = (
+        "that was the last attempt" if pause is None else f"the next attempt is in {pause:.1f} s"
+    )
     text = "attempt %d of the task %s of %s has failed, and %s"
     LOG.warning(text, task.failures + 1, task.name, key, sequel, exc_info=error)
     saved = error_text(error, secrets_in(function, args, keywords))
@@ -151,7 +153,7 @@ def _work(id_: str, function: Callable[[], Any], ends: list[End]) -> None:
             process.receive(Down)
         else:
             ends.append((result, None))
-    except Exception as error:  # noqa: BLE001 - the task's retry policies judge the error
+    except Exception as error:  # noqa: BLE001 - ``attempt`` decides whether to retry the task
         ends.append((None, error))
     finally:
         TASK_ID.reset(token)
@@ -164,5 +166,5 @@ async def _work_async(id_: str, function: Callable[[], Any], ends: list[End]) ->
         while is_coroutine(result):  # a forgotten ``await`` must not count as a success
             result = await result
         ends.append((result, None))
-    except Exception as error:  # noqa: BLE001 - the task's retry policies judge the error
+    except Exception as error:  # noqa: BLE001 - ``attempt`` decides whether to retry the task
         ends.append((None, error))

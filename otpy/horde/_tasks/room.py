@@ -17,11 +17,12 @@ from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 
-# The most concurrent runs that send saved requests. They have their own pool, so that slow
-# functions do not delay them.
+# The maximum number of concurrent attempts to send saved requests (``horde.tell``). This limit is
+# separate from the limit on task functions, so that slow functions do not delay the requests.
 MAX_TELLING = 1_000
-# Further runs wait while this many requests to one receiver are under way. With a longer queue at
-# the receiver, all attempts could time out, and their retries would fill the queue again.
+# Once this many saved requests are on their way to one receiving server, further requests to that
+# server wait. With a longer queue in the receiver's mailbox, all attempts could time out, and the
+# retries would fill the mailbox again.
 MAX_TO_ONE_KEY = 100
 # The first bytes of an encoded ``Task.work``, unless it contains shared objects.
 _PLAIN = array_head(4) + write(TUPLE)
@@ -69,7 +70,10 @@ class Room:
 
     @contextmanager
     def _changing(self, *others: Pool) -> Generator[None]:
-        """Lock the pools for a change, then offer the free places, in the ``others`` first."""
+        """Lock the pools for a change, and afterwards notify the keys whose tasks may now start.
+
+        ``others`` are the pools of other hordes, which get any free capacity first.
+        """
         waiters: list[Waiter] = []
         with self.lock:
             yield
@@ -80,23 +84,26 @@ class Room:
 
     @contextmanager
     def turn_of(self, key: bytes) -> Generator[None]:
-        """Let a key leave its queues, and call ``take`` and ``wait`` before any other key does."""
+        """Remove a key from its queues, and hold the lock for the duration of the block.
+
+        Inside the block, the key can call ``take`` and ``wait`` before any other key does.
+        """
         with self._changing():
             for pool in self.pools:
                 pool.leave(key)
             yield
 
     def take(self, need: Need, tasks: int) -> bool:
-        """Take one place for a run of ``tasks`` tasks; return False if a limit is reached."""
+        """Count one attempt with ``tasks`` tasks toward the limits; return False if at a limit."""
         return self._pool(need.name).take(need, tasks)
 
     def wait(self, key: bytes, waiter: Waiter, waits: Iterable[Wait]) -> None:
-        """Put a key into queues. ``waiter`` is notified when a place is held for it."""
+        """Queue a key's due tasks. ``waiter`` is notified when one of the tasks may start."""
         for wait in waits:
             self._pool(wait.need.name).wait(key, waiter, wait, self.wall())
 
     def leave(self, key: bytes, waiter: Waiter | None) -> None:
-        """Take a key out of its queues, if that waiter has put it there."""
+        """Remove a key from all queues, but only if the key was queued with this ``waiter``."""
         if waiter is None or self.waiter(key) is not waiter:
             return
         with self._changing():
@@ -104,7 +111,7 @@ class Room:
                 pool.leave(key)
 
     def free(self, name: Name, places: int, tasks: int) -> None:
-        """Give back what ``take`` has taken."""
+        """Release capacity that ``take`` has claimed, so that waiting tasks can start."""
         others = [pool for pool in self.shared.pools.copy() if pool is not self.functions]
         with self._changing(*others):
             self._pool(name).free(name, places, tasks)
@@ -137,7 +144,7 @@ class Room:
             return list(Wait(one.need, one.first()[0], one.tasks) for one in queues if one.tasks)
 
     def tick(self) -> None:
-        """Expire unused offers, and remove idle queues. This runs once a second."""
+        """Expire unused reservations, and remove idle queues. This runs once a second."""
         with self._changing():
             for pool in self.pools:
                 pool.tick()

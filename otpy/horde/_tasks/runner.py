@@ -27,7 +27,9 @@ from otpy.terms.reasons import KILL
 
 OVERDUE = 60.0  # seconds for which a task may wait for a concurrency limit without a warning
 WARNING_INTERVAL = 600.0  # seconds between two warnings about overdue tasks of one function
-UNCLAIMED_TICKS = 30  # seconds for which a run outlives the process of its key
+# After a key's process has ended, an attempt of its task is kept for this many seconds, so that the
+# key's next process can adopt the attempt.
+UNCLAIMED_TICKS = 30
 TOO_MANY_ORPHANS = (
     "too many killed attempts of its function still block their threads; give its blocking calls "
     "a timeout"
@@ -35,7 +37,7 @@ TOO_MANY_ORPHANS = (
 
 
 class Owner(Protocol):
-    """The task manager of a key's process, which is notified when one of its runs ends."""
+    """The task manager of a key's process. The manager is notified when an attempt ends."""
 
     @property
     def is_alive(self) -> bool: ...
@@ -50,10 +52,10 @@ class Run:
     owner: Owner
     need: Need
     began: float
-    delay: float  # how many seconds after its due time the run began
-    pids: list[Pid] = field(default_factory=list[Pid])  # empty until the run is started
+    delay: float  # how many seconds late the attempt began
+    pids: list[Pid] = field(default_factory=list[Pid])  # empty until the attempt is started
     outcomes: list[Outcome] | None = None
-    # The ids of saved requests that the receiver has certainly not handled in this run.
+    # The ids of saved requests that the receiver has certainly not handled in this attempt.
     unhandled: set[str] = field(default_factory=set[str])
     new_trace: str | None = None  # the header of the trace that a delayed task has begun
     unclaimed_ticks: int = 0
@@ -70,7 +72,8 @@ class Runner:
         self.room = Room(node, max_functions)
         self.lock = self.room.lock
         self.orphans = self.room.shared.orphans
-        # The runs by the id of their first task, kept until the key has saved the outcome.
+        # The attempts, by the id of their first task. An attempt stays here until the key has saved
+        # the outcome.
         self.runs: dict[str, Run] = {}
         self.subjects = node.own(Subjects)
         self.is_stopping = False
@@ -92,7 +95,7 @@ class Runner:
         return [run for run in self.runs.copy().values() if run.tasks[0].receiver is None]
 
     def reserve(self, run: Run) -> bool:
-        """Take a place for a run if the limits allow it. Call this inside ``Room.turn_of``."""
+        """Register an attempt, or return False at a limit. Call this inside ``Room.turn_of``."""
         has_room = self.room.take(run.need, len(run.tasks))
         if has_room:
             self.runs[run.tasks[0].id] = run
@@ -160,7 +163,7 @@ class Runner:
         run.owner.notify()
 
     def adopt(self, id_: str, owner: Owner) -> Run | None:
-        """Return the run that an earlier process of a key has started for a task, if any."""
+        """Give ``owner`` the attempt that the key's earlier process began; return it, or None."""
         with self.lock:
             run = self.runs.get(id_)
             if run is not None and run.pids:
@@ -172,7 +175,7 @@ class Runner:
         return None
 
     def drop(self, run: Run) -> None:
-        """Forget a run, and kill it unless it has ended."""
+        """Forget an attempt, and kill its processes if the attempt is still running."""
         with self.lock:
             if self.runs.get(run.tasks[0].id) is run:
                 del self.runs[run.tasks[0].id]

@@ -22,7 +22,8 @@ def named_arguments(
         return None
     first = next(iter(found.parameters.values()), None)
     is_forwarding = first is not None and first.kind is first.VAR_POSITIONAL
-    # A decorator may supply an argument, which shifts the others.
+    # A decorator may insert a positional argument. The saved arguments would then be matched with
+    # the wrong parameter names, and a secret could go unrecognized.
     may_shift = hasattr(function, "__wrapped__") and any(map(is_secret_name, found.parameters))
     return None if is_forwarding or may_shift else found.bind_partial(*args).arguments
 

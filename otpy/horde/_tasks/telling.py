@@ -81,7 +81,8 @@ class Telling:
             wants_reply=task.then is not None,
         )
         self.sent: RequestId[Any] | None = None
-        self.doubts = 0  # how many sends of this request the receiver may have handled
+        # The number of times that this request was sent and may have been handled.
+        self.doubts = 0
 
     def _known(self) -> Pid | None:
         return current().node.own(Targets).known.get((self.horde, self.child))

@@ -7,7 +7,9 @@ from contextlib import AbstractContextManager, nullcontext
 
 from otpy.runtime.traces import TRACING
 
-LINK = "link "  # stands before the header of a task that is to begin a new trace
+# This prefix on a saved trace header makes the task begin a new trace, which links to the saved
+# trace instead of continuing it.
+LINK = "link "
 
 
 def saved_trace(is_delayed: bool) -> str | None:

@@ -34,7 +34,7 @@ SHORT_WAIT = 1.5  # seconds to wait for the database; short, so inspection works
 
 
 def add_questions(node: Node) -> None:
-    """Let a node answer for the stored keys of its hordes."""
+    """Register the queries with which otpy's tools ask a node about durable servers."""
     node.own(Subjects).questions.update(
         stored_classes=_classes,
         stored_count=_count,
@@ -129,7 +129,7 @@ def _count(node: Node, horde: str, prefix: str, only: str | None, seconds: float
 
 
 def _find(node: Node, text: str, horde: str | None = None, seconds: float = SHORT_WAIT) -> Answer:
-    """Return the stored keys that match ``text``, read both as a label and as a plain string."""
+    """Return the stored keys that match ``text``. For example, "7" finds both 7 and "7"."""
     keys = [*dict.fromkeys((key_from(text), text))]
 
     def items(name: str) -> list[views.View]:

@@ -24,7 +24,7 @@ Answer = dict[str, Any]
 
 
 def row_classes(node: Node) -> Answer:
-    """Say in ``has_row`` whether each loaded server class has a ``Row``."""
+    """Answer with ``has_row``, which tells for each loaded server class if it has a ``Row``."""
     has_row = {name: row_of(cls) is not None for name, cls in _server_classes().items()}
     return {"items": [], "failed": None, "has_row": has_row}
 

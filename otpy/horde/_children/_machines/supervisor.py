@@ -227,7 +227,7 @@ class Children(Table):
             self._put(key, replace(entry, state="assigned", pid=None, facts=facts))
 
     def secure(self, key: Key, data: bytes) -> None:
-        """Publish a slow child's hand-off early, in case this node ends before the child does."""
+        """Publish the hand-off of a child that is slow to stop, in case this node dies first."""
         if (entry := self._mine(key)) is not None:
             self._put(key, replace(entry, data=data))
 
@@ -500,7 +500,7 @@ class Children(Table):
             entry = self._with_origin(key, entry)
         else:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
-                effects.append(Dropped(key, f"{lost.node} ended before it had handed it over"))
+                effects.append(Dropped(key, f"{lost.node} ended before handing the state over"))
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
             # The lost owner may have started the child. Treat the next start as a restart, which is
@@ -525,7 +525,7 @@ class Children(Table):
     def _own(
         self, key: Key, taken_from: Pid | None, view: View, may: May, effects: list[Effect]
     ) -> None:
-        """Start, end or pass on a child as its entry requires, if this supervisor owns it."""
+        """Start, end or reassign a child of this supervisor, as the replicated map requires."""
         entry = self.entries[key][1]
         if entry.owner != self.me or entry.state == "ended":
             return
@@ -573,7 +573,7 @@ class Children(Table):
         ``kept`` is the hash of the hand-off that the child does get.
         """
         if any(one.hand_off is not None and hash(one.hand_off) != kept for one in self.losers(key)):
-            return [Dropped(key, "it had been taken over before its hand-off arrived")]
+            return [Dropped(key, "the child was taken over before its hand-off arrived")]
         return []
 
     def _is_confirmed(

@@ -71,14 +71,17 @@ class Table:
         self.last_loss = float("-inf")  # the latest time at which a member became unreachable
         self.known_since: dict[Key, float] = {}
         self.ended_at: dict[Key, float] = {}
-        # For each ended child that a lost member may know: when it was added, and when to forget
-        # it.
+        # The ended children that an unreachable member may still consider alive. Each value holds
+        # the time at which the child was added, and the time at which this record expires.
         self.tombstones: dict[Key, tuple[float, float]] = {}
 
     # Reading entries.
 
     def entry(self, key: Key) -> Entry | None:
-        """Return a child's entry, or None. Of concurrent entries, this is the winner."""
+        """Return a child's record in the replicated map, or None.
+
+        If several nodes have written the record concurrently, return the version that wins.
+        """
         found = self.entries.get(key)
         return None if found is None else found[1]
 

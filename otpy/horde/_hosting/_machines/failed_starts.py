@@ -42,5 +42,5 @@ class FailedStarts:
         return True
 
     def is_idle(self, now: float, idle_timeout: float | None) -> bool:
-        """Return whether a running key without a timer would have stopped by now."""
+        """Return whether no request has waited for the key within the last ``idle_timeout``."""
         return idle_timeout is not None and now >= self.used_at + idle_timeout

@@ -21,10 +21,14 @@ from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.horde._routing._machines.directory import shard_of
 from otpy.terms.values import is_tuple
 
-PARCEL = "parcel"  # prefix of a parcel's map key; the value is the shard and the encoded keys
+# A parcel, which is a group of moving keys, has the map key ``(PARCEL, unique value)``. The map's
+# value holds the shard and the encoded keys.
+PARCEL = "parcel"
 ACTIVE = "active"  # an active key has the map key ``(ACTIVE, identity)``
 TIMED = "timed"  # a timed key has the map key ``(TIMED, identity)``
-STORED = "stored"  # the value of an active row if the key is in the database; otherwise True
+# The map holds this value for an active key that is saved in the database, and True for any other
+# active key.
+STORED = "stored"
 
 
 class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -81,7 +85,7 @@ class KeyRows:
         return others
 
     def set_active(self, identity: bytes, is_stored: bool) -> bool:
-        """Mark a key for a restart if its node is lost; return whether the map has changed."""
+        """Mark a key to be restarted if its node is lost; return whether the map has changed."""
         if self.active.get(identity) == is_stored:
             return False
         self.active[identity] = is_stored

@@ -88,7 +88,9 @@ LAST_REQUESTS_TIME = 0.5  # seconds for which a process still takes requests bef
 BATCH_TIME = 0.1  # seconds for which further messages may join a batch that shares one save
 SAVE_PAUSES = Doubling(0.1, 2.0)  # seconds between a failed save and the next attempt
 ALARM_PAUSES = Backoff(1.0, 300.0)  # seconds between the starts of two attempts of an alarm
-PATIENCE = 300.0  # seconds for which one key's saves may fail while others succeed (rule 7)
+# A key gives up a save that keeps failing while other keys have been saving successfully for this
+# many seconds. See rule 7 above.
+PATIENCE = 300.0
 VIOLATION_TIME = 1.0  # seconds for which a constraint violation is retried while a caller waits
 MAX_SNAPSHOTS = 200
 MAX_SNAPSHOT_BYTES = 2**24
@@ -139,7 +141,7 @@ class Life:
         self.refuses_from = now + LAST_REQUESTS_TIME
 
     def takes_requests(self, now: float) -> bool:
-        """Return whether a call or a router's cast is handled now. Otherwise it is held back."""
+        """Return whether requests are still handled, rather than left to the next process."""
         return now < self.refuses_from
 
     def stop(self, ending: Ending) -> None:
@@ -157,7 +159,7 @@ class Life:
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """An attempt to fire the alarm, which waits for a save. ``due`` is the alarm's time."""
+    """An attempt to fire the alarm that was set for ``due``. The attempt must be saved first."""
 
     due: float | None
 
@@ -168,8 +170,8 @@ class Rejection:
 
     since: float
     others_saved_since: float = inf
-    # When a run of constraint violations will have lasted ``VIOLATION_TIME``; infinite if the
-    # latest error was of another kind.
+    # The time at which consecutive constraint violations will have lasted ``VIOLATION_TIME``. The
+    # value is infinite if the latest error was of another kind.
     refusal_from: float = inf
     has_caller: bool = False  # True if a caller is known to have waited since ``refusal_from``
 
@@ -212,7 +214,8 @@ class SavedLife(Life):
         self.is_new = True
         self.must_check_row = reason == "recovery"
         self.checked_at = -inf  # when the latest load or check of the row began
-        # The queued messages that the latest row check covers, the oldest last.
+        # The messages that were already queued when the row was last checked, and therefore need no
+        # check of their own. The oldest message is at the end.
         self.covered: list[Any] = []
         self.deletes_itself = False
         self.alarm = NO_ALARM
@@ -227,7 +230,7 @@ class SavedLife(Life):
     # The start.
 
     def found_row(self, alarm: Alarm, books: Books = NO_BOOKS) -> None:
-        """Take the alarm and the books from the loaded row, or from the previous process."""
+        """Adopt the alarm, tasks and receipts of the loaded row, or of the previous process."""
         self._on("loaded")
         self.is_new = False
         self.books = self.gate.saved_books = books
@@ -271,7 +274,7 @@ class SavedLife(Life):
         self.must_check_row &= not is_for_request
 
     def reloaded(self, alarm: Alarm, books: Books, digest: bytes | None) -> None:
-        """Take the alarm, the books and the digest from a row that another process has saved."""
+        """Adopt the alarm, tasks, receipts and state digest that another process has saved."""
         self.is_new = False
         self.alarm = self.gate.saved_alarm = alarm
         self.attempt = None
@@ -311,7 +314,7 @@ class SavedLife(Life):
         self.replies.append(reply)
 
     def record(self, data: bytes | None, digest: bytes | None) -> Waiters:
-        """Take a snapshot after a callback; return the replies and effects that need not wait."""
+        """Take a snapshot after a callback; return the replies and effects that await no save."""
         replies, self.replies = self.replies, []
         effects, self.effects = self.effects, []
         gate = self.gate
@@ -342,8 +345,8 @@ class SavedLife(Life):
         return min(MAX_SNAPSHOTS, 2 + MAX_SNAPSHOT_BYTES // len(data or b"."))
 
     def _room(self, data: bytes | None) -> int:
-        # If each change is saved, requests are held back at ``_room_for``. Other messages cannot be
-        # held back, so the limit is doubled for them.
+        # When every change is saved separately, new requests wait once the unsaved snapshots reach
+        # ``_room_for``. Other messages cannot wait, so allow twice as many snapshots.
         return self._room_for(data) * (2 if self.saves == "each" else 1)
 
     def is_out_of_room(self, data: bytes | None) -> bool:
@@ -371,14 +374,17 @@ class SavedLife(Life):
     def begin_attempt(
         self, data: bytes | None, digest: bytes | None, wall: float, draw: float
     ) -> Waiters:
-        """Take a snapshot with the alarm's next attempt. ``draw`` is random, from 0 to 1."""
+        """Begin an attempt to fire the alarm, by taking a snapshot with the time of the retry.
+
+        ``draw`` is a random number from 0 to 1, which varies the pause before the retry.
+        """
         attempts = self.alarm.failures + 1
         self.attempt = Attempt(self.alarm.at)
         self.alarm = Alarm(wall + ALARM_PAUSES.pause(attempts, draw), attempts)
         return self.record(data, digest) + self.gate.enter([self.attempt])
 
     def ring(self, attempt: Attempt) -> bool:
-        """Clear the alarm once its attempt is saved; return whether to run ``handle_alarm``."""
+        """Clear the alarm now that ``attempt`` is saved; return whether to run ``handle_alarm``."""
         if attempt is not self.attempt:
             return False
         self.set_alarm(None)
@@ -455,7 +461,7 @@ class SavedLife(Life):
         return all(one.is_awaited for one in self.gate.unsaved)
 
     def refused(self, snapshot: Snapshot) -> bool:
-        """Note that a snapshot will never be saved; return whether an earlier one may be."""
+        """Note that the store refuses ``snapshot``; return whether to try earlier snapshots."""
         self.saves_oldest_first = True
         if snapshot is self.gate.unsaved[0]:
             self.drop_changes()

@@ -68,7 +68,7 @@ class Admission:
         return one
 
     def found(self, pid: Pid, verdict: Verdict) -> bool:
-        """Record the result of a database proof; return whether this server's verdict changes."""
+        """Record whether ``pid`` was found to use this database; return True for a new verdict."""
         one = self.candidate(pid)
         if one is None or verdict == one.found:
             return False

@@ -122,7 +122,7 @@ class Liveness:
         return bool(self.exchange.map.versions((GONE, pid)))
 
     def note_absences(self, supervisors: Iterable[Pid], now: float) -> None:
-        """Note which supervisors may run children without this one knowing."""
+        """Record which supervisors are out of reach, but may still be running children."""
         exchange = self.exchange
         before = self.absent
         self.unreached = {

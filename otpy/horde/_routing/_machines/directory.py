@@ -121,7 +121,10 @@ class Other:
         self.keys = {}
 
     def is_stuck(self, now: float) -> bool:
-        """Return whether a reachable peer's messages have waited too long for map updates."""
+        """Return whether a reachable peer's messages have been waiting in ``inbox`` for too long.
+
+        A message waits there until this node's copy of the replicated map has caught up.
+        """
         return bool(self.inbox) and self.meeting is not None and now - self.since > REPEAT_TIME
 
 

@@ -184,7 +184,7 @@ class Dropped:
 
 @dataclass(slots=True)
 class Lost:
-    """Report requests that were lost to ``max_queue``, and end the process ``ends``, if any."""
+    """Report requests that were lost to ``max_queue``. If ``ends`` is a pid, end that process."""
 
     route: Route
     count: int

@@ -27,7 +27,8 @@ NO_ANSWER = ("failed", STARTING, None)
 # The result of a deletion if the server crashed before it could delete itself.
 CRASHED = ("crashed",)
 TICK_INTERVAL = 0.05  # seconds between two checks of the servers for which requests wait
-# Extra seconds for each such server, so that checking many servers takes a small share of the time.
+# The interval grows by this many seconds for each server for which requests wait, so that checking
+# many servers takes only a small share of the time.
 TICK_INTERVAL_PER_KEY = 0.0002
 
 

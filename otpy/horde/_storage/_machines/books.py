@@ -33,12 +33,13 @@ class Task(Struct, frozen=True, array_like=True):
     began: float | None = None  # the time of the first attempt
     failures: int = 0  # attempts that have ended with an error
     unfinished: int = 0  # consecutive attempts that began, but whose end was never saved
-    blocks: int = 0  # consecutive attempts that could not find the task's code or receiver
+    # The number of consecutive attempts for which the task's code or receiver was unavailable.
+    blocks: int = 0
     outcome: tuple[bool, bytes] | None = None  # (True, encoded result) or (False, encoded error)
     deliveries: int = 0  # attempts to deliver the outcome to ``then`` or ``on_error``
     error: str | None = None  # the text of the latest error
-    # How often the task has failed for good. This is part of ``request_id``, so that a retry is not
-    # answered from the receipt of the failed request.
+    # How often the task has failed for good. The count is part of ``request_id``, so that the
+    # receiver handles a retry as a new request instead of repeating the saved failure.
     refusals: int = 0
     # A node of otpy 0.5 ignores the following fields, and drops them when it saves the row.
     frames: str | None = None  # the end of the traceback of the task's final failure

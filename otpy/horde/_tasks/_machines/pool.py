@@ -15,13 +15,17 @@ from heapq import heapify, heappop, heappush
 from itertools import count
 from typing import NamedTuple, Protocol
 
-# A reserved place is freed after this many ticks, so that a key that hangs blocks no others.
+# If a key does not start the task for which a place was reserved, the reservation expires after
+# this many ticks. Otherwise a key that hangs would hold up the tasks of other keys.
 OFFER_TICKS = 2
 Name = str | bytes  # names a queue: a function's name, or the digest of a request's receiver
 
 
 class Waiter(Protocol):
-    """Is notified when a place is reserved for a key: the key's process, or else the waker."""
+    """The object to notify when a key may start a waiting task.
+
+    The waiter belongs to the key's process, or to the waker while the key is stopped.
+    """
 
     is_starting: bool  # True while the key is starting; its reserved place does not expire then
 
@@ -29,7 +33,7 @@ class Waiter(Protocol):
 
 
 class Need(NamedTuple):
-    """The queue of a task, and how many tasks of that queue may be under way."""
+    """The queue in which a task waits, and how many tasks of that queue may run at once."""
 
     name: Name
     limit: float
@@ -83,10 +87,11 @@ class Pool:
     def __init__(self, size: int, used: Counter[Name]) -> None:
         self.size = size
         self.used = used
-        self.taken = 0  # places that are in use, or reserved by an offer
+        # The number of places that running attempts occupy, or that are reserved for waiting keys.
+        self.taken = 0
         self.queues: dict[Name, Queue] = {}
         self.tickets: dict[bytes, list[Ticket]] = {}
-        # Keys with reserved places, and the offer's age in ticks.
+        # For each key that has a reserved place, the age of the reservation in ticks.
         self.offered: dict[bytes, int] = {}
         self.turns: list[tuple[float, int, Queue]] = []
         self.turn = 0
@@ -97,7 +102,7 @@ class Pool:
         return self.taken < self.size and self.used[need.name] < need.limit
 
     def take(self, need: Need, tasks: int) -> bool:
-        """Take one place for a run of ``tasks`` tasks; return False if a limit is reached."""
+        """Count one attempt with ``tasks`` tasks toward the limits; return False if at a limit."""
         if not self._has_room(need):
             return False
         self.taken += 1
@@ -106,7 +111,7 @@ class Pool:
         return True
 
     def free(self, name: Name, places: int, tasks: int) -> None:
-        """Give back places, and the tasks that count against the limit of their queue."""
+        """Release ``places`` of the pool's capacity, and ``tasks`` of the queue's own limit."""
         self.taken -= places
         self.used[name] -= tasks
         if not self.used[name]:
@@ -114,7 +119,7 @@ class Pool:
         self.give_turn(name)
 
     def give_turn(self, name: Name) -> None:
-        """Let a queue be served, because it has new tasks or may be below its limit again."""
+        """Schedule a queue to be served, after it has gained tasks or fallen below its limit."""
         queue = self.queues.get(name)
         if queue is not None and queue.tasks and not queue.has_turn:
             queue.has_turn = True
@@ -124,7 +129,8 @@ class Pool:
         """Put a key into a queue."""
         name = wait.need.name
         if (queue := self.queues.get(name)) is None:
-            # A new queue comes just before the one that was served last.
+            # Queues are served in rotation. A new queue gets its turn just before the most recently
+            # served queue gets another turn.
             turn = self.turn if name == self.latest else self.turn - 0.5
             queue = self.queues[name] = Queue(wait.need, wall, turn)
         ticket = Ticket(key, waiter, queue, wait.tasks)
@@ -138,7 +144,7 @@ class Pool:
         self.give_turn(name)
 
     def leave(self, key: bytes) -> None:
-        """Take a key out of its queues, and free the places that are held for it."""
+        """Remove a key from all queues, and cancel the key's reservations."""
         self.offered.pop(key, None)
         for ticket in self.tickets.pop(key, ()):
             ticket.queue.tasks -= ticket.tasks
@@ -147,7 +153,7 @@ class Pool:
             self.free(ticket.queue.need.name, ticket.offers, ticket.offers)
 
     def offer(self) -> list[Waiter]:
-        """Hold the free places for the next keys; return those that must be notified."""
+        """Reserve the free places for the next keys in line; return the waiters to notify."""
         waiters: list[Waiter] = []
         while self.turns and self.taken < self.size:
             *_, queue = heappop(self.turns)

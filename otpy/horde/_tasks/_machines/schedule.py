@@ -43,7 +43,7 @@ HAS_RETURNED = "its function has returned, but "
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """The result of a task, or its final error. ``data`` is empty if that cannot be stored."""
+    """A task's result or final error. ``data`` encodes ``value``, or is empty if not stored."""
 
     is_success: bool
     value: Any
@@ -54,7 +54,10 @@ class Ended:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """A failed attempt, retried after ``pause`` seconds. With None, it awaits an operator."""
+    """A failed attempt. The task is retried after ``pause`` seconds.
+
+    If ``pause`` is None, the task is kept until somebody retries or discards it.
+    """
 
     error: str
     pause: float | None
@@ -205,8 +208,8 @@ class Schedule:
                 deliveries.append(task)
             else:
                 changed += self._begin_run(line, wall, reserve)
-        # Retry deliveries one at a time and last, so that a ``then`` or ``on_error`` that crashes
-        # again does not use up the attempts of other deliveries.
+        # Calls of ``then`` or ``on_error`` that were attempted before are repeated last, and one at
+        # a time. Otherwise a method that crashes again would use up the attempts of other tasks.
         again = sorted((task for task in deliveries if task.deliveries), key=_time)
         deliveries = [task for task in sorted(deliveries, key=_time) if not task.deliveries]
         if not self.delivering:
@@ -280,7 +283,7 @@ class Schedule:
         return min([*times, *(_time(task) - LEASE / 2 for task in self._leased())], default=inf)
 
     def ran(self, attempted: Task, outcome: Outcome, wall: float) -> bool:
-        """Note the end of a run; return False if the task was cancelled or has ended elsewhere."""
+        """Record an attempt's outcome; return False if the task is cancelled or already over."""
         self.running.discard(attempted.id)
         task = self.holder.books.tasks.get(attempted.id)
         if task is None or task.outcome is not None or task.refusals != attempted.refusals:
@@ -306,7 +309,7 @@ class Schedule:
         return True
 
     def note(self, id_: str, **facts: Any) -> None:
-        """Update fields of a task with what its run has found out, if the task still exists."""
+        """Set the fields ``facts`` of a task, if the task still exists."""
         if (task := self.holder.books.tasks.get(id_)) is not None:
             self._change(task, **facts)
 
@@ -326,14 +329,14 @@ class Schedule:
         self._change(task)
 
     def take_delivery(self, id_: str) -> Task | None:
-        """Return the task whose delivery was saved and may begin, or None if it was called off."""
+        """Return the task whose ``then`` or ``on_error`` may run now, or None if cancelled."""
         if id_ not in self.delivering:
             return None
         self.delivering.remove(id_)
         return self.holder.books.tasks.get(id_)
 
     def undeliverable(self, task: Task, error: str, wall: float) -> None:
-        """Postpone a delivery because this code lacks its method or cannot read the outcome."""
+        """Postpone ``then`` or ``on_error``, as the method is missing or the outcome unreadable."""
         self._block(replace(task, deliveries=task.deliveries - 1), error, wall)
 
     def interrupt(self, wall: float) -> None:
