@@ -34,7 +34,7 @@ child waits with its state until the missing module is imported or a node with n
 nodes report this as ``horde_children_wait``.
 """
 
-from inspect import Signature, signature
+from inspect import Signature
 from pathlib import PurePath
 from typing import Any, Literal, NamedTuple, Required, TypedDict, Unpack
 
@@ -64,6 +64,7 @@ from otpy.horde._tools.questions import add_questions
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_flag, check_timeout
 from otpy.runtime.node import Node
+from otpy.runtime.signatures import signature
 from otpy.terms.backoff import BackoffOption, backoff_of
 from otpy.terms.defaults import MAX_RESTARTS, MAX_SECONDS, NET_TICKTIME
 from otpy.terms.errors import BadArgument, CallTimeout, ChildError, with_request
