@@ -8,24 +8,22 @@ Each function describes its own rules. The rules below concern a server's life a
 
 **Where a server runs.** The keys are divided into 1,024 *shards*. The node that owns a shard starts
 the new servers of that shard, and knows where the running ones are. Shards change owners when a
-node joins or leaves, which needs an answer from every node. A frozen node is noticed only after
-``net_ticktime``. Until then some calls to healthy nodes wait too, because the frozen node knows
-where their servers run.
+node joins or leaves, which needs an answer from every node. To see where the servers run, use
+``otpy tree --all``, or ``horde.dynamic_supervisor.which_children`` in your code.
 
 **Starting and moving.** ``init`` runs at every start, even after a move, and otpy then replaces its
 result with the moved or saved state. Timers, subscriptions and attributes of ``self`` are left
 behind. If you need the state to recreate them, return ``Ok(state, continue_=None)`` from ``init``,
 so that ``handle_continue`` runs with the restored state. If only a part of the state can be sent,
-see ``handed_over``. Linked tasks end with the process, unless it waits for them.
+see ``hand_off``. Linked tasks end with the process, unless ``terminate`` waits for them.
 
 A server that has stopped or crashed starts again at the next request. With ``restart="transient"``,
 ``backoff=`` or ``every=``, it restarts by itself after a crash. A process that ends with unsaved
 changes is also restarted, in order to save them.
 
-When a node stops or is lost, its running servers start again on other nodes, without a request.
-With ``recover_keys=False``, the servers of a lost node wait for a request or their alarm, and those
-of a stopped node start in the background, at about 1,000 a second. After all nodes were down, only
-a request, an alarm or a saved task starts a server, so its ``every=`` does not tick until then.
+When a node stops or is lost, its running servers start again on other nodes, without a request. The
+option ``recover_keys`` of ``horde.child_spec`` changes that. After all nodes were down, only a
+request, an alarm or a saved task starts a server, so its ``every=`` does not tick until then.
 
 **When ``init`` fails after a move.** The cause may be an outage that passes, so otpy tries again
 after pauses, while requests wait. The cause may also last, for example because the server's user
@@ -70,6 +68,15 @@ cast is not told. The server continues from its saved state.
   ``save_interval``, all changes since the last save are.
 - A kill loses the requests under way, or with a ``save_interval`` the changes since the last save.
   So does a network split or a freeze that outlasts ``takeover_after``, on the losing side.
+
+A server without a store loses its whole state when a callback raises, when its node is killed or is
+the last to stop, and when the server is idle or stopped. It also loses its state if a stop misses
+its deadline before the server has moved. The log then names the key.
+
+**While the database is down**, the node keeps trying, and reports this as ``horde_store``. Alarms
+wait. A call that needs the database, to load a state or to save a change, waits until its timeout,
+and its change may still be saved later. Running servers answer reads from memory, which the node
+reports as ``horde_unchecked``.
 
 **Stopping.** Saving comes first. The horde writes the changes that wait for the ``save_interval``
 in batches, before it stops any server or waits for tasks. So one server's slow ``terminate`` cannot

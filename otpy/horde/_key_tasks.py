@@ -105,14 +105,17 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
       ``on_error``.
 
     **Waiting for a turn.** When a node runs ``max_running_tasks`` functions, further tasks wait in
-    one queue for each function, and the queues take turns. An interrupted task joins the end of its
-    queue. The due tasks of one server begin in the order in which you added them, unless a
-    function's ``concurrency`` holds one back. The node logs a warning when a task is a minute
-    overdue.
+    one queue for each function, and the queues take turns. So a payment waits for one mail to be
+    sent, and not for the whole newsletter. An interrupted task joins the end of its queue. The due
+    tasks of one server begin in the order in which you added them, unless a function's
+    ``concurrency`` holds one back. The node logs a warning when a task is a minute overdue.
 
     A waiting task needs no process, so ``idle_timeout`` and ``max_running_keys`` may stop its
-    server, which starts again when its turn comes. Every node keeps a record of about 2 kB for each
-    server whose tasks wait.
+    server, which starts again when the task's turn comes, or earlier for an alarm or a timer. Every
+    node keeps a record of about 2 kB for each server whose tasks wait.
+
+    An attempt that otpy has killed may still block its thread. While a function has
+    ``max_running_tasks`` such attempts, its further tasks wait.
 
     **In a graceful stop,** running tasks get a quarter of the program's deadline to finish. That
     time begins when the children begin to stop, after any ``--drain``, and all hordes share it. The
@@ -211,10 +214,10 @@ def tell(
 
         horde.tell("shop", (Wallet, "ann"), Wallet.deposit(500), then=Order.refunded)
 
-    Unlike Pykka's ``tell``, this cannot lose the request. The receiver handles it exactly once, as
-    a call, and after anything that the same sender has told it before. Neither server waits for the
-    other, so this needs no ``await``. Each node sends about 100 such requests to one receiver at a
-    time.
+    The request survives a crash of either server, unlike a cast or Pykka's ``tell``. The receiver
+    handles it exactly once, as a call, and after anything that the same sender has told it before.
+    Neither server waits for the other, so this needs no ``await``. Each node sends about 100 such
+    requests to one receiver at a time.
 
     ``then`` gets the reply, and ``on_error`` gets an exception that the receiver's method has
     declared with ``raises=``. They work as in ``start_task``, whose conditions and limits apply

@@ -270,19 +270,20 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     form one horde.
 
     ``store`` makes the servers durable. It is the URL of an SQLite, PostgreSQL or MySQL database,
-    or a function that returns the URL. All nodes need the same database, and each node opens at
-    most two connections for it. The horde saves the states in the table ``otpy_keys``, except for
-    classes that have their own ``save_state``. By default, states are kept only in memory.
+    or a function that returns the URL. In Django, pass ``DatabaseStore()``. All nodes need the same
+    database, and each node opens at most two connections for it. The horde saves the states in the
+    table ``otpy_keys``, except for classes that have their own ``save_state``. By default, states
+    are kept only in memory.
 
     ``idle_timeout`` stops a server that has had no call or cast for this long. The next request
     starts the server again, but a state that was not saved is lost. By default, idle servers keep
     running.
 
     - A server keeps running while it has a pending ``process.send_after``, a ``timeout=`` in its
-      last result, an unanswered call whose caller still waits, or a running saved task.
+      last result, an unanswered call whose caller still waits, a running saved task, or a watcher
+      (``horde.watch``).
     - ``every=``, ``timer.send_interval``, a distant alarm, an ordinary ``Task`` and a saved task
-      that is waiting its turn do not keep a server running. A linked ``Task`` ends with the server,
-      unless ``terminate`` waits for it.
+      that is waiting its turn do not keep a server running.
     - However short the timeout is, a new server waits up to 30 seconds for the request that has
       caused its start.
 
@@ -292,31 +293,17 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     running servers within its time to stop, so set a limit such as 15,000 if you have many keys.
 
     ``max_running_tasks`` is the number of saved tasks (``horde.start_task``) that this node runs at
-    a time. Further tasks wait. Each function has its own queue, and the queues take turns, so a
-    payment waits for one mail to be sent and not for the whole newsletter.
-
-    - Each running task may hold a database connection. To give one function a lower limit, use
-      ``horde.task_options``.
-    - A waiting task needs no process, so ``idle_timeout`` and ``max_running_keys`` may stop its
-      server. The server starts again when the task's turn comes, or earlier for an alarm or a
-      timer. The node logs a warning if a task is a minute overdue.
-    - An attempt that otpy has killed may still block its thread. While a function has
-      ``max_running_tasks`` such attempts, its further tasks wait.
+    a time. Further tasks wait their turn, as that function describes. Each running task may hold a
+    database connection, so you may want to give a function a lower limit with
+    ``horde.task_options``.
 
     ``save_interval`` trades safety for speed. By default, each reply waits until its change is
     saved. With ``save_interval=5``, replies do not wait, and changes are saved within five seconds.
     With ``float("inf")``, changes are saved only when the server stops.
 
-    - You lose the changes since the last save if the node is killed, if the database refuses the
-      state, or if the node is on the losing side of a split or freeze that outlasts
-      ``takeover_after``. With a ``store``, a request that crashes loses only its own change.
-    - A graceful stop loses nothing if it meets its deadline. Otherwise it loses the changes that
-      were neither saved nor moved.
-    - In a graceful stop, a horde with a ``store`` first writes all waiting changes, in batches.
-      Only then does it stop servers or wait for saved tasks, so one slow ``terminate`` cannot cost
-      you the changes of other servers. If the database does not answer for a second, the stop goes
-      on, and the servers take their changes to another node if there is one. A server with
-      ``save_state`` saves when it is stopped.
+    A graceful stop within its deadline still loses nothing, but a kill loses the changes since the
+    last save. The introduction of ``otpy.horde`` lists what each kind of failure can lose. With a
+    ``save_interval``, you cannot use saved tasks, ``horde.tell`` or a ``request_id``.
 
     **When a node is lost**
 

@@ -266,7 +266,8 @@ class MaybeHandled(CallExit):
 
     Send the request again only if handling it twice does no harm. Otherwise, first ask the server
     what has happened. For a durable server, you can instead give ``horde.call`` a ``request_id``,
-    which makes a repeat safe. otpy itself repeats only requests that have such an id.
+    which makes a repeat safe. Without such an id, otpy never repeats a request that may have been
+    handled.
 
     Calls that wait through restarts and takeovers, such as ``horde.call`` and
     ``gen_server.call(..., wait=True)``, distinguish this case from ``NotHandled``.

@@ -56,7 +56,8 @@ class Row:
     ``db_constraint=False``. Otherwise ``horde.delete`` fails, and a server that deletes itself may
     answer no requests until you have removed the rows that refer to it.
 
-    **When a row cannot be written**, only its server is affected, even if many were saved together:
+    **When a row cannot be written**, the state is not saved either. A fault in one row affects only
+    its own server, even if many servers were saved together.
 
     - If the function raises or the database rejects the row, the change is lost and logged. The
       caller gets ``MaybeHandled``, and the server goes on from its last saved state. An alarm or a
@@ -66,7 +67,7 @@ class Row:
       After about a second, the node reports this as ``horde_store``. If the lock is on the whole
       table, or on a row that yours refers to, MySQL can also delay other saves by a second or two.
     - If the table or one of the model's columns is missing, the servers of the class fail to start
-      until you have migrated. The error names what is missing.
+      until you have migrated. The error names what is missing, and other classes go on.
 
     **The state from ``init``** reaches the function too if ``init`` sets an alarm or starts a task,
     and before a new server handles a request with an id or from ``tell``. Return None for that
