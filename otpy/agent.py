@@ -43,11 +43,12 @@ Name = str | type | Global | Via | None
 
 
 class Agent(FunctionClass):
-    """Elixir's ``use Agent``: a class whose ``start_link(arg)`` starts an agent as a child.
+    """The base class of agents, which are processes that only hold a state.
 
-    Class options as for GenServer: ``restart`` ("permanent" unless given), ``shutdown``, ``id``,
-    ``green``, ``name``, ``hide_state``, ``stall_limit``. ``first(arg)`` runs in the agent and
-    returns its first state. ``(Agent, fn)`` is a child whose first state is ``fn()``.
+    In a list of children, ``(Agent, fn)`` is an agent whose first state is ``fn()``. In a subclass,
+    ``first(arg)`` runs in the agent, and returns its first state. A subclass takes the options
+    ``restart``, ``shutdown``, ``id``, ``green``, ``name``, ``hide_state`` and ``stall_limit`` of
+    ``GenServer``, and is "permanent" by default. In Elixir, this is ``use Agent``.
     """
 
     _otpy_takes_name = True

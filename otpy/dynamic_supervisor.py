@@ -1,13 +1,13 @@
-"""DynamicSupervisor: starts children on demand and identifies them by pid.
+"""Start supervised processes on demand, such as a server for each open connection.
 
-This is Elixir's ``DynamicSupervisor`` and Erlang's ``simple_one_for_one``. It ignores the ids of
-children, so many children may have the same id. ``behaviours/_machines/supervision.py`` decides
-which children to restart; this module does it. A dynamic supervisor runs on threads of the node's
-pool, or with ``green=True`` on the user scheduler, beside its green children.
+Put ``(DynamicSupervisor, {"name": "jobs"})`` in your list of children, and add children to it with
+``dynamic_supervisor.start_child``. A dynamic supervisor identifies its children by pid and ignores
+their ids, so you can start the same class many times. It corresponds to Elixir's
+``DynamicSupervisor`` and Erlang's ``simple_one_for_one``.
 
-A child that is being restarted counts towards ``max_children``. Children stop in parallel: all get
-"shutdown", and then each has its ``shutdown`` seconds. Starting and stopping take time in
-proportion to the number of children, and other green processes run meanwhile.
+The children stop in parallel. All of them get the exit signal "shutdown", and each then has its own
+``shutdown`` time to end. Starting and stopping take time in proportion to the number of children,
+but do not keep other green processes from running.
 """
 
 from dataclasses import dataclass
@@ -89,10 +89,9 @@ def init(
     max_children: int | None = None,
     extra_arguments: tuple[Any, ...] | list[Any] = (),
 ) -> Flags:
-    """Check flags, and return them as the result for ``DynamicSupervisor.init``.
+    """Return the result for ``DynamicSupervisor.init``, which holds the supervisor's options.
 
-    ``max_children`` is None for no limit; ``extra_arguments`` come before the arguments of
-    every child's start function, at restarts too. Raises ``BadFlags``.
+    ``dynamic_supervisor.start_link`` explains the options. Raises ``BadFlags`` for a wrong value.
     """
     max_seconds = in_seconds(max_seconds)
     if strategy != "one_for_one":
@@ -122,10 +121,12 @@ class DynamicOptions(TypedDict, total=False):
 
 
 class DynamicSupervisor(SupervisorClass, kernel=True):
-    """A dynamic supervisor as a child: ``(DynamicSupervisor, {"name": "jobs"})``.
+    """A supervisor to which you add children while it runs.
 
-    The dict has the keywords of ``dynamic_supervisor.start_link``. A subclass is a module-based
-    supervisor, whose ``init(arg)`` returns ``dynamic_supervisor.init(...)``.
+    List it as ``(DynamicSupervisor, {"name": "jobs"})``, and then call
+    ``dynamic_supervisor.start_child``. The dict takes the options of
+    ``dynamic_supervisor.start_link``. You can also write a subclass whose ``init`` returns
+    ``dynamic_supervisor.init(...)``.
     """
 
     def init(self, arg: Any, /) -> Flags | Ignore:
@@ -314,15 +315,28 @@ def start_link(
     extra_arguments: tuple[Any, ...] | list[Any] = (),
     green: bool = False,
 ) -> Pid:
-    """Start a dynamic supervisor with these flags, or a ``DynamicSupervisor`` class with ``arg``.
+    """Start a dynamic supervisor without children, linked to the caller, and return its pid.
 
-    The flags are those of ``init``. With a class none may be given, because its ``init`` returns
-    them. With ``green=True`` (or ``class S(DynamicSupervisor, green=True)``) the supervisor runs
-    on the user scheduler, which suits tens of thousands of green children. Otherwise it has a
-    thread of the pool, and green processes cannot delay it.
+    - ``name`` lets you refer to the supervisor without its pid.
+    - ``strategy`` can only be "one_for_one", which restarts just the child that has failed.
+    - ``max_restarts`` and ``max_seconds`` limit the restarts of all children together, as in
+      ``supervisor.start_link``.
+    - ``max_children`` limits the number of children, including those that are being restarted. By
+      default there is no limit.
+    - ``extra_arguments`` are passed to every child's start function before the child's own
+      arguments, at restarts too.
+    - ``green=True`` runs the supervisor on the thread that green processes share, which suits tens
+      of thousands of green children. By default it uses a thread of the node's pool, so green
+      processes cannot delay it. For a class, you can also write
+      ``class S(DynamicSupervisor, green=True)``.
 
-    Raises ``BadFlags``, ``AlreadyStarted`` or ``StartError``. In a coroutine it raises
-    ``WouldBlockLoop``, like every function here that calls a supervisor.
+    As ``module`` you can pass a subclass of ``DynamicSupervisor``, whose ``init`` gets ``arg``.
+    That ``init`` then chooses all options except ``name`` and ``green``, so you cannot pass them
+    here.
+
+    Raises ``BadFlags`` for a wrong option, ``AlreadyStarted`` if the name is taken, and
+    ``StartError`` if the start fails. In a coroutine it raises ``WouldBlockLoop``, like every
+    function of this module that calls a supervisor.
     """
     max_seconds = in_seconds(max_seconds)
     current_for_blocking("dynamic_supervisor.start_link")
@@ -359,9 +373,10 @@ def _check_class(module: type[DynamicSupervisor], flags: Flags) -> None:
 def child_spec(
     arg: DynamicOptions | AnyOptions | None = None, /, **options: Unpack[DynamicOptions]
 ) -> ChildSpec:
-    """Return the specification of a dynamic supervisor as a child; options as for ``start_link``.
+    """Return the child specification of a dynamic supervisor, to put in a list of children.
 
-    Its id is the name. If several have no name, each needs an id of its own.
+    ``dynamic_supervisor.start_link`` explains the options. The child's id is its name. If you list
+    several dynamic supervisors without a name, give each an id with ``supervisor.child_spec``.
     """
     return DynamicSupervisor.child_spec({**_options(arg), **options})
 
@@ -381,7 +396,7 @@ _ask = partial(ask, "dynamic_supervisor")
 
 
 def which_children(supervisor: Dest) -> list[ChildInfo]:
-    """Return a row for each child, the newest first; every id is "undefined"."""
+    """Return a ``ChildInfo`` for each child, the newest first. Every ``id`` is "undefined"."""
     rows: list[ChildInfo] = _ask(supervisor, "which_children")
     return rows
 
@@ -393,10 +408,17 @@ def count_children(supervisor: Dest) -> ChildCount:
 
 
 def start_child(supervisor: Dest, child: Any) -> Any:
-    """Start a child; return its pid, ``(pid, info)``, or None if it started no process.
+    """Start a child under a dynamic supervisor, and return the child's pid::
 
-    Raises ``BadChildSpec``, ``ChildError("max_children")``, or ``StartError``
-    (``AlreadyStarted`` if its name is taken).
+        pid = dynamic_supervisor.start_child("jobs", (Upload, "report.pdf"))
+
+    ``child`` is a server's class, a pair of a class and the argument for its ``init``, or a
+    ``ChildSpec``. The result is None if no process was started, as when ``init`` returns
+    ``IGNORE``. If the child's start function returns ``(pid, info)``, the result is that pair.
+
+    Raises ``StartError`` if the start fails, or its subclass ``AlreadyStarted`` if the child's name
+    is taken. Raises ``ChildError("max_children")`` if the supervisor is full, and ``BadChildSpec``
+    if ``child`` is not valid.
     """
     return start_result(accepted(_ask(supervisor, "start_child", _check_child(child))))
 
@@ -409,15 +431,21 @@ def _check_pid(pid: Any) -> Pid:
 
 
 def terminate_child(supervisor: Dest, pid: Pid) -> None:
-    """Stop a child permanently. A child that is being restarted still has its previous pid here.
+    """Stop the child that has this pid, and remove it from the supervisor.
 
-    Raises ``ChildError("not_found")``, or ``BadArgument`` for a value that is not a pid.
+    To remove a child that is waiting to be restarted, pass the pid that it last had. Raises
+    ``ChildError("not_found")`` for an unknown pid, and ``BadArgument`` for a value that is not a
+    pid.
     """
     accepted(_ask(supervisor, "terminate_child", _check_pid(pid)))
 
 
 def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
-    """Stop all children at once with "shutdown"; then the supervisor ends with ``reason``."""
+    """Stop a dynamic supervisor and its children, and wait until they have ended.
+
+    The children stop in parallel, and get the exit reason "shutdown". The supervisor itself then
+    ends with ``reason``.
+    """
     timeout = in_seconds(timeout)
     current_for_blocking("dynamic_supervisor.stop")
     gen_server.stop(supervisor, reason, timeout)

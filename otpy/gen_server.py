@@ -216,7 +216,12 @@ class GenServer(CallbackModule, Generic[S]):
         return Ok(arg)
 
     def handle_call(self, request: Any, from_: From, state: S, /) -> CallResult[S]:
-        """Handle a call: return ``Reply``, ``NoReply`` (and call ``reply`` later) or ``Stop``."""
+        """Handle a call whose request is a plain value, such as a tuple, as in code from Elixir.
+
+        Methods with ``gen_server.request`` do not need this callback. Return ``Reply`` to answer,
+        or ``Stop`` to end the server. To answer later, return ``NoReply``, and pass ``from_`` to
+        ``gen_server.reply``.
+        """
         if self._otpy_methods:
             return refusal(_only_methods(self))
         raise RuntimeError(
@@ -224,7 +229,11 @@ class GenServer(CallbackModule, Generic[S]):
         )
 
     def handle_cast(self, request: Any, state: S, /) -> Next[S]:
-        """Handle a cast: return ``NoReply``, ``Stop``, or None to keep the state."""
+        """Handle a cast whose request is a plain value, such as a tuple, as in code from Elixir.
+
+        Methods with ``gen_server.request`` do not need this callback. Return the same as from
+        ``handle_info``.
+        """
         if self._otpy_methods:
             LOG.error("The cast %s is dropped: %s", shown(request), _only_methods(self))
             return None
@@ -233,7 +242,12 @@ class GenServer(CallbackModule, Generic[S]):
         )
 
     def handle_info(self, message: Any, state: S, /) -> Next[S]:
-        """Handle any other message: return ``NoReply``, ``Stop``, or None to keep the state."""
+        """Handle a message that is neither a call nor a cast, such as the message of a timer.
+
+        Change the state in place and return None, or return ``NoReply(new_state)`` to replace the
+        state. Return ``Stop(reason)`` to end the server. If you do not define this method, the
+        server logs each such message as an error, and continues.
+        """
         name = type(self).__qualname__
         LOG.error("%s %s received unexpected message in handle_info: %r", name, _me(), message)
         LOG_THREAD.wait()
@@ -258,7 +272,12 @@ class GenServer(CallbackModule, Generic[S]):
         raise RuntimeError(f"{type(self).__qualname__} has every=, but no handle_tick(self, state)")
 
     def handle_continue(self, arg: Any, state: S, /) -> Next[S]:
-        """Continue after a result with ``continue_=arg``, before any other message is handled."""
+        """Do the work that the previous callback has asked for with ``continue_=arg``.
+
+        This runs before the server handles any other message. For example, ``init`` can return
+        ``Ok(state, continue_="connect")``, so that the supervisor need not wait for the connection.
+        Return the same as from ``handle_info``.
+        """
         raise RuntimeError(f"GenServer {_me()} was asked to continue but has no handle_continue")
 
     def terminate(self, reason: Any, state: S, /) -> Awaitable[None] | None:
@@ -281,15 +300,15 @@ class GenServer(CallbackModule, Generic[S]):
         return Ok(state)
 
     def format_status(self, why: str, status: dict[str, Any], /) -> dict[str, Any]:
-        """Return ``status`` as ``sys.get_status`` and crash reports are to show it.
+        """Change what crash reports and ``sys.get_status`` show, for example to hide a password.
 
-        ``why`` is "normal" for ``sys.get_status`` and "terminate" for a crash report. ``status``
-        has the keys state and log; for a crash also message and reason. A key that is missing from
-        the result keeps its value.
+        ``status`` is a dict with the keys "state" and "log", and in a crash also "message" and
+        "reason". Return a dict of the values to show instead. Entries that you leave out are shown
+        unchanged. ``why`` is "normal" for ``sys.get_status``, and "terminate" for a crash report.
 
-        To show the stored state of a horde's key, the tools call this on an instance whose
-        ``__init__`` and ``init`` have not run. They hide that state if this raises, or if the class
-        also has ``hand_off``.
+        To show the saved state of a durable server, otpy's tools call this method on an instance
+        whose ``__init__`` and ``init`` have not run. They hide the state if the method raises an
+        exception, or if the class also has ``hand_off``.
         """
         return status
 
@@ -341,16 +360,25 @@ def start_link(
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
-    """Start a server linked to the caller; return its pid after ``init``.
+    """Start a server that is linked to the caller, and return its pid once ``init`` has returned.
 
-    ``name``: None, a str or class (local), ``Global(name)`` or ``Via(module, key)``.
-    Raises ``AlreadyStarted``, ``Ignored`` or ``StartError(reason)``. If ``init`` takes longer than
-    ``timeout`` seconds, the process is killed and ``StartError("timeout")`` raised. In a coroutine
-    it raises ``WouldBlockLoop``. ``max_queue`` and ``overflow`` limit the mailbox, and override the
-    class's options: see ``process.limit_mailbox``.
+    ``module`` is your ``GenServer`` class, and ``arg`` is passed to its ``init``. Because of the
+    link, a crash of either process ends the other. An application usually leaves this call to a
+    supervisor, by listing ``(Cart, arg)`` among the children.
 
-    As in OTP, a failed ``init`` also ends a caller that does not trap exits. A thread or task that
-    otpy did not start goes on instead, and its ``StartError`` is also a ``ProcessExit``.
+    - ``name`` lets callers find the server without its pid. It is a string or a class for a name on
+      this node, ``Global(name)``, or ``Via(module, key)``.
+    - ``timeout`` limits the time for ``init``. If ``init`` takes longer, otpy kills the process,
+      and raises ``StartError`` with the reason "timeout".
+    - ``max_queue`` and ``overflow`` limit the mailbox, as in ``process.limit_mailbox``. They
+      override the options of the class.
+
+    Raises ``AlreadyStarted`` if the name is taken, ``Ignored`` if ``init`` returns ``IGNORE``, and
+    ``StartError`` if ``init`` fails. In a coroutine it raises ``WouldBlockLoop``.
+
+    As in OTP, a failed ``init`` also ends the caller through the link, unless the caller traps
+    exits. A thread or asyncio task that otpy did not start, such as your main thread, is not ended.
+    It gets a ``StartError`` that is also a ``ProcessExit``.
     """
     return _start("start_link", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 
@@ -364,7 +392,12 @@ def start(
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid:
-    """Start a server as ``start_link`` does, without a link."""
+    """Start a server, and return its pid once ``init`` has returned.
+
+    For example, ``gen_server.start(Counter, 5)`` passes 5 to ``Counter.init``. The server is not
+    linked to the caller, and nothing restarts it after a crash. ``gen_server.start_link`` explains
+    the options and the errors.
+    """
     return _start("start", module, arg, name, in_seconds(timeout), max_queue, overflow)[0]
 
 
@@ -377,7 +410,11 @@ def start_monitor(
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> tuple[Pid, Ref]:
-    """Start and monitor a server; return its pid and the monitor's reference."""
+    """Start a server as ``gen_server.start`` does, and monitor it.
+
+    Returns the server's pid and the monitor's reference. When the server ends, the caller receives
+    a ``Down`` message with that reference.
+    """
     timeout = in_seconds(timeout)
     pid, ref = _start("start_monitor", module, arg, name, timeout, max_queue, overflow)
     assert ref is not None
@@ -660,17 +697,26 @@ def reply_error(from_: From, error: Exception) -> None:
 
 
 def stop(server: Dest, reason: Any = NORMAL, timeout: Seconds | None = None) -> None:
-    """Stop a server with ``reason``, through its ``terminate``; return when it has ended.
+    """Stop a server, and wait until it has ended.
 
-    Raises ``CallTimeout``, or ``CallExit``: "noproc", "calling_self", or the server's exit reason
-    if that is not ``reason``. In a coroutine it raises ``WouldBlockLoop``.
+    The server runs ``terminate``, and ends with the exit reason ``reason``. A supervisor restarts a
+    "permanent" child even after such a stop, so use ``supervisor.terminate_child`` for a server
+    that should stay down.
+
+    Raises ``CallTimeout`` if the server has not ended within ``timeout``. Raises ``CallExit`` with
+    "noproc" if there is no such server, with "calling_self" if a server tries to stop itself, or
+    with the server's exit reason if that differs from ``reason``. In a coroutine it raises
+    ``WouldBlockLoop``.
     """
     timeout = in_seconds(timeout)
     end(server, reason, timeout, ("gen_server", "stop", (server, reason, timeout)))
 
 
 def whereis(server: Dest) -> Pid | At | None:
-    """Return the pid that holds a name, or None; an ``At`` of another node is returned as it is."""
+    """Return the pid of the process that has this name, or None if no process has it.
+
+    An ``At`` name of another node is not looked up, and is returned unchanged.
+    """
     me = current()
     if isinstance(server, At):
         return me.node.names.whereis(server.name) if me.node.is_here(server) else server
@@ -678,7 +724,10 @@ def whereis(server: Dest) -> Pid | At | None:
 
 
 def abcast(name: str | type, request: Any, nodes: list[str] | None = None) -> None:
-    """Cast to the server registered as ``name`` on each node; by default on all, also this one."""
+    """Send a cast to the server that has the local name ``name`` on each of ``nodes``.
+
+    By default, the cast goes to this node and all connected nodes.
+    """
     for node in _all_nodes() if nodes is None else listed("abcast", nodes):
         cast(At(name, node), request)
 
@@ -705,10 +754,14 @@ def multi_call(
 def multi_call(
     name: str | type, request: Any, nodes: list[str] | None = None, timeout: Seconds | None = 5.0
 ) -> tuple[list[tuple[str, Any]], list[str]]:
-    """Call the server registered as ``name`` on each node, all at the same time.
+    """Call the server that has the local name ``name`` on each of ``nodes``, all at the same time.
 
-    Returns ``([(node, reply), ...], [node without a reply, ...])``, each in the nodes' order.
-    Raises ``NotAName``, ``BadArgument`` for a bad ``timeout`` and ``NotSendable``.
+    By default, the call goes to this node and all connected nodes. The result is a pair of lists.
+    The first has a ``(node, reply)`` pair for each node that replied, and the second has the names
+    of the other nodes. Both keep the order of ``nodes``.
+
+    Raises ``NotAName`` for a wrong name, ``BadArgument`` for a wrong ``timeout``, and
+    ``NotSendable`` if the request cannot be sent.
     """
     me = current_for_blocking("gen_server.multi_call")
     timeout = check_timeout(timeout)

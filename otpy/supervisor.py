@@ -1,31 +1,38 @@
-"""Supervisor: starts its children, restarts them by a strategy, stops them in reverse order.
+"""Start processes under a supervisor, which restarts them when they fail.
 
-A supervisor runs on threads of the node's pool, so a slow start function delays only this
-supervisor.
+Pass your list of children to ``supervisor.start_link``. The supervisor starts them in order, and
+stops them in reverse order. It runs on threads of the node's pool, so a child that is slow to start
+delays only its own supervisor.
 
-When a supervisor is killed, its children may take a while to end, and keep their names until then.
-The next supervisor waits up to a second for each of them, which does not count as a restart.
+**After a supervisor is killed**, its children may take a while to end, and keep their names until
+then. The restarted supervisor waits up to a second for each old child. This wait does not count as
+a restart.
 
-A supervisor answers no call while it stops a child. If the child waits for such an answer, even
-through other processes, it ends with a warning. If it would run ``terminate`` in a shutdown, its
-call raises ``CallExit`` instead. otpy cannot detect this deadlock through another node, a pool, or
-a thread or asyncio task of your own; it then lasts for the child's ``shutdown`` time.
+**A supervisor answers no calls while it stops a child.** A child that is waiting for its own
+supervisor at that moment, even through other processes, would therefore deadlock. otpy ends such a
+child, and logs a warning. If the child is one that runs ``terminate`` in a shutdown, its call
+raises ``CallExit`` instead. otpy cannot detect the deadlock if the wait leads through another node,
+a pool, or a thread or asyncio task of your own. The deadlock then lasts for the child's
+``shutdown`` time.
 
-A child whose ``Global`` name is taken waits as a *standby*. So does one with a ``Via`` name whose
-registry has ``scope = "cluster"`` and ``monitor_name``. With a name in a ``horde.registry`` it
-waits only when it is restarted; its first start fails with "already_started".
+**Standbys.** If a child's ``Global`` name is taken, the child waits as a *standby*, and takes over
+when the name becomes free. The same holds for a ``Via`` name whose registry has
+``scope = "cluster"`` and ``monitor_name``. A child with a name in a ``horde.registry`` waits only
+when it is restarted, and its first start fails with "already_started".
 
-- ``which_children`` has the holder of the name in the field ``standby``: the last known one while
-  there is none. A standby keeps its pid when it takes over.
-- A call to a standby's pid fails with ``("standby", holder)``. Casts and messages are kept, and
-  handled after ``init``.
-- A "transient" standby ends when the holder ends with "normal". A "temporary" child is never a
-  standby: its start fails with "already_started", and it is not restarted if it loses the name.
-- Other children restart as standbys when they lose the name, even during their start. This does not
-  count towards ``max_restarts``, and does not affect siblings.
+- ``supervisor.which_children`` shows the holder of the name in the field ``standby``. While nobody
+  holds the name, it shows the last known holder. A standby keeps its pid when it takes over.
+- A call to a standby's pid fails with ``("standby", holder)``. Casts and other messages are kept,
+  and are handled after ``init``.
+- A "transient" standby ends when the holder ends with "normal".
+- A "temporary" child is never a standby. Its start fails with "already_started", and it is not
+  restarted if it loses the name.
+- Any other child restarts as a standby when it loses the name, even during its start. That restart
+  does not count towards ``max_restarts``, and does not affect the child's siblings.
 - A standby does not take over while its tree drains or stops.
-- Each supervisor counts only its own child's crashes. So a leader without ``backoff`` that crashes
-  at once may move from node to node until all supervisors have given up.
+- Each supervisor counts only the crashes of its own child. So if a singleton without ``backoff``
+  always crashes right after its start, it may move from node to node until all supervisors have
+  given up.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -143,9 +150,10 @@ def init(
     max_seconds: Seconds = MAX_SECONDS,
     auto_shutdown: AutoShutdown = AUTO_SHUTDOWN,
 ) -> Flags:
-    """Check flags and children, and return them as the result for ``Supervisor.init``.
+    """Return the result for ``Supervisor.init``, which names the children and the options.
 
-    The default ``strategy`` is "one_for_one". Raises ``BadFlags`` and ``BadChildSpec``.
+    ``supervisor.start_link`` explains the arguments. The default ``strategy`` is "one_for_one".
+    Raises ``BadFlags`` for a wrong option, and ``BadChildSpec`` for a wrong child.
     """
     max_seconds = in_seconds(max_seconds)
     if strategy is None:
@@ -256,10 +264,14 @@ def _apply(flags: Flags, state: Restarts) -> None:
 
 
 class Supervisor(SupervisorClass, kernel=True):
-    """A module-based supervisor: ``init(arg)`` returns ``supervisor.init(children, ...)``.
+    """The base class for a supervisor that you can list as a child of another supervisor::
 
-    The class option ``stall_limit`` applies to this ``init``, and to each behaviour below the
-    supervisor that has no limit of its own.
+        class Prices(Supervisor):
+            def init(self, arg):
+                return supervisor.init([PriceCache, PriceFeed], strategy="rest_for_one")
+
+    The class option ``stall_limit`` limits the time of this ``init``. It is also the default for
+    each server, state machine or other process with callbacks below the supervisor.
     """
 
     def init(self, arg: Any, /) -> Flags | Ignore:
@@ -650,7 +662,7 @@ _ask = partial(ask, "supervisor")
 
 
 def which_children(supervisor: Dest) -> list[ChildInfo]:
-    """Return a row for each child, the newest first."""
+    """Return a ``ChildInfo``, with the id and the pid, for each child. The newest comes first."""
     rows: list[ChildInfo] = _ask(supervisor, "which_children")
     return rows
 
@@ -662,10 +674,14 @@ def count_children(supervisor: Dest) -> ChildCount:
 
 
 def start_child(supervisor: Dest, child: Any) -> Any:
-    """Add and start a child; return its pid, ``(pid, info)``, or None if it started no process.
+    """Add a child to a running supervisor, start the child, and return its pid.
 
-    Raises ``AlreadyStarted`` if a child with this id runs, ``ChildError("already_present")`` if
-    there is one that does not run, ``StartError`` or ``BadChildSpec``.
+    The result is None if no process was started, as when ``init`` returns ``IGNORE``. If the
+    child's start function returns ``(pid, info)``, the result is that pair.
+
+    If the supervisor already has a child with this id, the function raises ``AlreadyStarted``, or
+    ``ChildError("already_present")`` if that child is not running. It raises ``StartError`` if the
+    start fails, and ``BadChildSpec`` if ``child`` is not valid.
     """
     return start_result(accepted(_ask(supervisor, "start_child", keyed(child_spec(child)))))
 
@@ -677,20 +693,30 @@ def _ask_of(supervisor: Dest, what: str, child_id: Any) -> Any:
 
 
 def terminate_child(supervisor: Dest, child_id: Any) -> None:
-    """Stop a child; its spec stays, unless it is temporary. Raises ``ChildError("not_found")``."""
+    """Stop the child that has this id, without restarting it.
+
+    The supervisor keeps the child's specification, so ``supervisor.restart_child`` can start it
+    again. A "temporary" child is forgotten instead. Raises ``ChildError("not_found")`` for an
+    unknown id.
+    """
     _ask_of(supervisor, "terminate_child", child_id)
 
 
 def restart_child(supervisor: Dest, child_id: Any) -> Any:
-    """Start a stopped child; the result is that of ``start_child``.
+    """Start a child again that has been stopped, for example by ``supervisor.terminate_child``.
 
-    Raises ``ChildError``: "running", "restarting" or "not_found"; or ``StartError``.
+    The result is as in ``supervisor.start_child``. Raises ``StartError`` if the start fails, and
+    ``ChildError`` with the reason "running", "restarting" or "not_found".
     """
     return start_result(_ask_of(supervisor, "restart_child", child_id))
 
 
 def delete_child(supervisor: Dest, child_id: Any) -> None:
-    """Delete a stopped child. Raises ``ChildError``: "running", "restarting" or "not_found"."""
+    """Remove a child that is not running, so that the supervisor forgets its specification.
+
+    Stop the child with ``supervisor.terminate_child`` first. Raises ``ChildError`` with the reason
+    "running", "restarting" or "not_found".
+    """
     _ask_of(supervisor, "delete_child", child_id)
 
 
@@ -707,7 +733,11 @@ def get_callback_module(supervisor: Dest) -> type:
 
 
 def stop(supervisor: Dest, reason: Any = "normal", timeout: Seconds | None = None) -> None:
-    """Stop the children with "shutdown"; then the supervisor ends with ``reason``."""
+    """Stop a supervisor and its children, and wait until they have ended.
+
+    The children stop one by one, beginning with the last, and get the exit reason "shutdown". The
+    supervisor itself then ends with ``reason``.
+    """
     timeout = in_seconds(timeout)
     current_for_blocking("supervisor.stop")
     gen_server.stop(supervisor, reason, timeout)

@@ -1,9 +1,13 @@
-"""Task.Supervisor: a dynamic supervisor whose children are tasks, which end with it.
+"""Run tasks under a supervisor, which stops them when your application stops.
 
-Names and guarantees are those of Elixir's ``Task.Supervisor``. The tasks of ``async_`` and
-``async_nolink`` belong to the caller, which uses them with the functions of ``task``. Functions
-that wait raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task_supervisor.async_(...)``
-there.
+Put ``(TaskSupervisor, {"name": "jobs"})`` in your list of children. Use
+``task_supervisor.start_child`` for a task whose result you do not need. ``task_supervisor.async_``
+and ``task_supervisor.async_nolink`` return a ``Task``, which you pass to functions such as
+``task.await_``.
+
+Functions that wait raise ``WouldBlockLoop`` in a coroutine, so write
+``await aio.task_supervisor.async_(...)`` there. The names and guarantees are those of Elixir's
+``Task.Supervisor``.
 """
 
 from collections.abc import Callable, Coroutine, Iterable
@@ -107,10 +111,10 @@ def start_link(
     max_seconds: Seconds = MAX_SECONDS,
     green: bool = False,
 ) -> Pid:
-    """Start a supervisor of tasks, linked to the caller. ``Task.Supervisor.start_link``.
+    """Start a supervisor of tasks, linked to the caller, and return its pid.
 
-    ``max_children`` is None for no limit. With ``green=True`` the supervisor runs on the user
-    scheduler, beside its green tasks. Raises ``BadFlags``, ``AlreadyStarted``.
+    ``dynamic_supervisor.start_link`` explains the options. Raises ``BadFlags`` for a wrong option,
+    and ``AlreadyStarted`` if the name is taken.
     """
     max_seconds = in_seconds(max_seconds)
     current_for_blocking("task_supervisor.start_link")
@@ -215,11 +219,13 @@ def async_(
     isolated: bool = False,
     max_memory: int | None = None,
 ) -> Task[Any]:
-    """Start a task as ``task.async_`` does, but as a temporary child of ``supervisor``.
+    """Start a task as ``task.async_`` does, but as a child of ``supervisor``.
 
-    The task is linked to the supervisor and to the caller. ``shutdown``: the seconds that the task
-    has to end when the supervisor stops, "brutal_kill" or "infinity". Raises
-    ``ChildError("max_children")``, ``CallExit``, ``BadArgument``. ``Task.Supervisor.async``.
+    The task is linked to both the supervisor and the caller, and is never restarted. ``shutdown``
+    is the time that the task has to end when the supervisor stops, as in ``ChildSpec``.
+
+    Raises ``ChildError("max_children")`` if the supervisor is full, ``CallExit`` if it cannot be
+    reached, and ``BadArgument`` for a wrong argument.
     """
     shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_", fn, green, isolated, max_memory)
@@ -255,9 +261,10 @@ def async_nolink(
     isolated: bool = False,
     max_memory: int | None = None,
 ) -> Task[Any]:
-    """Start a task as ``async_`` does, but without a link to the caller.
+    """Start a task as ``task_supervisor.async_`` does, but without a link to the caller.
 
-    If the task fails, the caller only receives a ``Down``. ``Task.Supervisor.async_nolink``.
+    If the task fails, the caller survives, and receives a ``Down`` message. If the caller ends, the
+    task goes on.
     """
     shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_nolink", fn, green, isolated, max_memory)
@@ -275,12 +282,14 @@ def start_child(
     max_memory: int | None = None,
     backoff: ByName[BackoffOption] = None,
 ) -> Pid:
-    """Start ``fn(*args)`` as a child that sends no reply; return its pid.
+    """Start ``fn(*args)`` as a child of ``supervisor``, and return the task's pid.
 
-    ``restart``, ``shutdown`` and ``backoff`` are those of ``ChildSpec``.
+    The function's result is discarded. ``restart``, ``shutdown`` and ``backoff`` are as in
+    ``ChildSpec``, but by default the task is never restarted. The other options are as in
+    ``task.async_``.
 
-    Raises ``ChildError("max_children")``, ``CallExit``, ``BadChildSpec``, ``BadArgument``.
-    ``Task.Supervisor.start_child``.
+    Raises ``ChildError("max_children")`` if the supervisor is full, ``CallExit`` if it cannot be
+    reached, and ``BadChildSpec`` or ``BadArgument`` for a wrong argument.
     """
     shutdown = in_seconds(shutdown)
     called = "task_supervisor.start_child"
@@ -335,11 +344,10 @@ def async_stream(
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     **options: Unpack[StreamOptions],
 ) -> Stream[A, T]:
-    """Return the iterator of ``task.async_stream``, with the tasks as children of ``supervisor``.
+    """Run a task for each item as ``task.async_stream`` does, as children of ``supervisor``.
 
-    The options are those of ``task.async_stream``, and ``shutdown`` as for ``async_``. The iterator
-    raises ``ChildError("max_children")`` if the supervisor refuses a further task.
-    ``Task.Supervisor.async_stream``.
+    ``shutdown`` is as in ``task_supervisor.async_``. The iterator raises
+    ``ChildError("max_children")`` if the supervisor has no room for a further task.
     """
     return _stream(
         "async_stream", supervisor, enumerable, fn, args, True, in_seconds(shutdown), options
@@ -355,10 +363,10 @@ def async_stream_nolink(
     shutdown: Shutdown = SHUTDOWN_TIMEOUT,
     **options: Unpack[StreamOptions],
 ) -> Stream[A, T]:
-    """Return the iterator of ``async_stream``, without links between the tasks and the caller.
+    """Run tasks as ``task_supervisor.async_stream`` does, but without links to the caller.
 
-    A task that fails yields ``Exited(reason)`` and does not end the caller. If the caller ends, its
-    tasks continue. ``Task.Supervisor.async_stream_nolink``.
+    A task that fails does not end the caller, which gets ``Exited(reason)`` as that task's result.
+    If the caller ends, its tasks go on.
     """
     shutdown = in_seconds(shutdown)
     what = "async_stream_nolink"
@@ -366,7 +374,7 @@ def async_stream_nolink(
 
 
 def children(supervisor: Dest) -> list[Pid]:
-    """Return the pids of the supervisor's tasks. ``Task.Supervisor.children``."""
+    """Return the pids of the supervisor's tasks."""
     current_for_blocking("task_supervisor.children")
     rows: object = dynamic_supervisor.which_children(supervisor)
     if not is_list(rows) or not all(isinstance(row, ChildInfo) for row in rows):
@@ -377,7 +385,7 @@ def children(supervisor: Dest) -> list[Pid]:
 
 
 def terminate_child(supervisor: Dest, pid: Pid) -> None:
-    """Stop a task. Raises ``ChildError("not_found")``. ``Task.Supervisor.terminate_child``."""
+    """Stop the task that has this pid. Raises ``ChildError("not_found")`` for an unknown pid."""
     current_for_blocking("task_supervisor.terminate_child")
     dynamic_supervisor.terminate_child(supervisor, pid)
 
@@ -394,7 +402,10 @@ def child_spec(
     /,
     **options: Unpack[TaskSupervisorOptions],
 ) -> ChildSpec:
-    """Return the specification of a task supervisor as a child; options as for ``start_link``."""
+    """Return the child specification of a task supervisor, to put in a list of children.
+
+    The options are those of ``task_supervisor.start_link``.
+    """
     merged: dict[str, Any] = {**_options(arg), **options}
     return TaskSupervisor.child_spec(merged)
 

@@ -228,14 +228,12 @@ def described_class(name: str, cls: type) -> Iterator[str]:
 
 
 def dict_keys(function: Any) -> Iterator[str]:
-    """Yield the keys of each ``TypedDict`` that a function takes, as one argument or unpacked."""
+    """Yield the keys of each ``TypedDict`` that a function takes as one argument."""
     for parameter in inspect.signature(function).parameters.values():
         kinds = (parameter.annotation, *get_args(parameter.annotation))
         for kind in filter(typing.is_typeddict, kinds):
             keys = ", ".join(f"`{key}`" for key in kind.__annotations__)
-            if parameter.kind is Parameter.VAR_KEYWORD:
-                yield filled(f"The `{parameter.name}` are the keyword arguments {keys}.")
-            else:
+            if parameter.kind is not Parameter.VAR_KEYWORD:  # the signature shows those keys
                 yield filled(f"`{kind.__name__}` is a dict that may have the keys {keys}.")
 
 

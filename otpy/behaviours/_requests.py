@@ -42,9 +42,12 @@ KINDS = (Response,)
 
 
 class Request(Generic[R]):
-    """Base of typed requests: ``class Get(Request[int])`` makes ``call(pid, Get())`` an int.
+    """The type of a request, with the type of its reply, as in ``Request[int]``.
 
-    A request with fields must be a dataclass or a msgspec ``Struct`` to reach other nodes.
+    A method with ``gen_server.request`` builds such values for you. If you write ``handle_call``
+    instead, derive your own classes from this one. For example, with ``class Get(Request[int])``,
+    type checkers know that ``gen_server.call(pid, Get())`` returns an int. A class with fields must
+    be a dataclass or a msgspec ``Struct`` to reach other nodes.
     """
 
     __slots__ = ()
@@ -248,11 +251,18 @@ def send_request(
     server: Dest, request: Request[Any] | Untyped, label: Any, reqids: RequestIds
 ) -> RequestIds: ...
 def send_request(server: Dest, request: Any, label: Any = UNSET, reqids: Any = UNSET) -> Any:
-    """Call without waiting: ``gen_server:send_request/2,4``.
+    """Send a call without waiting, and return an id with which you can collect the answer later::
 
-    Returns the request's id for ``receive_response``, ``wait_response`` or ``check_response``.
-    Given a ``label`` and a collection, it adds the request to the collection and returns that.
-    If the server is missing or ends, nothing is raised here: the answer reports it.
+        asked = gen_server.send_request("cart", Cart.add("tea"))
+        ...  # do something else meanwhile
+        assert gen_server.receive_response(asked) == ("reply", 1)
+
+    You can also pass the id to ``gen_server.wait_response`` or ``gen_server.check_response``. If
+    the server is missing or ends, you learn that from the answer, and not from an exception here.
+
+    To wait for several requests at once, pass a ``label`` of your choice and a collection from
+    ``gen_server.reqids_new``. The function then adds the request to the collection, and returns the
+    collection. In OTP, this is ``gen_server:send_request/2,4``.
     """
     me = current()
     if (label is UNSET) is not (reqids is UNSET):
@@ -314,14 +324,20 @@ def receive_response(
     source: RequestIds, timeout: Within = None, delete: bool = True
 ) -> Labelled | Literal["timeout", "no_request"]: ...
 def receive_response(source: Any, timeout: Within = None, delete: bool = True) -> Any:
-    """Wait for an answer: ``gen_server:receive_response/1,2,3``.
+    """Wait for the answer to a request from ``gen_server.send_request``.
 
-    Returns ``("reply", value)``, or ``("error", (reason, server))`` where a call would raise. For a
-    collection it returns ``(answer, label, collection)`` of the request that was answered first,
-    and removes this request if ``delete`` is set; an empty collection gives "no_request". If
-    ``timeout`` (seconds, or ``("abs", instant)``) passes, it returns "timeout" and gives up the
-    requests, so that no answer arrives later. Raises ``BadArgument`` if no answer can come any
-    more, and in a coroutine ``WouldBlockLoop``.
+    If ``source`` is the id of one request, the answer is ``("reply", value)``. In the cases in
+    which a call would raise an exception, the answer is ``("error", (reason, server))``.
+
+    If ``source`` is a collection, the result is ``(answer, label, collection)`` for the request
+    that is answered first. That request is removed from the collection unless you pass
+    ``delete=False``. For an empty collection, the result is "no_request".
+
+    ``timeout`` is in seconds, or a deadline in the form ``("abs", instant)``. When it passes, the
+    function returns "timeout" and gives up the requests, so that no answer arrives later.
+
+    Raises ``BadArgument`` if no answer can come any more, and ``WouldBlockLoop`` in a coroutine. In
+    OTP, this is ``gen_server:receive_response/1,2,3``.
     """
     timeout = in_seconds(timeout)
     me = current_for_blocking("gen_server.receive_response")
@@ -340,8 +356,9 @@ def wait_response(
     source: RequestIds, timeout: Within = None, delete: bool = True
 ) -> Labelled | Literal["timeout", "no_request"]: ...
 def wait_response(source: Any, timeout: Within = None, delete: bool = True) -> Any:
-    """Wait as ``receive_response``; after "timeout" the answer can still be received.
+    """Wait for an answer as ``gen_server.receive_response`` does, without giving up at a timeout.
 
+    After the result "timeout", you can wait for the same request again. In OTP, this is
     ``gen_server:wait_response/1,2,3``.
     """
     timeout = in_seconds(timeout)
@@ -359,9 +376,12 @@ def check_response(
     message: Any, source: RequestIds, delete: bool = True
 ) -> Labelled | Literal["no_reply", "no_request"]: ...
 def check_response(message: Any, source: Any, delete: bool = True) -> Any:
-    """Return the answer that a received message holds: ``gen_server:check_response/2,3``.
+    """Check whether a message that you have received answers a ``gen_server.send_request``.
 
-    The result is as for ``receive_response``, or "no_reply" if the message answers no request.
+    Use this in ``handle_info``, for example, so that a server need not wait for the answer.
+    ``source``, ``delete`` and the result are as in ``gen_server.receive_response``. If the message
+    answers no request of ``source``, the result is "no_reply". In OTP, this is
+    ``gen_server:check_response/2,3``.
     """
     asked = PendingResponse("check_response", source, KINDS, delete)
     if asked.empty:

@@ -283,12 +283,15 @@ def enter_loop(
     timeout: Seconds | None = None,
     continue_: Any = UNSET,
 ) -> NoReturn:
-    """Turn the current process into a server of that class: ``gen_server:enter_loop/3-5``.
+    """Turn the current process into a server of the class ``module``, with the given state.
 
-    ``init`` is not called. The process must already have the ``name``, else it exits with
-    "process_not_registered", "process_not_registered_globally" or
-    ("process_not_registered_via", module). Raises ``BadArgument`` for a class of an async
-    server outside a coroutine.
+    The function does not call ``init``, and never returns. If you pass a ``name``, the process must
+    already have that name. Otherwise it exits with "process_not_registered",
+    "process_not_registered_globally" or ``("process_not_registered_via", module)``, depending on
+    the kind of name.
+
+    Raises ``BadArgument`` if the class is an async server and the caller is not a coroutine. In
+    OTP, this is ``gen_server:enter_loop/3-5``.
     """
     timeout = in_seconds(timeout)
     me = current_for_blocking("gen_server.enter_loop")

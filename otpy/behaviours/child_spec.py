@@ -89,17 +89,27 @@ class ChildFields(ChildOptions, total=False):
 class ChildSpec(DataClass, frozen=True):
     """A child's specification: how it is started, restarted and stopped.
 
-    ``start`` is ``(function, args)``; the function links the new process to the
-    supervisor and returns its pid, ``(pid, info)``, or raises ``StartError``.
-    ``shutdown`` is seconds, "brutal_kill" or "infinity"; None stands for 5 seconds for
-    a worker and "infinity" for a supervisor. ``modules`` defaults to the class whose method
-    ``start`` calls, or to the name of the function's module; "dynamic" means that the modules
-    change while the child runs.
+    You seldom build one yourself. Set the fields as class options, as in
+    ``class Job(GenServer, restart="transient")``, or with ``supervisor.child_spec``.
 
-    ``backoff`` asks for a growing pause before each restart: True, the seconds of the first pause,
-    ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts do not
-    count towards ``max_restarts``. None leaves it to the supervisor, and False means no pause.
-    With None, a singleton still pauses if it fails to start at a takeover.
+    - ``id`` identifies the child within its supervisor.
+    - ``start`` is ``(function, args)``. The function must start a process that is linked to the
+      supervisor. It returns the pid or ``(pid, info)``, or raises ``StartError``.
+    - ``restart`` says when the child is restarted. A "permanent" child always is, and a "temporary"
+      child never is. A "transient" child is restarted unless it has ended with "normal", "shutdown"
+      or ``("shutdown", anything)``.
+    - ``shutdown`` is the number of seconds that the child has to stop, "brutal_kill" to kill it at
+      once, or "infinity". The default is 5 seconds for a worker, and "infinity" for a supervisor.
+    - ``type`` is "supervisor" if the child is a supervisor itself, and otherwise "worker".
+    - ``modules`` names the child's code. The default is the class whose method ``start`` calls, or
+      the name of the function's module. "dynamic" means that the modules change while the child
+      runs.
+    - ``significant=True`` lets the child's end stop the supervisor; see ``auto_shutdown`` in
+      ``supervisor.start_link``.
+    - ``backoff`` asks for a growing pause before each restart. Pass True, the seconds of the first
+      pause, ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts
+      do not count towards ``max_restarts``. False means no pause, and None leaves the choice to the
+      supervisor. With None, a singleton still pauses if it fails to start at a takeover.
 
     **During a shutdown,** the child has ``shutdown`` seconds before the supervisor kills it.
     Whether its code can use that time depends on what the code is doing:
@@ -371,17 +381,22 @@ def child_spec(
     **overrides: Unpack[ChildFields],
 ) -> ChildSpec: ...
 def child_spec(child: Any, **overrides: Unpack[ChildFields]) -> ChildSpec:
-    """Return the specification that a child stands for, with some fields replaced.
+    """Return the ``ChildSpec`` of a child, with the fields that you name replaced.
+
+    ``child`` is anything that you can put in a list of children. For example, two children of the
+    same class need different ids, so you can list the second as
+    ``supervisor.child_spec((Counter, 5), id="second")``.
 
     With ``election=``, such as ``Postgres("feed", url)``, the child runs only on the node that
-    leads. Its place in the supervisor is taken by a candidate, which starts the child in each term,
-    passes calls and casts on to it, and ends when the child does. A task, which is otherwise
-    "temporary", becomes "permanent" with ``backoff=True``.
+    leads. The supervisor then runs a *candidate* in the child's place. The candidate starts the
+    child whenever it is elected, passes calls and casts on to the child, and ends when the child
+    does. With an election, a ``Task`` is "permanent" with ``backoff=True``, instead of "temporary".
 
-    Type checkers find a misspelt key in ``(Class, {...})`` here, in ``Class.child_spec({...})`` and
-    in ``ChildSpec(...)``. They cannot find one in a list of children; it raises when the list is
-    used.
-    Raises ``BadChildSpec``. ``Supervisor.child_spec/2``.
+    Type checkers find a misspelt option in ``(Class, {...})`` if you pass the pair to this
+    function. They also check ``Class.child_spec({...})`` and ``ChildSpec(...)``. In a plain list of
+    children they cannot find the mistake, and you get an exception when the list is used.
+
+    Raises ``BadChildSpec``. In Elixir, this is ``Supervisor.child_spec/2``.
     """
     spec = child if type(child) is ChildSpec else _made(child)
     if not overrides:

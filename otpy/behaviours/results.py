@@ -124,12 +124,20 @@ Next = NoReply[S] | Stop[S] | Awaitable[NoReply[S] | Stop[S] | Awaitable[Any] | 
 
 
 class Done(msgspec.Struct, Generic[S], frozen=True, gc=False):
-    """The result of a task: ``{:ok, value}`` of ``yield_``, ``shutdown``, ``async_stream``."""
+    """The outcome of a task whose function has returned ``value``.
+
+    You get it from functions such as ``task.async_stream``, ``task.yield_`` and ``task.shutdown``.
+    In Elixir, this is ``{:ok, value}``.
+    """
 
     value: S
 
 
 class Exited(msgspec.Struct, frozen=True, gc=False):
-    """The exit of a task without a result: ``{:exit, reason}``."""
+    """The outcome of a task that has ended without a result.
+
+    ``reason`` is the task's exit reason, such as a ``Crash`` if its function raised an exception.
+    In Elixir, this is ``{:exit, reason}``.
+    """
 
     reason: Any

@@ -1,23 +1,25 @@
-"""Task: a function that runs in a process of its own and returns a result.
+"""Run a function in a process of its own, and collect its result.
 
-The names and guarantees are those of Elixir's ``Task``. ``async_`` runs ``fn(*args)`` on a thread,
-with ``green=True`` on the user scheduler, and as a task of the event loop if ``fn`` is async. The
-owner receives the result as the message ``(task.ref, result)``, which ``await_`` or ``yield_``
-takes. A GenServer may take it in ``handle_info``, where a ``Down`` follows.
+``task.async_`` starts a task, and ``task.await_`` waits for the result. The process that has
+started a task is its *owner*. The result reaches the owner as the message ``(task.ref, result)``,
+so a server can take it in ``handle_info`` instead of waiting. A ``Down`` message then follows.
+Functions that wait raise ``WouldBlockLoop`` in a coroutine, so write ``await aio.task.await_(...)``
+there.
 
-``yield_``, ``shutdown``, ``ignore`` and ``async_stream`` return ``Done(value)`` for Elixir's
-``{:ok, value}``, ``Exited(reason)`` for ``{:exit, reason}`` and None for nil. Functions that wait
-raise ``WouldBlockLoop`` in a coroutine; use ``await aio.task.await_(...)`` there.
-
-- A task is linked and monitored before it runs. It begins with a copy of its starter's context
-  variables, unless it runs on another node. To run a plain function without them, start it as
-  ``task.async_(contextvars.Context().run, fn, *args)``. An isolated task gets only those that can
-  be named and copied.
-- Nothing from a task arrives after ``await_`` has timed out, or after ``shutdown`` or ``ignore``.
-- If the owner ends, its tasks end. Those of ``task_supervisor.async_nolink`` and
+- A task is linked to its owner and monitored before its function begins.
+- If the owner ends, its tasks end. The tasks of ``task_supervisor.async_nolink`` and
   ``task_supervisor.async_stream_nolink`` are not linked, and go on.
-- A supervisor cancels a task that is a coroutine at once. A plain function that waits in a socket
-  which it owns (``process.own``) is woken, and ends with "shutdown".
+- A task begins with a copy of its starter's context variables, unless it runs on another node. To
+  run a plain function without them, start it as
+  ``task.async_(contextvars.Context().run, fn, *args)``. An isolated task gets only the variables
+  that can be named and copied.
+- No message from a task arrives after ``task.await_`` has timed out, or after ``task.shutdown`` or
+  ``task.ignore``.
+- When a supervisor stops a task, a coroutine is cancelled at once. A plain function that is blocked
+  on a socket is woken if it has passed the socket to ``process.own``, and ends with "shutdown".
+
+The names and guarantees are those of Elixir's Task. ``Done(value)`` stands for Elixir's
+``{:ok, value}``, ``Exited(reason)`` for ``{:exit, reason}``, and None for nil.
 """
 
 from collections.abc import Callable, Container, Coroutine, Iterable
@@ -83,15 +85,21 @@ def async_(
     isolated: bool = False,
     max_memory: int | None = None,
 ) -> Task[Any]:
-    """Start ``fn(*args)``, linked to the caller, which owns the task and its result.
+    """Start ``fn(*args)`` in the background, and return a ``Task`` for ``task.await_``.
 
-    If the task fails, the caller ends with the same reason unless it traps exits.
+    The task is linked to the caller. If the function raises an exception, or the task fails in
+    another way, the caller ends with the same reason unless it traps exits.
 
-    With ``isolated=True`` the function runs in an OS process of its own, which may have
-    ``max_memory`` bytes resident, and which a kill really ends. The function must be defined at the
-    top level of a module. Its arguments and its result are copied.
+    A plain function runs on a thread, and an ``async def`` function on the node's event loop. With
+    ``green=True``, a plain function runs on the thread that green processes share, and must not
+    block.
 
-    Raises ``BadArgument`` if ``fn`` is not a function, and ``NotSendable`` for an isolated task.
+    With ``isolated=True``, the function runs in an OS process of its own, so a kill stops it
+    whatever it is doing. ``max_memory`` limits the resident memory of that process, in bytes. The
+    function must be defined at the top level of a module, and its arguments and result are copied.
+
+    Raises ``BadArgument`` if ``fn`` is not a function, and ``NotSendable`` if the function or the
+    arguments of an isolated task cannot be sent.
     """
     check_function("task.async_", fn)
     fn = marked("task.async_", fn, green, isolated, max_memory)
@@ -108,7 +116,12 @@ def start(
     isolated: bool = False,
     max_memory: int | None = None,
 ) -> Pid:
-    """Start ``fn(*args)`` without a link or a reply, for its side effects. ``Task.start``."""
+    """Start ``fn(*args)`` in the background, and return its pid. The result is discarded.
+
+    The task is not linked to the caller, so either survives a failure of the other. ``max_queue``
+    and ``overflow`` are as in ``process.limit_mailbox``, and the other options are as in
+    ``task.async_``.
+    """
     fn = marked("task.start", fn, green, isolated, max_memory)
     return _task.start("start", fn, args, green, limit_options(max_queue, overflow))
 
@@ -122,17 +135,20 @@ def start_link(
     isolated: bool = False,
     max_memory: int | None = None,
 ) -> Pid:
-    """Start ``fn(*args)`` as ``start`` does, but linked to the caller. ``Task.start_link``."""
+    """Start ``fn(*args)`` as ``task.start`` does, but linked to the caller."""
     fn = marked("task.start_link", fn, green, isolated, max_memory)
     return _task.start("start_link", fn, args, green, limit_options(max_queue, overflow))
 
 
 def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
-    """Wait for the result of a task and return it; only once for each task.
+    """Wait for the result of a task, and return it. You can do this only once for each task.
 
-    ``timeout`` is in seconds, None forever. Raises ``CallTimeout`` if it passes (the task goes on,
-    and its result is dropped), ``CallExit(reason)`` if the task ends without a result, and
-    ``BadArgument`` if the caller does not own the task. ``Task.await``.
+    If ``timeout`` passes, the function raises ``CallTimeout``. The task then goes on, but its
+    result is dropped. Pass None to wait forever, or use ``task.yield_`` if you may want to wait
+    again.
+
+    Raises ``CallExit`` with the task's exit reason if the task ends without a result, and
+    ``BadArgument`` if another process has started the task.
     """
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.await_"))
@@ -149,10 +165,10 @@ def await_(task: Task[T], timeout: Seconds | None = 5.0) -> T:
 
 
 def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[T]:
-    """Return the results in the order of the tasks; ``timeout`` is for all of them together.
+    """Wait for several tasks, and return their results in the order of ``tasks``.
 
-    Raises as ``await_`` at the first task that fails; the results of the others are dropped.
-    ``Task.await_many``.
+    ``timeout`` covers all tasks together. As soon as one task fails, the function raises the error
+    that ``task.await_`` would, and the results of the other tasks are dropped.
     """
     timeout = check_timeout(timeout)
     me = current_for_blocking("task.await_many")
@@ -180,10 +196,14 @@ def await_many(tasks: Iterable[Task[T]], timeout: Seconds | None = 5.0) -> list[
 
 
 def yield_(task: Task[T], timeout: Seconds | None = 5.0) -> Done[T] | Exited | None:
-    """Return ``Done(result)``, ``Exited(reason)``, or None if it still runs after ``timeout``.
+    """Wait up to ``timeout`` for a task, and return None if it is still running.
 
-    After None it may be called again. Raises ``CallExit(("nodedown", node))``, and ``BadArgument``
-    as ``await_``. ``Task.yield``.
+    After None, you can wait for the same task again. Otherwise the result is ``Done(result)``, or
+    ``Exited(reason)`` if the task has failed. A linked task that fails still ends a caller that
+    does not trap exits.
+
+    Raises ``CallExit`` with the reason ``("nodedown", node)`` if the task's node is lost, and
+    ``BadArgument`` if another process has started the task.
     """
     timeout = check_timeout(timeout)
     own(task, current_for_blocking("task.yield_"))
@@ -201,11 +221,14 @@ def yield_many(
     limit: int | None = None,
     on_timeout: OnTimeout = "nothing",
 ) -> list[tuple[Task[T], Done[T] | Exited | None]]:
-    """Return ``(task, result of yield_)`` for each task, after at most ``timeout`` seconds.
+    """Wait up to ``timeout`` for several tasks, and return a ``(task, outcome)`` pair for each.
 
-    With a ``limit`` it returns as soon as that many tasks have ended. Tasks without a result keep
-    running; with ``on_timeout`` "ignore" they are unlinked and ignored, with "kill_task" killed.
-    ``Task.yield_many``.
+    Each outcome is what ``task.yield_`` would return. With a ``limit``, the function returns as
+    soon as that many tasks have ended.
+
+    ``on_timeout`` says what happens to the unfinished tasks when the time has passed or the
+    ``limit`` is reached. With "nothing" they keep running, with "ignore" they are passed to
+    ``task.ignore``, and with "kill_task" they are killed.
     """
     timeout = check_timeout(timeout)
     me = current_for_blocking("task.yield_many")
@@ -238,11 +261,17 @@ def yield_many(
 def shutdown(
     task: Task[T], timeout: Seconds | Literal["brutal_kill"] | None = 5.0
 ) -> Done[T] | Exited | None:
-    """Unlink a task and end it with "shutdown", or with "kill" after ``timeout`` seconds.
+    """Stop a task without ending the caller, and return the task's outcome if it has one.
 
-    Returns ``Done(result)`` if the task had sent its result, ``Exited(reason)`` if it ended for
-    another reason ("noproc" if its ``Down`` was received before), else None. Raises ``BadArgument``
-    for a task of another owner or without a process. ``Task.shutdown``.
+    The task is unlinked, and gets the exit signal "shutdown". It is killed if it has not ended
+    within ``timeout``, or at once if you pass "brutal_kill".
+
+    Returns ``Done(result)`` if the task had already sent its result, ``Exited(reason)`` if it has
+    ended for another reason, and otherwise None. The reason is "noproc" if you have already
+    received the task's ``Down`` message.
+
+    Raises ``BadArgument`` if another process has started the task, or if the task comes from
+    ``task.completed``.
     """
     timeout = in_seconds(timeout)
     own(task, current_for_blocking("task.shutdown"))
@@ -281,10 +310,11 @@ def shutdown(
 
 
 def ignore(task: Task[T]) -> Done[T] | Exited | None:
-    """Unlink a task and drop its result; if the result or exit has already arrived, return that.
+    """Let a task run on by itself: remove the link to it, and drop its future result.
 
-    Does not wait; otherwise returns None. Raises ``BadArgument`` as ``shutdown`` does.
-    ``Task.ignore``.
+    The function does not wait. It returns ``Done(result)`` or ``Exited(reason)`` if the task's
+    outcome has already arrived, and otherwise None. It raises ``BadArgument`` in the same cases as
+    ``task.shutdown``.
     """
     own(task, current())
     if task.pid is None:
@@ -299,7 +329,10 @@ def ignore(task: Task[T]) -> Done[T] | Exited | None:
 
 
 def completed(result: T) -> Task[T]:
-    """Return a task that has this result already, and no process. ``Task.completed``."""
+    """Return a ``Task`` that already has this result, without starting a process.
+
+    For example, you can pass a cached value to ``task.await_many`` together with real tasks.
+    """
     return _task.completed(current(), result)
 
 
@@ -316,29 +349,38 @@ def async_stream(
     isolated: bool = False,
     max_memory: int | None = None,
 ) -> Stream[A, T]:
-    """Return an iterator over ``Done(fn(item, *args))`` or ``Exited(reason)`` for each item.
+    """Run ``fn(item, *args)`` in a task for each item, and return an iterator over the results::
 
-    At most ``max_concurrency`` tasks run at once (by default as many as there are CPUs). An item is
-    taken from ``enumerable`` when a task for it can start. Results come in the order of the items,
-    with ``ordered=False`` as they are ready.
+        for done in task.async_stream(urls, download, max_concurrency=10, timeout=30):
+            print(done.value)
 
-    ``timeout`` is for each task, in seconds. If it passes, the iterator raises ``CallTimeout``
-    (``on_timeout="exit"``), or the task is killed and its result is ``Exited("timeout")``
-    (``"kill_task"``). A task that fails ends the caller, or its result is ``Exited(reason)`` if the
-    caller traps exits; with ``zip_input_on_exit`` this is ``Exited((item, reason))``.
+    Each result is a ``Done``, whose ``value`` is what the function has returned. A task that fails
+    ends the caller. If the caller traps exits, it gets ``Exited(reason)`` as the result instead.
 
-    With ``isolated=True`` the tasks run in ``max_concurrency`` OS processes, which serve one item
-    after the other; see ``async_``. The imports of a new OS process do not count for ``timeout``;
-    they may take a minute, or ``timeout`` if that is longer.
+    - ``max_concurrency`` is the number of tasks that run at once, by default the number of CPUs. An
+      item is taken from ``enumerable`` only when its task can start.
+    - ``ordered=False`` yields each result as soon as it is ready, instead of in the order of the
+      items.
+    - ``timeout`` limits each task, and keeps running while your loop is busy.
+    - ``on_timeout`` says what happens when that time has passed. With "exit", the iterator raises
+      ``CallTimeout``. With "kill_task", the task is killed, and its result is
+      ``Exited("timeout")``.
+    - ``zip_input_on_exit=True`` tells you which item has failed, by yielding
+      ``Exited((item, reason))``.
+    - ``green``, ``isolated`` and ``max_memory`` are as in ``task.async_``. Isolated tasks share
+      ``max_concurrency`` OS processes, each of which handles one item after another. The imports of
+      a new OS process do not count towards ``timeout``. They may take a minute, or ``timeout`` if
+      that is longer.
 
-    When the caller stops early, with ``break``, ``close()``, or an exception under ``with``, the
-    tasks that still run are killed. The process that takes the first result must take them all.
-    Raises ``BadArgument`` for a bad option. ``Task.async_stream``.
+    The process that takes the first result must take all the others, too. No message from the tasks
+    enters its mailbox.
 
-    A task's timeout also runs while the consumer is busy, and nothing from the tasks enters the
-    consumer's mailbox. All tasks have ended when the iteration, a ``with`` or ``close()`` ends, and
-    after a ``break`` if nothing else refers to the iterator. If a coroutine or the garbage
-    collector drops the iterator, they end an instant later.
+    If you stop early, the running tasks are killed. They have all ended by the time that the
+    iteration, a ``with`` block around the iterator, or its ``close()`` has ended. The same holds
+    after a ``break``, if nothing else refers to the iterator. If a coroutine or the garbage
+    collector drops the iterator, the tasks end an instant later.
+
+    Raises ``BadArgument`` for a wrong option.
     """
     return Stream(
         enumerable,
@@ -359,7 +401,7 @@ def async_stream(
 
 
 def child_spec(arg: Callable[[], Any]) -> ChildSpec:
-    """Return the child specification that ``(Task, fn)`` stands for. ``Task.child_spec``."""
+    """Return the child specification that ``(Task, fn)`` stands for in a list of children."""
     return Task.child_spec(arg)
 
 

@@ -56,21 +56,26 @@ class Order:
 
 @dataclass(frozen=True)
 class Task(FunctionClass, Generic[T_co]):
-    """A task that was started by ``async_``: its owner, process and reference.
+    """The handle of a task, which ``task.async_`` returns. The class also serves as a child.
 
-    The reply comes to ``owner`` as the message ``(ref, result)``; ``function`` is the name of the
-    function that runs. ``pid`` is None for a ``completed`` task.
+    ``owner`` is the process that has started the task, and receives the result as the message
+    ``(ref, result)``. ``pid`` is the task's process, or None for a task from ``task.completed``.
+    ``function`` is the name of the function that runs.
 
-    As a base class it is Elixir's ``use Task``: a child that runs ``run`` once. Class options as
-    for GenServer: ``restart`` ("temporary" unless given), ``shutdown``, ``id``, ``green``,
-    ``isolated``, ``max_memory``. ``(Task, fn)`` is a child that runs ``fn()``.
+    **As a child.** In a list of children, ``(Task, fn)`` runs ``fn()`` once. You can also write a
+    subclass with a ``run`` method, as with Elixir's ``use Task``. A subclass takes the options
+    ``restart``, ``shutdown``, ``id``, ``green``, ``isolated`` and ``max_memory`` of ``GenServer``,
+    but ``restart`` is "temporary" by default.
 
-    If a task that sends no reply returns a coroutine, as ``lambda: listen(url)`` does, it runs that
-    coroutine, too.
+    Two rules apply to tasks whose result goes to nobody, such as children and the tasks of
+    ``task.start``:
 
-    An isolated task that sends no reply is killed when the lease of its term expires. If renewals
-    fail, that term ends up to half a second earlier, so that the task can clean up. A successor can
-    begin before that only if the store loses the key, or the task is frozen with its host.
+    - If the function returns a coroutine, as ``lambda: listen(url)`` does, the task runs that
+      coroutine, too.
+    - An isolated task that belongs to a leader's term is killed when the leader's lease expires. If
+      the lease cannot be renewed, the term ends up to half a second earlier, so that the task can
+      clean up. The next leader can begin before the kill only if the election's store loses the
+      lease, or if the task is frozen together with its host.
     """
 
     owner: Pid

@@ -22,26 +22,31 @@ LONGEST_PAUSE = 10.0  # seconds, unless the first pause is longer than a tenth o
 
 
 class Backoff(DataClass, frozen=True):
-    """The pauses between a child's restarts, for ``backoff=``. Times are seconds or timedeltas.
+    """The growing pauses between the restarts of a child, for the option ``backoff=``.
 
-    The pause after a failure is ``first``, and grows by ``factor`` with each further one up to
-    ``longest`` (10 seconds, or ten times ``first`` if that is more). Within these limits it is up
-    to ``jitter`` times longer at random, so that children which fail together do not return
-    together. A child that has run for ``reset_after`` (by default ``longest``) begins with
-    ``first`` again. With ``backoff=True``, so does a child that crashes in a tick after three ticks
-    have returned.
+    For example, with ``Backoff(first=1, longest=60)`` the pauses are about 1, 2, 4 and 8 seconds,
+    and so on up to a minute. Give times in seconds or as a ``timedelta``.
 
-    ``wait`` is one of tenacity's policies, such as ``wait_incrementing()``, which then gives the
-    pauses. It cannot be sent to another node.
+    - ``first`` is the pause after the first failure.
+    - ``longest`` limits the pause. The default is 10 seconds, or ten times ``first`` if that is
+      more.
+    - ``factor`` multiplies the pause with each further failure.
+    - ``jitter`` lengthens each pause at random by up to this fraction, within those limits. That
+      keeps children that have failed together from all returning together.
+    - ``reset_after`` is how long the child must run before its pauses begin at ``first`` again. The
+      default is ``longest``. With ``backoff=True``, the pauses also begin anew if a child crashes
+      in a tick after three good ticks.
+    - ``at_start=True`` lets the supervisor start even if the child's first start fails, and tries
+      the child again later. By default the supervisor's start fails too, so that a wrong
+      configuration stops a deploy.
+    - ``wait`` is one of tenacity's policies, such as ``wait_incrementing()``, which then decides
+      the pauses. A policy cannot be sent to another node.
 
-    A child that fails in the start of its supervisor fails that start, so a wrong configuration
-    stops a deploy. With ``at_start=True`` the supervisor starts, and tries the child again later.
+    During a pause, the supervisor answers calls, and lists the child as "restarting".
+    ``supervisor.terminate_child`` cancels the restart. With "one_for_all" and "rest_for_one", the
+    affected siblings stop at once, and start again together with the child.
 
-    Raises ``BadArgument``.
-
-    During a pause the supervisor answers, and lists the child as "restarting"; ``terminate_child``
-    ends the pause. With "one_for_all" and "rest_for_one" the affected siblings stop at once, and
-    start with the child.
+    Raises ``BadArgument`` for a wrong value.
     """
 
     first: float = FIRST_PAUSE

@@ -78,10 +78,10 @@ def _child_of(reason: Any) -> tuple[Any, Any] | None:
 
 
 class ProcessExit(BaseException):
-    """Ends the current process with ``reason``: Erlang's ``exit(Reason)``.
+    """Ends the current process with the exit reason ``reason``, like Erlang's ``exit(Reason)``.
 
-    otpy raises it in the body of a process that an exit signal ends. User code raises it to end
-    its own process.
+    You can raise it to end your own process. otpy raises it in the code of a process that an exit
+    signal is ending. It derives from ``BaseException``, so ``except Exception`` does not catch it.
     """
 
     def __init__(self, reason: Any = "normal") -> None:
@@ -161,7 +161,10 @@ class AlreadyStarted(StartError):
 
 
 class Ignored(StartError):
-    """``init`` returned ``IGNORE``; the process ended with ``"normal"``."""
+    """No server was started, because its ``init`` returned ``IGNORE``.
+
+    The process in which ``init`` ran has ended with the reason "normal".
+    """
 
     def __init__(self) -> None:
         super().__init__("ignore", "init returned IGNORE: there is no process")
@@ -300,7 +303,7 @@ def with_request(error: CallExit, request: tuple[Any, ...]) -> CallExit:
 
 
 class ReceiveTimeout(OtpyError, TimeoutError):
-    """No matching message within the timeout."""
+    """``process.receive`` got no matching message within its timeout."""
 
 
 class ClusterNotReady(OtpyError, TimeoutError):
@@ -326,19 +329,29 @@ class ClusterNotReady(OtpyError, TimeoutError):
 
 
 class NoProcess(OtpyError, LookupError):
-    """The process is not alive: OTP's ``noproc``."""
+    """The operation needs a process that is no longer alive. In OTP, this is ``noproc``."""
 
 
 class NotRegistered(OtpyError, LookupError):
-    """No process is registered under the name: OTP's ``badarg`` of send and unregister."""
+    """Nothing is registered under the name that you gave.
+
+    Check the spelling, and that the process, registry or horde has been started. In OTP, sending to
+    such a name or unregistering it fails with ``badarg``.
+    """
 
 
 class NameTaken(OtpyError, ValueError):
-    """The name already has a holder, or the process a name: OTP's ``badarg`` of register."""
+    """A name cannot be registered, because it is in use or the process already has a name.
+
+    In OTP, this is ``badarg``.
+    """
 
 
 class AlreadyRegistered(NameTaken):
-    """A registry's key is taken: OTP's ``{error, {already_registered, Pid}}``."""
+    """The key ``key`` of a registry is already taken, by the process ``pid``.
+
+    In OTP, this is ``{error, {already_registered, Pid}}``.
+    """
 
     def __init__(self, key: Any, pid: Pid) -> None:
         super().__init__(f"the key {shown(key)} is registered already, by {pid!r}")
@@ -347,10 +360,12 @@ class AlreadyRegistered(NameTaken):
 
 
 class QuorumError(OtpyError):
-    """The members of a quorum cannot change now.
+    """The members of a quorum cannot be changed now. ``reason`` says why:
 
-    ``reason``: "not_holder", "no_members" (the quorum is a number), "no_token" (too few of the
-    members have a ``state_dir``), or "busy" with another change.
+    - "not_holder": the holder of the name has lost its lease meanwhile.
+    - "no_members": the quorum is a number, and not a list of nodes.
+    - "no_token": too few of the members have a ``state_dir``.
+    - "busy": another change is under way.
     """
 
     def __init__(self, reason: str, message: str) -> None:
@@ -359,49 +374,78 @@ class QuorumError(OtpyError):
 
 
 class StoreError(OtpyError):
-    """An outside store gave no usable answer, and may or may not have done what it was asked."""
+    """A database or another store, such as Redis or etcd, gave no usable answer.
+
+    For example, the connection may have broken. The operation may or may not have taken effect.
+    """
 
     def __init__(self, *args: object) -> None:
         super().__init__(*_redacted(args))
 
 
 class StoreRefused(StoreError):
-    """An outside store refused a request for a reason that does not pass by itself."""
+    """A database or another store refused a request, and trying again will not help.
+
+    For example, the password may be wrong, or the user may lack a permission. You can also raise
+    this error in ``save_state``, for a state that can never be saved.
+    """
 
 
 class NotAName(OtpyError, ValueError):
-    """The value cannot be a name; the text says what can."""
+    """The value cannot be used as the name of a process. The message says which values can."""
 
 
 class BadArgument(OtpyError, ValueError):
-    """An argument is not valid: OTP's ``badarg``. The text has the value and what was expected."""
+    """An argument is not valid, or a function was called where it cannot work.
+
+    The message shows the value, and says what was expected. In OTP, this is ``badarg``.
+    """
 
     def __init__(self, *args: object) -> None:
         super().__init__(*_redacted(args))
 
 
 class RequestIdReused(BadArgument):
-    """A key has already handled another request with this ``request_id``. This one is refused."""
+    """The durable server has already handled a different request with this ``request_id``.
+
+    The new request was not handled. A retry must have the same method and the same arguments as the
+    first call, and any other request needs an id of its own.
+    """
 
 
 class KeyDeleted(OtpyError):
-    """The key that ``horde.watch`` was watching has been deleted."""
+    """The durable server that ``horde.watch`` was watching has been deleted.
+
+    The watch ends, and does not create the server again.
+    """
 
 
 class TooManyTasks(OtpyError):
-    """A key cannot save another task or request before some of its earlier ones have ended."""
+    """A durable server has no room for another saved task, timer or request from ``horde.tell``.
+
+    A server can have 1,000 of these pending, with 1 MiB of arguments in all. Spread the work over
+    more servers, or pass smaller arguments.
+    """
 
 
 class TaskFailed(OtpyError):
-    """The last error of a saved task, if it has no exception of its own or that cannot be read."""
+    """The error that ``on_error`` gets if otpy has no exception of the task's own to pass on.
+
+    For example, the task's process was killed, its ``retry`` policy rejected the last result, or
+    its saved exception cannot be read. The message has the cause. ``on_error`` also gets this error
+    when otpy gives up a request from ``horde.tell``.
+    """
 
 
 class NoTable(BadArgument, LookupError):
-    """There is no such table, or none any more: the ``badarg`` of ``ets``."""
+    """The ``ets`` table does not exist, or no longer does. In OTP, this is ``badarg``."""
 
 
 class BadChildSpec(BadArgument):
-    """A child specification is wrong; ``reason`` is OTP's term, such as ``"missing_id"``."""
+    """A child that you gave to a supervisor is not valid. The message says what is wrong.
+
+    ``reason`` has the cause as OTP would report it, such as "missing_id".
+    """
 
     def __init__(self, reason: Any, message: str) -> None:
         super().__init__(message)
@@ -409,7 +453,10 @@ class BadChildSpec(BadArgument):
 
 
 class BadFlags(BadArgument):
-    """A supervisor's options are wrong; ``reason`` is OTP's ``{supervisor_data, ...}``."""
+    """An option of a supervisor, such as ``strategy`` or ``max_restarts``, is not valid.
+
+    ``reason`` has the cause in the form of OTP's ``{supervisor_data, ...}``.
+    """
 
     def __init__(self, reason: Any, message: str) -> None:
         super().__init__(message)
@@ -417,10 +464,15 @@ class BadFlags(BadArgument):
 
 
 class ChildError(OtpyError):
-    """A supervisor refused an operation on a child: OTP's ``{error, Reason}``.
+    """A supervisor refused to start, stop, restart or delete a child.
 
-    ``reason`` is ``"not_found"``, ``"running"``, ``"restarting"``,
-    ``"already_present"``, ``("already_started", pid)`` and the like.
+    ``reason`` says why, as in OTP's ``{error, Reason}``. The usual reasons are:
+
+    - "not_found": the supervisor has no such child.
+    - "running" or "restarting": the child would have to be stopped first.
+    - "already_present": a child with this id exists, but is not running.
+    - ``("already_started", pid)``: the child is already running.
+    - "max_children": the supervisor is full.
     """
 
     def __init__(self, reason: Any, message: str | None = None) -> None:
@@ -443,21 +495,24 @@ class ApplicationError(OtpyError):
 class NotSendable(OtpyError, TypeError):
     """The message cannot be sent to another node; ``path`` leads to the value that prevents it.
 
-    Nothing has been sent. These rules apply to the values that can be:
+    Nothing has been sent. Replace that value with plain data, or teach otpy its type with
+    ``register_type``. The following details concern values that can be sent:
 
     - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again. The
-      fields then get the sent values back, so it must not change those in place. Setters run again
-      if they store outside the instance, or on a spare instance if an attribute was left behind.
-    - An exception leaves its traceback and cause behind. ``register_type`` adds further types.
-    - Reading a value may also run your descriptors, ``__hash__``, ``__eq__``, default factories and
-      conversions. If these wait, only this message and later ones to the same process are late.
+      fields then get the sent values back, so ``__post_init__`` must not change those values in
+      place.
+    - A setter runs again if it stores its value outside the instance. If an attribute was left
+      behind, setters run on a spare instance.
+    - An exception leaves its traceback and cause behind.
+    - Decoding a value may also run your descriptors, ``__hash__``, ``__eq__``, default factories
+      and conversions. If these wait, only this message and later ones to the same process are late.
     - A ``datetime`` or ``time`` keeps its ``fold`` and zone. A ``ZoneInfo`` is sent by its key, so
       the receiver needs that zone's data. Another zone is sent as a ``timezone`` if its offset
       never changes, and cannot be sent otherwise.
     - The receiver of an array must have imported NumPy. An array of 64 KiB or more is sent from its
-      own memory, and arrives writable. The send returns when it has left, so you may change it
-      afterwards. It is copied if it has gaps, if the sender is a coroutine, if the node is not
-      connected yet, or if it leaves at less than 50 MB a second.
+      own memory, and arrives writable. The send returns when the data has left, so you may change
+      the array afterwards. The array is copied if it is not contiguous, if the sender is a
+      coroutine, if the node is not connected yet, or if it leaves at less than 50 MB a second.
     - While a green process encodes a large value, other green processes run and must not change it.
     - A pydantic model's private attributes and an exception's arguments must be sendable, like
       fields. Keys and Raft's comparison of states use only fields.
@@ -478,23 +533,31 @@ class NotSendable(OtpyError, TypeError):
 
 
 class WouldBlockLoop(OtpyError, RuntimeError):
-    """A blocking function was called in a coroutine; put ``await aio.`` in front of the call."""
+    """A coroutine has called a function that waits, which would block the event loop.
+
+    Put ``await aio.`` in front of the call, as in ``await aio.horde.call(...)``.
+    """
 
 
 class NotSimulated(OtpyError, RuntimeError):
-    """The operation needs what a simulation does not have: a socket, a signal, a thread."""
+    """The operation does not work in a simulation, which has no sockets, signals or threads."""
 
 
 class Busy(OtpyError):
-    """The connection to the peer has no room for the message, and the caller may not wait."""
+    """A message was not sent, because the sender would have to wait for room and may not wait.
+
+    Either the connection to the other node is busy, or the receiver's mailbox is full. For example,
+    a coroutine may not wait in a plain cast, because that would block the event loop. Use
+    ``aio.sending`` there.
+    """
 
 
 class NodeError(OtpyError):
-    """The node cannot do what was asked."""
+    """The node cannot do what you asked. This is also the base class of errors about the node."""
 
 
 class NodeForked(NodeError):
-    """otpy was called in a forked child; start a node of its own there instead."""
+    """A forked OS process has tried to use its parent's node. Start a new node after the fork."""
 
 
 class NodeStopped(NodeError):
@@ -502,7 +565,7 @@ class NodeStopped(NodeError):
 
 
 class NotDistributed(NodeError):
-    """The node has no mesh, so other nodes cannot be reached."""
+    """The node was started without networking, so it cannot reach other nodes."""
 
 
 class AddressInUse(NodeError, OSError):
@@ -510,11 +573,11 @@ class AddressInUse(NodeError, OSError):
 
 
 class NodeNameTaken(NodeError):
-    """Another live node of the same user on this machine has the name."""
+    """Another running node on this machine, started by the same user, already has this name."""
 
 
 class WeakCookie(NodeError, ValueError):
-    """The cookie is too weak for the addresses the node listens on."""
+    """The cookie, the cluster's shared secret, is too weak for the node's listening addresses."""
 
 
 class RemoteError(OtpyError):
@@ -543,4 +606,7 @@ class RemoteError(OtpyError):
 
 
 class RemoteTimeout(RemoteError, TimeoutError):
-    """No value arrived within the timeout. The function keeps running; its value is dropped."""
+    """A function that ``erpc`` ran on another node did not return within the timeout.
+
+    The function keeps running, and its result is dropped.
+    """

@@ -37,7 +37,11 @@ class Exit(DataClass, frozen=True):
 
 
 class Timeout(DataClass, frozen=True):
-    """No message arrived within the ``timeout=`` of a callback's result."""
+    """The message that ``handle_info`` gets when the ``timeout=`` of a result has passed.
+
+    For example, a server that returns ``Ok(state, timeout=60)`` gets this message if no other
+    message arrives within a minute.
+    """
 
 
 class TimerFired(DataClass, frozen=True):
@@ -74,8 +78,11 @@ class SpawnReply(DataClass, frozen=True):
 
 
 class Response(DataClass, frozen=True):
-    """The answer to ``gen_server.send_request``, for ``check_response``. ``value`` is the reply if
-    ``ok``, otherwise the reason why there is none."""
+    """The message that answers a ``gen_server.send_request``.
+
+    Pass it to ``gen_server.check_response``. If ``ok`` is true, ``value`` is the reply. Otherwise
+    it is the reason why there is no reply.
+    """
 
     ref: Ref
     ok: bool

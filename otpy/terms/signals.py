@@ -13,7 +13,11 @@ from otpy.terms.pid import Pid, Ref
 
 
 class From(msgspec.Struct, frozen=True, gc=False):
-    """The reply address of a call: OTP's ``From``. It can be stored, sent and answered once."""
+    """The handle of a call that is waiting for its reply, as ``gen_server.caller`` returns it.
+
+    You can keep the handle or send it to another process. To answer the call, pass it to
+    ``gen_server.reply``, once.
+    """
 
     pid: Pid
     tag: int
