@@ -171,15 +171,24 @@ def module_page(path: str) -> Iterator[str]:
 def awaitables() -> Iterator[str]:
     """Yield the lists of what ``aio`` has; the functions are documented where they come from."""
     yield "## What you can await"
+    others: list[str] = []
     left: list[tuple[str, Any]] = [("", otpy.aio)]
     while left:
         prefix, owner = left.pop(0)
         names = getattr(owner, "__all__", None) or [one for one in vars(owner) if one[0] != "_"]
         inner = {prefix + name: getattr(owner, name) for name in sorted(names)}
         left[:0] = [(f"{name}.", one) for name, one in inner.items() if not inspect.isroutine(one)]
-        yield filled(
-            ", ".join(f"`aio.{name}`" for name, one in inner.items() if inspect.isroutine(one))
-        )
+        functions = {f"`aio.{name}`": one for name, one in inner.items() if inspect.isroutine(one)}
+        awaited = [name for name, one in functions.items() if inspect.iscoroutinefunction(one)]
+        others += [name for name in functions if name not in awaited]
+        yield filled(", ".join(awaited))
+    yield "## What you do not await"
+    yield filled(
+        "Use `aio.attached` with `async with`. Iterate over `aio.horde.watch`, "
+        "`aio.horde.stored_states` and the streams of tasks with `async for`. The other functions "
+        "in this list return at once, so call them without `await`."
+    )
+    yield filled(", ".join(others))
 
 
 def described(name: str, value: Any) -> Iterator[str]:
@@ -295,7 +304,7 @@ def parameter_text(parameter: Parameter) -> str:
 
 def literal(value: Any) -> str:
     """Return a plain value as Python code, and ``...`` for any other, whose text may vary."""
-    if type(value) is tuple:
+    if type(value) is tuple and {*map(literal, value)} != {"..."}:
         return f"({', '.join(map(literal, value))}{',' * (len(value) == 1)})"
     if isinstance(value, str) and '"' not in value:
         return f'"{repr(str(value))[1:-1]}"'
@@ -432,11 +441,13 @@ def place_of(name: str, page: str, places: dict[str, str]) -> str | None:
             owners = ("otpy", "otpy.gen_server", "otpy.process", "otpy.node")
             candidates += [owner + name.removeprefix("aio") for owner in owners]
     elif name[0].isupper():
-        candidates = [f"{page}.{name}", f"otpy.{name}"]
+        is_setting = name.isupper() and page == "otpy.django"  # such as SHUTDOWN
+        candidates = [] if is_setting else [f"{page}.{name}", f"otpy.{name}"]
     elif name in vars(callbacks):
         candidates = [f"otpy.horde.{name}"]
     else:  # it may be a parameter that has the name of a function
-        candidates = [f"problems.{name}"] if "_" in name else []
+        is_kind = "_" in name and f"{page}.{name}" not in places  # ``worker_node`` is both
+        candidates = [f"problems.{name}"] if is_kind else []
     return next((places[one] for one in candidates if one in places), None)
 
 
@@ -499,7 +510,16 @@ def commands_page() -> Iterator[str]:
         "parentheses give its default, and brackets the environment variable that also sets it."
     )
     found = {" ".join(("otpy", *words)): parser for words, parser in parsers()}
-    yield from sections("Commands", {name: [*command(name, found[name])] for name in sorted(found)})
+    shared = help_text(found["otpy ls"].epilog)
+    link = "See also [the rules for connecting, JSON and exit codes](#looking-into-a-cluster)."
+    bodies = {
+        name: [link if block == shared else block for block in command(name, found[name])]
+        for name in sorted(found)
+    }
+    yield from sections("Commands", bodies)
+    yield "## Looking into a cluster"
+    yield "These rules apply to `otpy ls` and to the other commands that link here."
+    yield shared
 
 
 def parsers(words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:

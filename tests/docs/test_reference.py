@@ -108,3 +108,10 @@ def test_the_signature_for_help_does_not_change_what_a_horde_takes():
         horde.child_spec(name="orders", idle_timout=1)
     with pytest.raises(BadArgument, match="a name is required"):
         horde.child_spec()
+
+
+def test_a_function_that_returns_at_once_is_not_listed_as_awaitable():
+    awaited, others = "\n".join(reference.awaitables()).split("## What you do not await")
+    assert "`aio.call`" in awaited
+    assert "`aio.cast`" not in awaited
+    assert "`aio.cast`" in others
