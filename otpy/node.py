@@ -1,35 +1,46 @@
-"""This node and its connections to others: Elixir's ``Node``.
+"""Find out which nodes are connected, monitor them, and start processes on them.
+
+The functions act on the node of the calling process. For example, ``node.self_()`` returns that
+node's name, and ``node.list_()`` the names of the others. They correspond to Elixir's module of the
+same name. To create a node, use ``otpy.start_node``.
 
 ## Sessions
 
-The connection between two nodes, a *session*, ends for both directions at once. With a silent node
-that happens after three quarters of ``net_ticktime`` at the earliest. A program that was suspended
-first reads what has arrived. A large message is lost unless it can be read within about 100 ms of
-the end. So is whatever a busy process sends before it handles the signal that breaks its links.
+The connection between two nodes is called a *session*, and always ends in both directions at once.
+If a node falls silent, the session ends after three quarters of ``net_ticktime`` at the earliest.
+If your own program was suspended, it first reads what has arrived in the meantime.
 
-A node reconnects after about 10 ms, and then at growing intervals of up to 1.5 s. It tries for as
-long as discovery finds the other node, and for 5 minutes after another node has mentioned it. A
-signal to a known node waits up to 5 s for the next attempt. If a message or cast cannot be
-delivered, the event ``send_unreachable`` is emitted. After a node has drained, the others check
-every 10 s for a new incarnation; ``node.connect`` checks at once.
+When a session ends, a large message is lost unless the receiver can finish reading it within about
+100 ms. A busy process may not have handled the news of the end yet, and whatever it sends until
+then is lost too.
 
-The refusing side of a handshake logs at most one line a minute, and the dialling side one line
-until it succeeds. A node that does not answer within 3 s is reported as busy. Nodes with different
-protocol versions log both versions once, and keep trying.
+A node tries to reconnect after about 10 ms, and then at growing intervals of up to 1.5 s. It keeps
+trying for as long as discovery finds the lost node, and for 5 minutes after a third node has
+mentioned the lost node. If you send to a known node meanwhile, your message waits up to 5 s for the
+next attempt. If a message or cast cannot be delivered, your node emits the event
+``send_unreachable``. After a node has drained, as it does in a graceful stop, the others check
+every 10 s whether it has restarted. ``node.connect`` checks at once.
+
+If one node refuses another, the refusing node logs at most one line a minute. The refused node logs
+one line, and no more until it has connected. A node that does not answer the handshake within 3 s
+is reported as busy. Nodes with different protocol versions log both versions once, and keep trying.
 
 ## Large messages and busy nodes
 
-Later messages from the same process to the same receiver wait for a large one, as do replies and
-``Down`` messages for the process that receives it. If more than 16 MiB wait to be read, a node
-accepts data only as fast as it reads. Under a memory limit such as ``ulimit -v``, a large message
-is unreadable if it would leave less than 33 MiB free; in a container the system kills the program
-instead.
+A large message travels in pieces, so other messages can overtake it. Later messages from the same
+sender to the same receiver wait for it, and so do replies and ``Down`` messages for that receiver.
+If more than 16 MiB are waiting to be decoded, a node accepts data only as fast as it decodes them.
+Under a memory limit such as ``ulimit -v``, a large message counts as unreadable if it would leave
+less than 33 MiB free. In a container, the system kills the program instead.
 
-Each wait for a busy node emits ``busy_peer``. A process also waits until its own large message has
-been sent before it sends to that node again. It can be ended meanwhile, and delays no other. The
-timeout of ``rpc`` and ``erpc`` includes the wait, but does not interrupt it. otpy's own processes
-never wait: when 8 MiB of their messages are queued, the session ends with a warning and the event
-``peer_overloaded``.
+A node is *busy* while more than 1 MiB is queued for it. A process that sends to a busy node has to
+wait, which emits the event ``busy_peer``. After sending a large message, a process also waits until
+that message has left before it sends to the same node again. A waiting process can be ended, and
+delays no other process. The wait counts towards the timeout of ``rpc`` and ``erpc``, but the
+timeout does not interrupt it.
+
+otpy's own processes never wait. When 8 MiB of their messages are queued, the session ends with a
+warning and the event ``peer_overloaded``.
 """
 
 from collections.abc import Iterable, Sequence
@@ -98,20 +109,22 @@ def start(
     switch_interval: Seconds | None = None,
     beam: "OtherNodes | None" = None,
 ) -> None:
-    """Start the distribution of this running node under ``name``: ``Node.start/3``.
+    """Give the running node a name, and connect it to other nodes.
 
-    Its processes run on and keep their pids. The ``node`` of these pids stays "nonode@nohost" on
-    this node; other nodes see ``name`` there. The global name server is started, too, if it does
-    not run.
+    Use this if otpy has started a node on first use, as at a prompt, and you now want to join a
+    cluster. The node's processes keep running and keep their pids. On this node, the attribute
+    ``node`` of those pids stays "nonode@nohost", while other nodes see ``name``. The server for
+    global names starts too, unless it is already running. In Elixir, this is ``Node.start/3``.
 
-    The options are those of ``start_node``, and like it this function waits for the nodes that it
-    finds. Where ``orphan_grace``, ``green_limit`` or ``watchdog`` is None, the node keeps its own.
-    ``lease_time``, ``state_dir`` and ``names_per_minute`` cannot be changed once the name server
-    runs.
+    The options are those of ``otpy.start_node``, and this function likewise waits for the nodes
+    that it finds. If ``orphan_grace``, ``green_limit`` or ``watchdog`` is None, the node keeps its
+    present setting. You cannot change ``lease_time``, ``state_dir`` or ``names_per_minute`` once
+    the server for global names is running.
 
-    Raises ``NodeError`` if this node has a mesh already (OTP: ``already_started``), has another
-    name of its own, or has a ``state_dir`` under its old name; ``BadArgument`` for a bad name; and
-    what ``start_mesh`` raises, which leaves the node unchanged. In a coroutine ``WouldBlockLoop``.
+    Raises ``NodeError`` if the node is already on the network (OTP's ``already_started``), was
+    created with another name, or has a ``state_dir`` under its old name. Raises ``BadArgument`` for
+    a bad name, and ``WouldBlockLoop`` in a coroutine. You may also get the errors of
+    ``otpy.start_mesh``, which leave the node unchanged.
     """
     given = all_in_seconds(locals())
     me = current_for_blocking("node.start")
@@ -123,16 +136,17 @@ def start(
 
 
 def stop() -> None:
-    """Stop the distribution of this node, which runs on: ``Node.stop/0``.
+    """Undo ``node.start``: leave the cluster, but keep this node's processes running.
 
-    The node says goodbye to the others, and has the name again that it had before ``start``. Links,
-    monitors and calls to processes of other nodes end with "noconnection", and ``NodeDown``
-    arrives. The processes of this node run on. The other nodes see their global names again after
-    the next ``start``. Leases are lost.
+    The node says goodbye to the others, and takes its former name again. Links, monitors and calls
+    to processes on other nodes end with "noconnection", and processes that monitor nodes receive
+    ``NodeDown``. This node's leases are lost. The other nodes see this node's global names again
+    after the next ``node.start``. In Elixir, this is ``Node.stop/0``.
 
-    Raises ``NotDistributed`` if the distribution does not run (OTP: ``not_found``), and
-    ``NodeError`` if ``start_node`` or ``start_mesh`` started it (OTP: ``not_allowed``): stop the
-    node then. In a coroutine ``WouldBlockLoop``.
+    Raises ``NotDistributed`` if the node is not on the network (OTP's ``not_found``), and
+    ``WouldBlockLoop`` in a coroutine. Raises ``NodeError`` if ``start_node`` or ``start_mesh`` has
+    put the node on the network (OTP's ``not_allowed``). Stop such a node as a whole, with
+    ``Node.stop``.
     """
     me = current_for_blocking("node.stop")
     from otpy.cluster import _dynamic

@@ -1,8 +1,12 @@
-"""Processes: Elixir's ``Process`` module and the related parts of ``Kernel``.
+"""Start processes, send them messages, and find out when they end.
 
-Every function works on the current process. A plain thread or asyncio task gets an implicit process
-on the default node. Times are float seconds. In a process that was ended from outside, every
-function raises ``ProcessExit``.
+A *process* is a piece of running code with an address, its *pid*, and a *mailbox* for messages.
+Servers and supervisors are built from the functions in this module, which correspond to Elixir's
+``Process`` and parts of ``Kernel``.
+
+Each function acts for the process that calls it. If you call one from an ordinary thread or asyncio
+task, otpy makes that thread or task a process of the default node. Times are in seconds. Once your
+process has been ended from outside, every function raises ``ProcessExit``.
 
 ## Exit reasons
 
@@ -15,10 +19,10 @@ other exception a ``Crash``. If the system has no thread left for a new process,
 
 - A plain thread becomes a process with its first otpy call. If that process is ended, the call in
   progress and the next one raise ``ProcessExit``. After that the thread gets a new process.
-- A plain asyncio task becomes one as ``otpy.aio`` describes. If that process is ended, the task is
-  not cancelled, but its next otpy call raises ``ProcessExit``.
-- A task that an async process has started acts for that process. One that a plain task has started
-  is on its own.
+- A plain asyncio task becomes a process as ``otpy.aio`` describes. If that process is ended, the
+  task is not cancelled, but its next otpy call raises ``ProcessExit``.
+- An asyncio task that an async process has started acts for that process. An asyncio task that a
+  plain task has started is independent of its starter.
 - Signal handlers and destructors may call otpy, even while their thread waits in another otpy call,
   which keeps its answer and its timeout. Between two turns of green processes, or while the
   interpreter exits, they cannot wait: the call raises ``WouldBlockLoop`` or ``NodeStopped``.
@@ -31,7 +35,7 @@ delay timers. A timer that repeats at an interval does not drift.
 ## Your values and handlers
 
 otpy prints, compares and hashes your values, and calls your log and telemetry handlers. An error in
-them harms at most their own process.
+that code, such as a failing ``__repr__``, harms at most the process that it concerns.
 
 - A value that cannot be printed appears in reports as ``<Row whose repr raised LookupError>``, and
   the exit reason stays the real one. Two values whose comparison raises, or returns an array, are
@@ -50,9 +54,10 @@ them harms at most their own process.
 - Handlers run on the thread that logs. For green and async processes, supervisors and the network,
   another thread runs them, in order and with the ``contextvars`` of the process that logs.
   ``self_pid()`` is a different process there; only a record factory runs in the one that logs.
-- The end of a process is logged before its links and monitors fire. These wait for the handlers for
-  at most a second, and not at all for one that hangs. Up to 10,000 records wait for such a handler,
-  and the log says how many more were dropped. The program's exit waits two seconds for them.
+- The end of a process is logged before its links and monitors fire. Your handlers can delay the
+  links and monitors by at most a second, and a handler that already hangs does not delay them.
+- otpy queues up to 10,000 records for a handler that hangs, and logs how many more it has dropped.
+  When the program exits, it waits two seconds for the queued records.
 
 ## Versions of Python
 
@@ -145,11 +150,17 @@ def _arm(dest: Pid | str | type, seconds: float, abs: bool, make: Callable[[Ref]
 
 
 def send_after(dest: Pid | str | type, message: Any, seconds: Seconds, *, abs: bool = False) -> Ref:
-    """Send ``message`` after ``seconds``; return the timer's reference: ``Process.send_after/3,4``.
+    """Send ``message`` to ``dest`` after ``seconds``, and return a reference to the timer.
 
-    With ``abs``, ``seconds`` is an instant of ``monotonic_time()``; if it has passed, the message
-    is sent at once. A name is resolved when the timer fires. A timer to a pid is dropped when that
-    process dies.
+    For example, ``process.send_after(self_pid(), "expire", 60)`` makes a server receive "expire" in
+    ``handle_info`` a minute later. To call the timer off, pass the reference to
+    ``process.cancel_timer``.
+
+    If ``dest`` is a name, otpy looks it up when the timer fires. If ``dest`` is a pid, the timer is
+    dropped when that process ends.
+
+    With ``abs=True``, ``seconds`` is a point in time on the clock of ``monotonic_time()``. If that
+    time has passed, the message is sent at once. In Elixir, this is ``Process.send_after/3,4``.
     """
     seconds = in_seconds(seconds)
     return _arm(dest, seconds, abs, lambda _: message)
@@ -164,11 +175,13 @@ def start_timer(
 
 
 def cancel_timer(ref: Ref, *, async_: bool = False, info: bool = True) -> float | None:
-    """Cancel a timer; return the seconds left, or None if it had fired or been cancelled.
+    """Cancel a timer, and return the seconds that it had left.
 
-    With ``async_`` the function returns None and the result arrives as
-    ``TimerCancelled(ref, seconds or None)``. Without ``info`` it returns None and sends nothing:
-    ``Process.cancel_timer/2``.
+    The result is None if the timer has already fired or been cancelled.
+
+    The options are those of Elixir's ``Process.cancel_timer/2``. With ``async_=True``, the function
+    returns None, and you get the result in a message ``TimerCancelled(ref, seconds or None)``. With
+    ``info=False``, it returns None and sends no message.
     """
     checked_ref(ref, "cancel_timer")
     me = current()
@@ -200,7 +213,7 @@ def read_timer(ref: Ref, *, async_: bool = False) -> float | None:
 
 
 def alive(pid: Pid) -> bool:
-    """Return whether ``pid``, of this node, is alive."""
+    """Return whether a process is alive. ``pid`` must belong to this node."""
     me = current()
     if not me.node.is_here(checked_pid(pid, "alive")):
         raise BadArgument(f"alive({pid!r}): it belongs to another node; monitor it, or ask there")
@@ -267,7 +280,10 @@ def info(pid: Pid, *items: str) -> dict[str, Any] | None:
 
 
 def put(key: Any, value: Any) -> Any:
-    """Set a value of the process dictionary; return the previous one, or None."""
+    """Store a value in the process dictionary, and return the previous value, or None.
+
+    Each process has a *process dictionary* for its own use, much like thread-local storage.
+    """
     check_key("process.put", key)
     me = current()
     if me.dictionary is None:
@@ -320,17 +336,25 @@ def send(dest: Dest, message: object, *, noconnect: bool) -> Sent: ...
 
 
 def send(dest: Dest, message: Any, *, nosuspend: bool = False, noconnect: bool = False) -> Any:
-    """Send ``message`` to a pid, an alias or a name; return the message: ``send/2``.
+    """Put ``message`` into the mailbox of a process, and return the message.
 
-    A message to a dead pid, or to an ``At(name, node)`` that does not exist, is silently dropped,
-    as in OTP. If more than a megabyte is queued for the other node, the caller waits until half of
-    that has been sent. Raises ``NotRegistered`` if no process holds the local, global or via name,
-    and ``NotSendable`` for a message that cannot go to another node. In a coroutine it raises
-    ``Busy`` instead of waiting. The same wait applies to a full mailbox: see ``limit_mailbox``.
+    ``dest`` is a pid, a name or an alias. You get no confirmation: a message to a dead pid, or to
+    an ``At(name, node)`` that does not exist, is silently dropped, as in OTP.
 
-    With an option it is ``Process.send/3`` and returns "ok", "nosuspend" if the caller would have
-    to wait or the mailbox would refuse the message, or "noconnect" if the other node is not
-    connected. In the last two cases the message was not sent.
+    The function normally returns at once. But if more than a megabyte is queued for the receiver's
+    node, it waits until half of that has been sent. It also waits for room in a full mailbox, as
+    ``process.limit_mailbox`` describes. In a coroutine it raises ``Busy`` instead of waiting.
+
+    With either of these options, the function returns "ok" if it has sent the message, like
+    Elixir's ``Process.send/3``:
+
+    - With ``nosuspend=True``, it sends nothing and returns "nosuspend" if you would have to wait,
+      or if the mailbox would refuse the message.
+    - With ``noconnect=True``, it sends nothing and returns "noconnect" if the receiver's node is
+      not connected.
+
+    Raises ``NotRegistered`` if no process holds the local, ``Global`` or ``Via`` name, and
+    ``NotSendable`` if the message cannot be sent to another node.
     """
     me = current()
     if nosuspend or noconnect:
@@ -368,12 +392,19 @@ def receive(
     where: CalledBack[Callable[[Any], bool] | None] = None,
     timeout: Seconds | None = None,
 ) -> Any:
-    """Take the first message that is of one of ``types`` and satisfies ``where``.
+    """Wait for a message, remove it from your mailbox, and return it.
 
-    Waits ``timeout`` seconds, or forever if None. With 0 it checks once and, if nothing matches,
-    yields to other processes. Messages that do not match stay in the mailbox, in order. Raises
-    ``ReceiveTimeout``. In a coroutine it raises ``WouldBlockLoop`` unless ``timeout`` is 0, and
-    does not yield. A green process that has run for a millisecond yields before it takes a message.
+    You get the first message that has one of the ``types`` and for which ``where(message)`` is
+    true. Other messages stay in the mailbox, in order::
+
+        down = process.receive(Down, where=lambda down: down.ref == ref, timeout=5)
+
+    Raises ``ReceiveTimeout`` after ``timeout`` seconds; None waits forever. With ``timeout=0``, the
+    function checks the mailbox once, and lets other processes run if nothing matches. A green
+    process that has run for a millisecond also lets others run before it takes a message.
+
+    In a coroutine, use ``await aio.receive(...)``. This function raises ``WouldBlockLoop`` there
+    unless ``timeout`` is 0, and never lets other asyncio tasks run.
     """
     timeout = check_timeout(timeout)
     proc = current() if timeout == 0 else current_for_blocking("process.receive")
@@ -419,10 +450,10 @@ def sleep(seconds: Seconds) -> None:
 
 
 def link(pid: Pid) -> None:
-    """Link the current process and ``pid``; linking twice has no further effect.
+    """Link the current process to ``pid``, so that if either process fails, the other ends too.
 
-    Raises ``NoProcess`` if ``pid`` is a dead process of this node. If the caller traps exits,
-    ``Exit(pid, "noproc")`` arrives instead.
+    Linking twice has no further effect. Raises ``NoProcess`` if ``pid`` is a dead process of this
+    node. If you trap exits, you receive ``Exit(pid, "noproc")`` instead.
     """
     checked_pid(pid, "link")
     me = current()
@@ -466,11 +497,14 @@ def _unlink_to_end(pid: Pid) -> None:
 
 
 def monitor(target: Dest, alias: AliasMode | None = None, tag: Any = None) -> Ref:
-    """Get a ``Down`` when ``target`` ends, or at once with "noproc" if it is not alive.
+    """Ask for a ``Down`` message when the process ``target`` ends.
 
-    Returns the monitor's reference. The ``Down`` of a monitor set by a local name has
-    ``At(name, node)`` in place of the pid. ``alias`` makes the reference an alias too; ``tag`` is
-    put into the ``Down``.
+    If the process is not alive, the message arrives at once, with the reason "noproc". The function
+    returns a reference, which you find again in the message, and can pass to ``process.demonitor``.
+
+    If ``target`` is a local name, the message has ``At(name, node)`` in place of the pid. ``tag``
+    is a value of yours that is put into the message. With ``alias``, the reference also serves as
+    an address for your process, as ``process.alias`` describes.
     """
     me = current()
     node = me.node
@@ -525,7 +559,11 @@ def demonitor(ref: Ref, flush: bool = False, info: bool = False) -> bool:
 
 
 def alias(mode: Literal["explicit_unalias", "reply"] = "explicit_unalias") -> Ref:
-    """Return a reference to send to, valid until ``unalias`` or, with "reply", for one message."""
+    """Return an *alias*, a temporary address at which others can send you messages.
+
+    The alias is valid until you call ``process.unalias``, and later messages to it are dropped.
+    With the mode "reply", the alias is valid for only one message.
+    """
     if mode not in ("explicit_unalias", "reply"):
         raise BadArgument(f"alias({shown(mode)}): expected 'explicit_unalias' or 'reply'")
     me = current()
@@ -549,10 +587,14 @@ def unalias(ref: Ref) -> bool:
 
 
 def exit(target: Any = "normal", *reason: Any) -> None:
-    """``exit(reason)`` ends the current process; ``exit(pid, reason)`` sends an exit signal.
+    """End the current process, or send an exit signal to another process.
 
-    "kill" cannot be trapped; links and monitors report it as "killed". "normal" from another
-    process is ignored unless trapped.
+    ``exit(reason)`` ends the process that calls it. ``exit(pid, reason)`` ends the process ``pid``,
+    unless that process traps exits, in which case it receives an ``Exit`` message. Two reasons are
+    special:
+
+    - "kill" ends even a process that traps exits. Links and monitors report the reason as "killed".
+    - "normal" from another process is ignored, unless the receiver traps exits.
     """
     if not reason:
         raise ProcessExit(target)
@@ -580,36 +622,42 @@ def _shut_down(pid: Pid, seconds: float | None = None) -> None:  # pyright: igno
 def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
     """Limit the mailbox of the current process to ``max_queue`` messages, casts and calls.
 
-    ``overflow`` says what happens to one more:
+    Server classes and start functions take the same two options. ``overflow`` says what happens
+    when a message arrives at a full mailbox:
 
-    - "wait": the sender waits for room, a caller at most for its timeout. In a coroutine ``send``
-      and ``cast`` raise ``Busy`` instead; ``await aio.sending(...)`` waits there.
-    - "refuse": the message is dropped. A call raises ``CallExit(("mailbox_full", max_queue))``.
-    - "drop_oldest": the oldest message is dropped instead. If that is a call, it fails as above.
+    - "wait": the sender waits for room, and a caller waits at most until its timeout. In a
+      coroutine, ``send`` and ``cast`` raise ``Busy`` instead, so use ``await aio.sending(...)``.
+    - "refuse": the new message is dropped. A call raises ``CallExit(("mailbox_full", max_queue))``.
+    - "drop_oldest": the oldest message is dropped. If that is a call, it fails as above.
     - "exit": the process ends with the reason ``("mailbox_full", max_queue)``, as if killed.
 
-    Exits, ``Down``, replies and the messages that are already queued do not count, and are never
-    dropped. Start functions and classes take the same two options. Raises ``BadArgument``.
+    ``Exit`` and ``Down`` messages, replies, and the messages that were queued before you set the
+    limit do not count, and are never dropped. Nor does the limit apply to messages to an alias,
+    ``sys`` requests, otpy's own messages, or messages that a process schedules for itself with
+    ``send_after``. The limit does hold while a server is suspended or is a standby.
 
-    The limit also holds while a server is suspended or stands by. It does not apply to messages to
-    an alias, ``sys`` requests, otpy's own messages, and those that a process schedules for itself
-    with ``send_after``. With "wait":
+    **With "wait",** senders continue in the order in which they came. A sender waits forever if the
+    receiver never takes the messages that fill its mailbox. If another process has set a timer for
+    the receiver, the timer's message comes late, and a repeating timer skips its turn. Some senders
+    cannot wait, and so exceed the limit: the process itself, Erlang and Elixir nodes, and otpy's
+    own servers, such as a pubsub that delivers another node's broadcast.
 
-    - Senders go on in the order in which they came. A sender waits forever if the receiver never
-      takes the messages that fill its mailbox.
-    - The message of another process's timer comes late, and an interval skips its turn.
-    - A sender on another node waits without holding up other traffic. Each node may exceed the
-      limit by its first 32 messages, and by ``max_queue`` or about one message for each sender.
-    - To learn of limits, a sender waits once after 32 messages to any process of a node that has
-      some. A node's first limit waits until its peers know. Each wait takes a second at most.
-    - Until a node has learned of the limit, only the wait for a busy node bounds a coroutine's
-      plain ``cast``, messages sent before the nodes are connected, and those to a process or name
-      that had no limit before.
-    - Some senders cannot wait, and exceed the limit: the process itself, otpy's own servers (such
-      as a pubsub that delivers another node's broadcast), and BEAM nodes.
+    **Between nodes,** a limit with "wait" is less exact:
 
-    Without a limit, the log warns once of a process that has 1,000 messages for more than a second,
-    and names its commonest message. The node checks this every 5 seconds.
+    - A sender waits without holding up other traffic. Each sending node may exceed the limit by its
+      first 32 messages, and by ``max_queue`` or about one message for each sender.
+    - Senders first have to learn of the limit. If a node has any limited mailbox, a sender waits
+      once after 32 messages to any process on that node. When you set the first limit on a node,
+      you wait until the other nodes know of it. Each of these waits takes at most a second.
+    - Until a sending node has learned of the limit, some messages are held back only when too much
+      data is queued for the receiver's node. This applies to a plain ``cast`` in a coroutine, to
+      messages sent before the nodes are connected, and to messages for a process or name that had
+      no limit before.
+
+    Without a limit, otpy warns once if a process has 1,000 messages waiting for more than a second,
+    and names the most common message. The node checks this every 5 seconds.
+
+    Raises ``BadArgument``.
     """
     options = limit_options(max_queue, overflow)
     if options is None:
@@ -620,7 +668,11 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
 
 
 def flag(*, trap_exit: bool) -> bool:
-    """Set whether exit signals become ``Exit`` messages; return the previous value."""
+    """Choose whether the current process traps exits, and return the previous setting.
+
+    Normally a process ends when a linked process fails. After ``process.flag(trap_exit=True)``, it
+    receives an ``Exit`` message instead.
+    """
     check_flag("trap_exit", trap_exit)
     me = current()
     with me.owned:

@@ -388,7 +388,8 @@ EVENTS: dict[str, Event] = {
 PROBLEMS: dict[str, tuple[str, str]] = {
     "callback_stalled": (
         "the class",
-        "A tick, or a callback of a key or of the holder of a name, runs far too long",
+        "A tick, or a callback of a singleton or of a server in a horde, is taking far too long. "
+        "The report shows where the code is waiting",
     ),
     "child_failing": (
         "the child and its supervisor",
@@ -396,100 +397,229 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     ),
     "orphan_running": (
         "the class or function",
-        "Its code still runs `orphan_grace` after its term, perhaps beside a successor",
+        "The code of a former leader or other singleton is still running `orphan_grace` seconds "
+        "after its term has ended, so it may be working beside a successor",
     ),
     "mailbox_full": (
         "the process",
-        "Its mailbox has refused or dropped messages in the last 5 seconds",
+        "A process's mailbox has reached `max_queue`, and has refused or dropped messages in the "
+        "last 5 seconds",
     ),
-    "late_threads": ("`node`", "Threads that compute keep otpy's own threads waiting"),
-    "pool_full": ("the pool", "It refuses requests"),
-    "pool_worker_fails": ("the pool", "A worker cannot start"),
-    "name_no_quorum": ("the name", "For three times `lease_time`, no majority has granted it"),
-    "cluster_apart": ("`otpy_nodes`", "A listed node runs, but has not been connected for 15 s"),
-    "cluster_table": ("`otpy_nodes`", "For 10 s, the table could not be written or read"),
-    "overlapping_partition": ("`mesh`", "Two nodes are not connected, and Raft needs both"),
-    "election_store": ("the election", "Its store does not answer, or refuses the candidate"),
+    "late_threads": (
+        "`node`",
+        "Your threads compute so much that otpy's own threads have to wait for the interpreter's "
+        "lock. The node may lose its leases and connections",
+    ),
+    "pool_full": (
+        "the pool",
+        "A pool refuses requests, because `max_waiting` requests are already waiting for a worker",
+    ),
+    "pool_worker_fails": ("the pool", "A worker of a pool cannot start"),
+    "name_no_quorum": (
+        "the name",
+        "This node cannot get a `Global` name with a quorum, because no majority of the nodes has "
+        "granted the name for three times `lease_time`",
+    ),
+    "cluster_apart": (
+        "`otpy_nodes`",
+        "Another node keeps renewing its row in the database of `OTPY_CLUSTER`, but has had no "
+        "connection to this node for 15 s. Check your addresses, ports and cookies",
+    ),
+    "cluster_table": (
+        "`otpy_nodes`",
+        "For 10 s, the node has been unable to read or write the table of nodes in the database "
+        "of `OTPY_CLUSTER`",
+    ),
+    "overlapping_partition": (
+        "`mesh`",
+        "Two other nodes cannot reach each other. This node stays connected to both, because Raft "
+        "needs them for its majority, so the nodes may disagree about global names",
+    ),
+    "election_store": (
+        "the election",
+        "The database or other store of an election does not answer, or refuses this node's "
+        "requests",
+    ),
     "start_waits": ("the election", "`election.once` has waited 10 s for its turn"),
-    "table_vanished": ("the table", "It was dropped while in use; this lasts until a restart"),
+    "table_vanished": (
+        "the table",
+        "One of otpy's tables was dropped while in use, for example by a migration. The report "
+        "lasts until a restart",
+    ),
     "unreadable_values": (
         "the registry, presence or scope of `pg`",
-        "The node ignores entries that it cannot read",
+        "The node ignores entries that it cannot read, for example because it has not imported "
+        "their class",
     ),
     "horde_children_wait": (
         "the horde",
-        "No node can read the specification or state of some children",
+        "Some children of the horde are not running, because no node can read their child spec or "
+        "their state",
     ),
-    "horde_alarms": ("the horde", "Alarms cannot be read, or a key cannot be woken"),
-    "horde_children_fail": ("the horde", "Children pause, wait for their names, or were given up"),
-    "horde_children_unplaced": ("the horde", "No node has room for some children"),
-    "horde_no_quorum": ("the horde", "It has reached too few nodes of its quorum for 10 s"),
-    "horde_other_store": ("the horde", "A connected node runs it with another database"),
-    "horde_other_writer": ("the horde", "A program outside the cluster has changed a running key"),
-    "horde_outdated_node": ("the horde or registry", "A node with an outdated otpy runs it"),
-    "horde_requests_wait": ("the horde", "Requests have waited 10 s for the process of a key"),
-    "horde_store": ("the horde", "The state of a key cannot be loaded or saved"),
+    "horde_alarms": (
+        "the horde",
+        "The horde cannot read the alarms from its database or cannot wake a durable server, or "
+        "an alarm keeps failing",
+    ),
+    "horde_children_fail": (
+        "the horde",
+        "Some children of the horde are not running. They are pausing between restarts, are "
+        "waiting for their names, or have been given up",
+    ),
+    "horde_children_unplaced": (
+        "the horde",
+        "Some children of the horde are not running, because no node has room for them",
+    ),
+    "horde_no_quorum": (
+        "the horde",
+        "For 10 s, the horde has reached too few of the nodes in its quorum",
+    ),
+    "horde_other_store": (
+        "the horde",
+        "A connected node runs a horde of the same name with a different database, so the two "
+        "nodes form separate hordes",
+    ),
+    "horde_other_writer": (
+        "the horde",
+        "A program outside this cluster has changed the saved state of a durable server that is "
+        "running here",
+    ),
+    "horde_outdated_node": (
+        "the horde or registry",
+        "A node with an outdated otpy runs the same horde or registry",
+    ),
+    "horde_requests_wait": (
+        "the horde",
+        "Requests have been waiting 10 s for the server of a key, for example because no "
+        "connected node runs the horde",
+    ),
+    "horde_store": (
+        "the horde",
+        "The state of a server cannot be loaded or saved, for example because the database is down",
+    ),
     "horde_store_slow": ("the horde", "`load_state` or `save_state` has not returned for 5 s"),
-    "horde_tasks": ("the horde", "A saved task has failed, or makes no progress"),
-    "horde_unchecked": ("the horde", "The database is away, so keys answer from memory"),
-    "stage_events_unreadable": ("the consumer's class", "It cannot read some events"),
-    "stage_events_wait": ("the producer's class", "Events wait for a consumer that can read them"),
-    "raft_not_joined": ("the cluster", "The node has waited 10 s to found or join it"),
-    "raft_no_leader": ("the cluster", "The member has known no leader for 10 s"),
+    "horde_tasks": (
+        "the horde",
+        "A saved task has failed, or makes no progress. `otpy tasks` shows the task and its error",
+    ),
+    "horde_unchecked": (
+        "the horde",
+        "The database does not answer, so durable servers answer from memory without checking "
+        "their rows. A reply may be out of date if another program has changed the row",
+    ),
+    "stage_events_unreadable": (
+        "the consumer's class",
+        "A consumer cannot read some of the events that it is sent",
+    ),
+    "stage_events_wait": (
+        "the producer's class",
+        "A producer is holding events back until a consumer can read them",
+    ),
+    "raft_not_joined": (
+        "the cluster",
+        "The node has been waiting 10 s to create or join a Raft cluster",
+    ),
+    "raft_no_leader": ("the cluster", "This Raft member has not known of a leader for 10 s"),
     "raft_member_missing": (
         "the cluster",
         "A member does not answer the leader, or has lost its data",
     ),
     "raft_member_outdated": ("the cluster", "A member with an outdated otpy is ignored"),
-    "raft_member_down": ("the cluster", "The member cannot run, for example with damaged data"),
+    "raft_member_down": (
+        "the cluster",
+        "A Raft member on this node cannot run, for example because its data is damaged",
+    ),
     "raft_stopped": (
         "the cluster",
-        "The member applies no commands: it lacks code, or its state differs",
+        "This Raft member has stopped applying commands, because it lacks some code, or because "
+        "its state differs from the state of the others",
     ),
-    "raft_version": ("the cluster", "The conversion to a new version of the machine has raised"),
-    "raft_differs": ("the cluster", "The member's state has lately differed from another's"),
-    "raft_unstorable": ("the cluster", "The state cannot be encoded, so the log grows"),
+    "raft_version": (
+        "the cluster",
+        "Converting the state to a new version of your machine has raised an exception",
+    ),
+    "raft_differs": (
+        "the cluster",
+        "The state of this Raft member has recently differed from the state of another member",
+    ),
+    "raft_unstorable": (
+        "the cluster",
+        "The state cannot be encoded for a snapshot, so Raft's log keeps growing",
+    ),
     "raft_shared_objects": (
         "the cluster",
         "The state holds one object in several places, and has the format of otpy 0.2",
     ),
-    "raft_superseded": ("`ra`", "The folder has the data of a member that a recovery left out"),
-    "raft_disk_full": ("`ra`", "The node's members cannot write"),
+    "raft_superseded": (
+        "`ra`",
+        "Raft's folder still holds the data of a former member, which was left out when its "
+        "cluster was recovered",
+    ),
+    "raft_disk_full": ("`ra`", "The Raft members on this node cannot write to their disk"),
     "raft_state_too_large": ("the cluster", "The state does not fit into a snapshot"),
-    "worker_node": ("`web`", "A web worker cannot join its cluster, and uses a local node"),
-    "worker_tree": ("`web`", "The tree of a web worker cannot start, starts slowly, or has ended"),
+    "worker_node": (
+        "`web`",
+        "A web worker cannot join its cluster. If the cause is the database of `OTPY_CLUSTER`, "
+        "the worker's children do not start. Otherwise they run on a node that belongs to no "
+        "cluster",
+    ),
+    "worker_tree": (
+        "`web`",
+        "The children of a web worker cannot start, are slow to start, or have ended. The worker "
+        "keeps serving your views",
+    ),
     "cron_ledger": (
         "the `Cron`",
-        "Its ledger is unreachable, locked or refuses it, so no job starts",
+        "No cron job can start, because the ledger is unreachable, is locked, or refuses this "
+        "node's requests",
     ),
     "cron_outdated_node": (
         "the `Cron`",
-        "A node with an outdated otpy uses its ledger, so it starts no jobs",
+        "This node starts no cron jobs, because a node with an outdated otpy uses the same ledger",
     ),
-    "cron_pruning": ("the `Cron`", "Deleting old rows has failed for a minute"),
-    "cron_ledgers_differ": ("the `Cron`", "A connected node runs the same entry on another ledger"),
+    "cron_pruning": (
+        "the `Cron`",
+        "For a minute, cron has been unable to delete old rows from its ledger",
+    ),
+    "cron_ledgers_differ": (
+        "the `Cron`",
+        "A connected node has the same cron entry but a different ledger, so both nodes run the "
+        "job",
+    ),
     "cron_schedules_differ": (
         "the `Cron`",
-        "A newer crontab has overridden a schedule for 15 minutes",
+        "For 15 minutes, a newer crontab has overridden a schedule in this node's crontab, for "
+        "example after a deploy that missed this node",
     ),
     "cron_job_failing": (
         "the entry",
-        "Two attempts in a row have failed, or their nodes died. It ends when the entry "
-        "succeeds, is paused or has no further runs",
+        "Two attempts of a cron job in a row have failed, or their nodes have died. The report "
+        "ends when the entry succeeds, is paused or has no further runs",
     ),
-    "cron_job_hanging": ("the entry", "Its job holds up later slots, or still runs after a kill"),
+    "cron_job_hanging": (
+        "the entry",
+        "A cron job is running for so long that it holds up later runs, or its code still runs "
+        "after the job was killed",
+    ),
     "cron_single_runs_failing": (
         "the job",
-        "Two stored entries with one run each have failed in a row. It ends when the job "
-        "succeeds, or after an hour",
+        "A job that you schedule for single runs with `cron.add` has failed for two entries in a "
+        "row. The report ends when the job succeeds, or after an hour",
     ),
-    "cron_job_missing": ("the job", "A stored entry names a job that no running node has declared"),
+    "cron_job_missing": (
+        "the job",
+        "An entry from `cron.add` names a job that no running node has declared",
+    ),
     "cron_entry_unreadable": (
         "the entry",
-        "A stored entry is damaged, comes from a later version, or has the name of a crontab's "
-        "entry",
+        "An entry from `cron.add` cannot be used. It is damaged, was stored by a later version of "
+        "otpy, or has the same name as an entry in your crontab",
     ),
-    "cron_queue_full": ("the queue", "Slots have waited a minute, and no job has begun or ended"),
+    "cron_queue_full": (
+        "the queue",
+        "Runs have been waiting in a queue of cron for a minute, and no job has begun or ended in "
+        "that time",
+    ),
 }
 
 

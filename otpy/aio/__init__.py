@@ -1,34 +1,54 @@
-"""The functions of otpy that wait, for coroutines: put ``await aio.`` in front.
+"""Versions of otpy's waiting functions that you can await in a coroutine.
 
-``await aio.gen_server.call(...)`` is ``gen_server.call(...)``, ``await aio.cluster_ready(...)`` is
-``cluster_ready(...)``. The functions of ``gen_server``, ``process`` and ``node`` also have short
-names: ``await aio.call(...)``. Functions that do not wait are used as they are.
+A function such as ``gen_server.call`` would block your event loop while it waits. In a coroutine,
+put ``await aio.`` in front of it::
 
-They work in async processes and in any other task. A task without a process gets one for the
-length of the call: on ``node=`` if given, else on the node of the surrounding process, task or
-event loop, else on the default node. A link, a monitor, a send or ``self_pid()`` makes the task a
-process until it ends. ``async with aio.attached()`` makes it one for a block.
+    count = await aio.gen_server.call("stock", Stock.count())
+    await aio.horde.call("carts", (Cart, "ann"), Cart.add("tea"))
 
-``start_link``, ``start_monitor``, ``spawn_link``, ``spawn_monitor``, ``global_.set_lock`` and
-``aio.task.async_`` make the task a process, too. It ends with "normal" if the coroutine returns,
-and with "shutdown" if it is cancelled, which also ends linked processes. If a start is cancelled or
-times out, the new process is killed and its name is free. If an event loop is closed, its processes
-end with "killed", at the latest when something is sent to them.
+The functions of ``gen_server``, ``process`` and ``node`` also have short names, such as
+``await aio.call(...)``. Call a function that does not wait, such as ``gen_server.cast``, as you
+would anywhere else.
 
-Classes that are ready-made children follow the same rule: ``await aio.PubSub.start_link(...)``.
-Start a subclass of one through a supervisor. ``node.wait()`` and ``node.stop()`` raise no
-``WouldBlockLoop`` but block the event loop, as does the end of ``with node:``. Use ``await
-aio.Node.wait(node)`` and ``await aio.Node.stop(node)``.
+## When an asyncio task becomes a process
 
-A function that you pass in, as to ``await aio.global_.trans(lock, fn)``, may be async, or may call
-otpy without ``await aio.``. The event loop runs other tasks while it waits.
+You can use these functions in an async server, and in any other asyncio task, such as a web
+handler. A caller needs a pid to get its reply, so otpy makes an ordinary asyncio task a process for
+the length of the call. That process belongs to the node that you pass as ``node=``. Without that
+argument, otpy uses the node of the surrounding process, asyncio task or event loop, or else the
+default node.
 
-``aio.task.async_`` links a task to the calling coroutine. The task ends if the coroutine raises or
-is cancelled, and continues if it returns.
+Some functions need a pid that lasts, and make your asyncio task a process until it ends. This
+happens when you link, monitor, send or call ``self_pid()``. It also happens with ``start_link``,
+``start_monitor``, ``spawn_link``, ``spawn_monitor``, ``global_.set_lock`` and ``aio.task.async_``.
+To be a process only for one block, use ``async with aio.attached()``.
 
-In a notebook, plain code works as at a prompt, and what a cell starts is still there in the next. A
-cell with an ``await`` is a process of its own, so a tree that it starts with ``start_link`` ends
-with the cell, unless you call ``process.unlink(tree)``.
+If your coroutine returns, its process ends with "normal". If it is cancelled, the process ends with
+"shutdown", which also ends the linked processes. For example, a ``Task`` from ``aio.task.async_``
+is linked to your coroutine. That ``Task`` ends if your coroutine raises or is cancelled, and
+continues if your coroutine returns.
+
+If you cancel the start of a process, or the start times out, otpy kills the new process and frees
+its name. If you close an event loop, the processes on that loop end with "killed", at the latest
+when something is sent to them.
+
+## Special cases
+
+To start one of otpy's ready-made children, write for example ``await aio.PubSub.start_link(...)``.
+If you have subclassed such a child, start your subclass through a supervisor.
+
+``Node.wait``, ``Node.stop`` and the end of a ``with node:`` block do not raise ``WouldBlockLoop``,
+although they block the event loop. Use ``await aio.Node.wait(node)`` and
+``await aio.Node.stop(node)``.
+
+Some functions take a function of yours, as in ``await aio.global_.trans(lock, fn)``. Your function
+may be async. It may also be a plain function that calls otpy without ``await aio.``, and the event
+loop still runs other tasks while those calls wait.
+
+In a notebook, plain code works as it does at a prompt, so a server that one cell starts is still
+there in the next. But a cell that contains an ``await`` is a process of its own. If such a cell
+starts a supervisor with ``start_link``, the supervisor ends with the cell, unless you call
+``process.unlink`` on it.
 """
 
 from importlib import import_module

@@ -186,11 +186,15 @@ async def receive(
 
 
 async def sending(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """Call a function that sends, and wait where it would raise ``Busy`` in a coroutine.
+    """Call a function that sends a message, and wait if the receiver has no room.
 
-    ``await aio.sending(gen_server.cast, server, request)`` waits while the server's mailbox is full
-    or its node is busy. So do ``process.send``, ``send_request``, ``horde.cast`` and
-    ``pubsub.broadcast``. If the wait is cancelled just as it ends, the message may still be sent.
+    In a coroutine, a plain send raises ``Busy`` if the receiver's mailbox is full, or if too much
+    data is queued for the receiver's node. To wait instead, write::
+
+        await aio.sending(gen_server.cast, server, request)
+
+    This also works with ``process.send``, ``send_request``, ``horde.cast`` and
+    ``pubsub.broadcast``. If you cancel the wait just as it ends, the message may still be sent.
     """
     check_function("aio.sending", fn)
     me = persistent_process()

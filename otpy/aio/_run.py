@@ -81,10 +81,17 @@ class process:
 
 @asynccontextmanager
 async def attached(node: Node | None = None) -> AsyncGenerator[Pid, None]:
-    """Make the current task a process of ``node`` for the length of a block, which gets its pid.
+    """Give the current asyncio task a pid and a mailbox for the length of a block.
 
-    ``node`` defaults to the node of the surrounding process, task or event loop, else to the
-    default node. A task that is a process already stays that process.
+    Use this when an ordinary asyncio task has to receive messages::
+
+        async with aio.attached() as pid:
+            pubsub.subscribe("news", "sport")
+            message = await aio.receive(str)
+
+    The task becomes a process of ``node``. By default, that is the node of the surrounding process,
+    task or event loop, or else the default node. A task that already is a process stays the same
+    process.
     """
     before = own_process()
     async with process(node) as me:

@@ -78,14 +78,17 @@ Children = list[Any] | tuple[Any, ...] | type[plain.Supervisor]
 
 
 def end_server(reason: Any) -> None:
-    """Stop the server gracefully, with exit code 1: the default ``on_end``.
+    """Stop the web server gracefully, with exit code 1.
+
+    This is the default ``on_end``, which otpy calls when the supervisor of your children has ended
+    by itself. What happens depends on the web server:
 
     - uvicorn and ``hypercorn --workers 0`` finish their requests and exit.
     - With ``uvicorn --workers N`` and gunicorn, the worker finishes its requests and is replaced.
     - With hypercorn's workers, the worker cancels its requests and is replaced.
     - With granian, the whole server exits.
     - With ``uvicorn --reload``, the worker exits, and the next change of a file starts a new one.
-    - Without a server, or with one on another thread, the program exits. If it handles SIGTERM
+    - Without a web server, or with one on another thread, the program exits. If it handles SIGTERM
       itself, it gets that signal instead.
     """
     cause = _CAUSE.get() or shown_reason(reason)

@@ -1,16 +1,18 @@
-"""The Django app: a supervision tree in each worker, with its stores in the project's database.
+"""Run your servers and cron jobs in a Django project, with their data in its database.
 
 ::
 
     INSTALLED_APPS = [..., "otpy.django"]
     OTPY = {"CHILDREN": "shop.jobs.children"}
 
+The children and their supervisor are called the *tree*. The setting ``OTPY`` takes these keys:
+
 - ``CHILDREN``: the dotted path of a list of children, a ``Supervisor`` class, or a function that
   returns one of these.
 - ``IN_WORKERS``: whether each worker of a web server runs the tree, as it does by default. If not,
   ``manage.py otpy run`` runs it, and a worker starts a node when a view first needs one.
 - ``NODE``: the name of the workers' nodes, or a dict of the arguments of ``asgi.worker_node``.
-  It is "web" by default. Its ``cookie`` and ``directory`` also apply to ``manage.py otpy``.
+  The default is "web". A ``cookie`` or ``directory`` here also applies to ``manage.py otpy``.
   With None the workers form no cluster.
 - ``START_WAIT``: the seconds for which a new worker waits for its tree, 3 by default.
 - ``SHUTDOWN``: the seconds in which the tree must stop. It is 25 by default, a little less than

@@ -12,14 +12,15 @@ from otpy.wsgi._worker import WORKER
 
 @contextmanager
 def connected() -> Generator[None, None, None]:
-    """Join the workers' cluster for the block, so that a command or a shell can call its servers.
+    """Join the workers' cluster for a block, so that a command or a shell can call your servers.
 
     ::
 
         with otpy.django.connected():
-            gen_server.call(Global("tickets"), "next", wait=True)
+            gen_server.call(Global("tickets"), Tickets.next_number(), wait=True)
 
-    The node runs no children. In a worker, a job or a test, which have a node, this does nothing.
+    The block starts a node, but none of your children. In a web worker, a job or a test, you
+    already have a node, so the block does nothing.
     """
     caller, settings = current_or_none(), read_settings()
     is_in_cluster = caller is not None and caller.node.name != NO_NODE

@@ -37,10 +37,15 @@ SCHEMA = """CREATE TABLE IF NOT EXISTS otpy_elections (
 
 @dataclass(frozen=True, repr=False)
 class DatabaseElection(ServerElection, WithLock):
-    """An election in the database ``using``: ``DatabaseElection("mailer")``.
+    """An election that is held in one of Django's databases.
 
-    It is an election of ``Postgres`` or ``MySQL`` with the address from the settings, which are
-    read for each connection. In SQLite, as during development, the programs of one host take part.
+    ::
+
+        class Mailer(Leader, election=DatabaseElection("mailer"), every=60): ...
+
+    ``using`` is an alias from ``DATABASES``. The election works like ``Postgres`` or ``MySQL``, and
+    reads the address from your settings each time it connects. With SQLite, as in development, only
+    the programs on one host take part.
     """
 
     using: str = DEFAULT_DB_ALIAS

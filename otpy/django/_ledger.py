@@ -36,10 +36,14 @@ LOCK_FILE = "UPDATE otpy_cron_number SET value = value WHERE FALSE"
 
 
 class DatabaseLedger(Database):
-    """A ledger in the database ``using``: ``{"ledger": DatabaseLedger("jobs")}``.
+    """Cron's record of its runs, kept in one of Django's databases.
 
-    It is the ledger of every ``Cron`` that names none, with "default". ``slot.transaction()`` is
-    then a ``transaction.atomic()`` of that database, so it covers changes to models.
+    ``using`` is an alias from ``DATABASES``. A ``Cron`` that names no ledger already uses
+    "default", so you need this class only for another database, as in
+    ``{"ledger": DatabaseLedger("jobs")}``.
+
+    With this ledger, ``slot.transaction()`` opens a ``transaction.atomic()`` block in the same
+    database, so the transaction covers your changes to models.
     """
 
     has_snapshots = True

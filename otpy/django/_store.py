@@ -22,7 +22,15 @@ from otpy.terms.errors import StoreRefused
 
 @dataclass(frozen=True)
 class DatabaseStore:
-    """The database ``using`` as the store of a horde's keys: ``store=DatabaseStore()``."""
+    """Lets a horde save its durable servers in one of Django's databases.
+
+    ::
+
+        horde.child_spec(name="orders", store=DatabaseStore())
+
+    ``using`` is an alias from ``DATABASES``. The horde opens its own connections, so rolling back a
+    view's transaction does not undo a save.
+    """
 
     using: str = DEFAULT_DB_ALIAS
 

@@ -247,21 +247,24 @@ class Node:
             return True
 
     def stop(self, timeout: Seconds = 5.0, reason: Any = "normal") -> list[Pid]:
-        """Stop the node; return the pids of the processes whose bodies still run.
+        """Stop the node gracefully, and return the pids of the processes whose code still runs.
 
-        The node drains first (``drain``). Then the ``before_stop`` hooks run, which also stop the
-        applications; together they have ``timeout`` seconds. Then every process is killed.
-        ``reason`` is passed to the hooks. Cron, hordes, stages and pools take their time from
-        ``timeout``, and the log names what they cannot finish. The threads of saved tasks are
-        neither awaited nor returned, because those tasks run again.
+        The node first drains, as ``Node.drain`` describes. Then it runs the hooks of
+        ``Node.before_stop``, which also stop your supervisors and applications, and passes them
+        ``reason``. The hooks have ``timeout`` seconds in all. Finally, the node kills every
+        remaining process.
 
-        In a coroutine it blocks the event loop; use ``await aio.Node.stop(node)``.
+        Cron, hordes, stages and pools also have to finish within ``timeout``, and the log names the
+        work that they could not finish. The threads of saved tasks that are still running then are
+        neither awaited nor returned, because those tasks will run again.
 
-        The hooks run the latest first. Each application may use half of the remaining time, and the
-        last one all of it; no application starts meanwhile. If no thread can be started, as in
-        ``atexit``, the hooks run on the caller's thread. A simulated node that is stopped from
-        outside its simulation runs no ``before_stop`` hooks, because nothing would run their
-        processes.
+        In a coroutine, this method blocks the event loop, so use ``await aio.Node.stop(node)``.
+
+        The hook that was added last runs first. Each application may use half of the remaining
+        time, except for the last application, which may use all of it. No application can start
+        meanwhile. If Python cannot start a thread, as in ``atexit``, the hooks run on your thread.
+        If you stop a simulated node from outside its simulation, the hooks do not run, because
+        nothing would schedule their processes.
         """
         timeout = in_seconds(timeout)
         check_number("stop", timeout)
@@ -490,11 +493,14 @@ class Node:
 
     @contextmanager
     def attached(self) -> Generator[Pid, None, None]:
-        """Make the current thread a process of this node while the block runs; yield its pid.
+        """Make the current thread a process of this node for a block, and yield its pid.
 
-        In a coroutine use ``async with aio.attached(node)``. It makes only the current task a
-        process, which a coroutine must be in order to receive. A tree that is linked to the
-        process ends with the block; that is logged unless the node stops, too.
+        Inside ``with node.attached():``, the otpy functions that you call use this node. The
+        process ends with the block, and so does any supervisor that you have started there with
+        ``start_link``. otpy logs that, unless the node stops too.
+
+        In a coroutine, use ``async with aio.attached(node)``. That makes only the current asyncio
+        task a process, so that it can receive messages.
         """
         self.check()
         before = THREAD.proc
@@ -517,7 +523,10 @@ class Node:
         return proc
 
     def run(self, fn: Callable[..., Any], *args: Any) -> Any:
-        """Run ``fn(*args)`` as a process on the calling thread; return or raise its outcome."""
+        """Run ``fn(*args)`` as a process on the calling thread, and return its result.
+
+        An exception in ``fn`` is raised here.
+        """
         with self.attached():
             return fn(*args)
 

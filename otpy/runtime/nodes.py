@@ -64,11 +64,18 @@ def alive() -> bool:
 
 
 def list_(which: Which | list[Which] = "visible") -> list[str]:
-    """Return the sorted names of nodes, by default the visible ones: ``Node.list/0,1``.
+    """Return the sorted names of the other nodes that are connected to this node.
 
-    ``which``: "visible" nodes are those of the mesh, "hidden" ones have a hidden connection
-    (``start_node(..., hidden=True)``), "connected" means both. "this" is this node, "known" means
-    this node and the connected ones. A list combines several of these. Raises ``BadArgument``.
+    ``which`` selects the nodes, as in Elixir's ``Node.list/0,1``. Pass one of these, or a list of
+    them:
+
+    - "visible", the default: the ordinary members of the cluster.
+    - "hidden": the nodes with a hidden connection, as from ``start_node(..., hidden=True)``.
+    - "connected": both the visible and the hidden nodes.
+    - "this": only this node.
+    - "known": this node and all connected nodes.
+
+    Raises ``BadArgument``.
     """
     node = current().node
     connected = node.router.nodes("all") if node.router is not None else []
@@ -124,11 +131,14 @@ def ping(name: str) -> Literal["pong", "pang"]:
 
 
 def connect(name: str) -> bool:
-    """Connect to a node; return whether it is connected now: ``Node.connect/1``.
+    """Connect to a node, and return whether it is connected now.
 
-    It returns at once if the node is already connected or unknown, and after 5 s at most. It
-    ignores ``auto_connect``. True for this node itself. Raises ``NotDistributed`` (OTP:
-    ``ignored``) and ``BadArgument``.
+    Nodes normally connect by themselves, but this function also works if ``auto_connect`` forbids
+    that. It waits for at most 5 s, and returns at once if the node is unknown or already connected.
+    For this node's own name, the result is True.
+
+    Raises ``BadArgument``, and ``NotDistributed`` if this node is not on the network. Elixir's
+    ``Node.connect/1`` returns ``ignored`` in that case.
     """
     me = current_for_blocking("node.connect")
     router = router_of(me.node, f"connect({checked('connect', name)!r})")
@@ -140,11 +150,14 @@ def connect(name: str) -> bool:
 
 
 def disconnect(name: str) -> bool:
-    """End the session with a node; return whether there was one: ``Node.disconnect/1``.
+    """Close the connection to a node, and return whether there was one.
 
-    Links, monitors and calls between the two nodes end with "noconnection"; the processes keep
-    running. A node in the directory is soon connected again (departures.md). Raises
-    ``NotDistributed`` (OTP: ``ignored``) and ``BadArgument``.
+    Links, monitors and calls between the two nodes end with "noconnection", although the processes
+    at the other end keep running. Unlike in OTP, the nodes soon connect again if discovery still
+    finds the other node.
+
+    Raises ``BadArgument``, and ``NotDistributed`` if this node is not on the network. Elixir's
+    ``Node.disconnect/1`` returns ``ignored`` in that case.
     """
     me = current_for_blocking("node.disconnect")
     router = router_of(me.node, f"disconnect({checked('disconnect', name)!r})")
@@ -191,13 +204,16 @@ def monitor(name: str, flag: bool) -> None:
 
 
 def monitor_nodes(flag: bool, *, node_type: NodeType = "visible") -> None:
-    """Get a message for every node that comes up or goes down: ``net_kernel:monitor_nodes/1,2``.
+    """Ask for a message whenever a node connects or is lost.
 
-    ``node_type``: "visible" nodes, "hidden" ones or "all"; the messages carry the node's type.
+    After ``node.monitor_nodes(True)``, your process receives ``NodeUp(name)`` before any other
+    message from a new node, and ``NodeDown(name, reason)`` after the last message from a lost node.
+    Set ``node_type`` to "hidden" or "all" to hear of hidden nodes. Each message carries the node's
+    type.
 
-    ``NodeUp(name)`` comes before all other messages of a new session, ``NodeDown(name, reason)``
-    after them. Each call with True adds one message per event. A call with False cancels all
-    earlier calls with this ``node_type``. Raises ``BadArgument``.
+    If you call the function twice with True, you get each message twice. A call with False cancels
+    all earlier calls with the same ``node_type``. In Erlang, this is
+    ``net_kernel:monitor_nodes/1,2``. Raises ``BadArgument``.
     """
     check_flag("monitor_nodes: flag", flag)
     if node_type not in NODE_TYPES:

@@ -97,9 +97,13 @@ class Pool:
 
 
 def blocking(fn: CalledBack[Callable[..., T]], *args: Any, **kwargs: Any) -> T:
-    """Run ``fn`` on a pool thread while the process waits; return its result, or raise its error.
+    """Call a blocking function without holding up other green processes, and return its result.
 
-    A process with a thread of its own runs it there. Raises ``WouldBlockLoop`` in a coroutine.
+    For example, a green server writes ``process.blocking(requests.get, url)``. The function runs on
+    a thread of a pool while your process waits, and any exception is raised in your process. If
+    your process has its own thread, the function simply runs on that thread.
+
+    In a coroutine this raises ``WouldBlockLoop``, so use ``await aio.blocking(...)`` there.
     """
     check_function("process.blocking", fn)
     me = current_for_blocking("process.blocking")

@@ -449,25 +449,34 @@ def _check_can(close: Callable[[], Any], proc: "Process", what: str) -> None:
 
 
 def own(resource: T, close: CalledBack[Callable[[], Any] | None] = None) -> T:
-    """Close ``resource`` when the current process ends; return it.
+    """Have otpy close ``resource`` when the current process ends, and return the resource.
 
-    It is closed whatever the exit reason, "kill" included: by ``close()`` or, without that
-    argument, by its own method ``close``. A ``socket.socket`` is shut down before links and
-    monitors fire. That wakes threads blocked in it, and its port can be bound again (with
-    ``SO_REUSEADDR``, which ``socket.create_server`` sets). Where a shutdown does not have this
-    effect, the socket is closed at that point: on Windows, and on macOS if it waits for clients. On
-    Windows the port of an async process is free only when its body has ended.
+    ::
 
-    Thread and async processes close their resources when the body has ended, the latest first, on
-    their own thread or event loop; an async process awaits the result of ``close``. If the body
-    ends by itself, they do so before its end is announced. The sockets of a green process are
-    closed at once, and the rest soon after its end, on a thread of the pool.
+        listener = process.own(socket.create_server(("127.0.0.1", 8000)))
 
-    Raises ``BadArgument`` if ``resource`` cannot be closed or belongs to a process. In a process
-    that is already dead it closes ``resource`` and raises ``ProcessExit``.
+    The resource is closed whatever the exit reason is, even after a kill. otpy calls the function
+    that you pass as ``close``, or else the resource's own ``close`` method. If closing fails, otpy
+    logs a report with the label "close_failed".
 
-    An ``OSError`` that the shutdown causes in ``accept`` or ``recv`` is not reported as a crash. If
-    closing fails, a report with the label "close_failed" says so.
+    **When resources are closed.** A thread or async process closes its resources once its code has
+    ended, the latest resource first, on its own thread or event loop. An async process awaits the
+    result of ``close``. If the code ends by itself, the resources are closed before other processes
+    learn of the end. For a green process, otpy closes sockets at once, and other resources soon
+    afterwards, on a thread of the pool.
+
+    **Sockets.** A ``socket.socket`` is shut down before the process's links and monitors fire. This
+    wakes any thread that is blocked on the socket, and the resulting ``OSError`` in ``accept`` or
+    ``recv`` is not reported as a crash. A successor can then bind the same port, provided that you
+    use ``SO_REUSEADDR``, as ``socket.create_server`` does.
+
+    A shutdown does not have that effect on Windows, or for a listening socket on macOS, so otpy
+    closes the socket at that point instead. On Windows, the port of an async process is free only
+    once its coroutine has ended.
+
+    Raises ``BadArgument`` if ``resource`` cannot be closed, or already belongs to a process. If the
+    current process has already been ended, the function closes ``resource`` and raises
+    ``ProcessExit``.
     """
     plain = close is None and type(resource) is socket.socket
     if close is None:
@@ -488,7 +497,10 @@ def own(resource: T, close: CalledBack[Callable[[], Any] | None] = None) -> T:
 
 
 def disown(resource: object) -> None:
-    """Let ``resource`` outlive the current process; raise ``BadArgument`` if not its owner."""
+    """Undo ``process.own``, so that ``resource`` stays open when the current process ends.
+
+    Raises ``BadArgument`` if the current process does not own the resource.
+    """
     me = current()
     me.node.resources.drop(me.pid, resource)
 

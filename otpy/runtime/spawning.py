@@ -70,10 +70,15 @@ def spawn(
     max_queue: int | None = None,
     overflow: Overflow | None = None,
 ) -> Pid | tuple[Pid, Ref]:
-    """Start a process that runs ``fn(*args)``: on a thread, green, or as a task if ``fn`` is async.
+    """Start a process that runs ``fn(*args)``, and return its pid.
 
-    Returns its pid or, with ``monitor=True``, the pid and the monitor's reference. ``max_queue``
-    and ``overflow`` limit its mailbox: see ``limit_mailbox``.
+    The process gets its own thread, unless you pass ``green=True``. If ``fn`` is async, the process
+    is an asyncio task.
+
+    ``link=True`` links the new process to yours. With ``monitor=True``, you monitor the new
+    process, and the result is a pair of the pid and the monitor's reference. ``name`` registers a
+    local name. ``max_queue`` and ``overflow`` limit the mailbox, as ``process.limit_mailbox``
+    describes.
     """
     check_function("spawn", fn)
     check_flag("link", link)

@@ -81,12 +81,15 @@ def _simulated(options: dict[str, Any]) -> NodeOptions:
 class ClusterSimulation(Simulation):
     """A simulated cluster: ``ClusterSimulation(seed, ("a@sim", "b@sim")).call("a@sim", fn)``.
 
-    ``start`` runs as a process on every node, each time the node starts. The process stays alive,
-    so what ``start`` links to itself lives as long as the node. An exception of ``start`` is raised
-    by the next ``wait`` or ``let_faults_pass``. These raise ``StartError`` if an exit ended
-    ``start``, for example because a supervisor's child did not start, and ``NodeError`` if such an
-    exit came later, while the node ran. With ``recording`` the history also says, for each instant,
-    which process each node takes for the holder of each global name.
+    ``start`` is a function that runs on every node, each time the node starts. Its process stays
+    alive afterwards, so a supervisor that it starts with ``start_link`` lives as long as the node.
+
+    If ``start`` raises, your next ``wait`` or ``let_faults_pass`` raises the same exception. If an
+    exit signal ends ``start``, for example because a supervisor's child did not start, you get
+    ``StartError`` there. If such a signal comes later, while the node runs, you get ``NodeError``.
+
+    With ``recording=True``, the history of the run also shows which process each node regarded as
+    the holder of each global name, at every instant.
 
     The other options are those of ``start_node``, and apply to all nodes.
     ``per_node={"c": {"hidden": True}}`` gives single nodes options of their own. ``refused`` names
@@ -249,9 +252,9 @@ class ClusterSimulation(Simulation):
         self.check()
 
     def whereis(self, node: str, name: object) -> Pid | None:
-        """Return the process that a node takes for the holder of ``Global(name)``, or None.
+        """Return the pid that holds ``Global(name)`` according to ``node``.
 
-        It is None also while the node is down.
+        The result is None if that node knows of no holder, or is down.
         """
         there = self.nodes.get(node)
         service = there.name_services.get("global") if there is not None else None

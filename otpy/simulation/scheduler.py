@@ -283,11 +283,12 @@ class SimulatedScheduler(Scheduler):
 
 
 class Simulation:
-    """Nodes in one thread under a seed.
+    """Runs your processes on one thread with a virtual clock, in an order that ``seed`` decides.
 
     ``run(fn, *args)`` runs ``fn`` as a process of the first node and returns its result.
 
-    These follow the virtual time and the seed, because they are replaced in their modules:
+    The simulation replaces these parts of the standard library, so that they follow the virtual
+    clock and the seed:
 
     - the clocks of ``time``, ``time.sleep``, and the functions that default to now;
     - ``datetime.datetime.now``, ``utcnow`` and ``today``, and ``datetime.date.today``;

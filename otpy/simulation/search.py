@@ -110,14 +110,15 @@ def smallest(items: Sequence[T], fails: Callable[[list[T]], bool], tries: int = 
 
 
 class SimulationFailed(AssertionError):
-    """A simulated test failed under a seed. The cause is the exception that the test raised.
+    """A simulated test has failed. The exception's cause is the error that the test raised.
 
-    ``seed``; ``faults``: those needed for the failure, as a schedule; ``picture``: the file of the
-    timeline.
+    ``seed`` is the seed that failed, and ``picture`` is the file with the run's timeline.
+    ``faults`` lists the faults that are needed for the failure, with their times. A fault is left
+    out if the test fails in the same way without it: with the same type of error, at the same lines
+    of the test.
 
-    A fault is not needed if the test fails without it with an error of the same type at the same
-    lines of its own code. A failing seed runs twice. If the second run differs, the code has read a
-    clock or a random number from outside the simulation, and the message says so.
+    otpy runs a failing seed twice. If the second run differs, your code has read a clock or a
+    random number from outside the simulation, and the message says so.
     """
 
     def __init__(self, seed: int, faults: Drawn, picture: Path, message: str) -> None:
@@ -203,22 +204,27 @@ def simulate(
     state_dir: str | None = None,
     **more: Any,
 ) -> int:
-    """Run ``test(sim)`` under many seeds, and return their number.
+    """Run ``test(sim)`` many times with random faults, and return the number of runs.
 
-    Raises ``SimulationFailed`` for the first seed that fails.
+    Each run has its own seed, and gets a new ``ClusterSimulation`` as ``sim``. The first seed that
+    fails raises ``SimulationFailed``. A run ends when ``test`` returns, so call
+    ``sim.let_faults_pass()`` if you want to wait until all faults are over.
 
-    Each run has a new ``ClusterSimulation`` of ``nodes``, and ``start`` runs on each of them (see
-    there, also for ``lease_time`` and the other options of nodes).
-    ``seeds``: the number of seeds, counted from 0, or the seeds themselves. ``faults``: the number
-    of faults to draw for each seed, of ``kinds``, to begin within ``window`` (seconds from, to,
-    since the start); or a schedule, which then applies under every seed. The test decides when it
-    ends: ``sim.let_faults_pass()`` returns when all faults are over. Raises ``BadArgument``, also
-    if ``test`` is a coroutine function, because the test drives the simulation from outside. Code
-    that awaits runs in ``sim.call(node, fn)``.
+    - ``seeds`` is the number of seeds, counted from 0, or a list of the seeds themselves.
+    - ``nodes`` are the names of the nodes, and ``start`` runs on each node whenever it starts.
+      ``ClusterSimulation`` explains both, along with ``lease_time`` and the other options of nodes.
+    - ``faults`` is the number of random faults in each run. To have the same faults under every
+      seed, pass a list of ``(seconds, fault)`` instead.
+    - ``kinds`` are the classes from ``otpy.testing.faults`` among which the faults are chosen.
+    - ``window`` is the earliest and the latest time at which a fault may begin, in seconds since
+      the start.
 
-    Environment variables: ``OTPY_SEED=7`` runs only that seed. ``OTPY_SEEDS_TIMES=100`` runs a
-    hundred times as many seeds. ``OTPY_TIMELINES`` is the directory for timelines, by default that
-    of temporary files.
+    Three environment variables affect the search. ``OTPY_SEED=7`` runs only that seed, and
+    ``OTPY_SEEDS_TIMES=100`` runs a hundred times as many seeds. ``OTPY_TIMELINES`` is the directory
+    for the timelines of failed runs, by default the directory for temporary files.
+
+    Raises ``BadArgument``, for example if ``test`` is a coroutine function. The test drives the
+    simulation from outside, so run code that awaits through ``sim.call(node, fn)``.
     """
     lease_time = in_seconds(lease_time)
     _check(test, seeds, nodes, faults, kinds, window)

@@ -83,12 +83,18 @@ CONFIGURED: Any = ...  # as a timeout: the one of ``TIMEOUTS``, because None mea
 
 
 def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:
-    """Return the first true result of ``probe``, called repeatedly for ``timeout`` seconds.
+    """Call ``probe`` repeatedly until it returns something true, and return that value.
 
-    The default is the ini option ``otpy_eventually_timeout``, or 5 seconds. An ``AssertionError``
-    counts as not yet true; the last one is raised in the end. A green or simulated process lets
-    other processes run meanwhile, and measures the time by its node's clock. In a coroutine use
-    ``await otpy.testing.aio.eventually``.
+    ::
+
+        pid = eventually(lambda: gen_server.whereis("stock"))
+
+    The test fails after ``timeout`` seconds. The default is 5, unless you set
+    ``otpy_eventually_timeout`` in your pytest configuration. ``probe`` may contain assertions: an
+    ``AssertionError`` counts as "not yet", and the last such error is raised at the timeout.
+
+    A green or simulated process lets other processes run meanwhile, and measures the time by its
+    node's clock. In a coroutine, use ``await otpy.testing.aio.eventually(...)``.
     """
     timeout = in_seconds(timeout)
     check_function("eventually", probe)
@@ -160,15 +166,21 @@ def assert_receive(
     timeout: Seconds | None = CONFIGURED,
     message: str | None = None,
 ) -> Any:
-    """Wait up to ``timeout`` seconds for a message and take it out: ExUnit's ``assert_receive``.
+    """Wait for a matching message, remove it from the test's mailbox, and return it.
 
-    The default is the ini option ``otpy_assert_receive_timeout``, or 0.1 seconds, as in ExUnit.
-    ``timeout=None`` waits without a limit. With the ini option ``otpy_timeout_none_is_default`` it
-    means the default instead, also for ``refute_receive``.
+    Pass the type or the value that you expect, and optionally a condition::
 
-    ``assert_receive(Down, where=lambda down: down.ref == ref)``, ``assert_receive("pong")``. Raises
-    ``AssertionError`` with ``message``, or with what is in the mailbox. In a coroutine use
-    ``await otpy.testing.aio.assert_receive``.
+        assert_receive("pong")
+        assert_receive(Down, where=lambda down: down.ref == ref)
+
+    If nothing matches within ``timeout`` seconds, you get an ``AssertionError`` that shows your
+    ``message``, or else the contents of the mailbox. The default is 0.1 seconds, as in Elixir's
+    ExUnit, unless you set ``otpy_assert_receive_timeout`` in your pytest configuration.
+
+    ``timeout=None`` waits without a limit. If you set ``otpy_timeout_none_is_default``, None means
+    the default instead, both here and in ``refute_receive``.
+
+    In a coroutine, use ``await otpy.testing.aio.assert_receive(...)``.
     """
     timeout = in_seconds(timeout)
     expected = Expected(what, where)

@@ -59,33 +59,47 @@ class DrillStore(ABC):
 
 
 class Drill:
-    """An application on the hosts "a", "b" and so on, each with a process manager.
+    """Runs your application on the hosts "a", "b" and so on, to rehearse deploys and outages.
 
-    ``tree`` is ``"module:name"`` as for ``otpy run``, or the object itself: a ``Supervisor`` class,
-    or a function that returns one or a list of children. A node ends when its tree does, and its
-    process manager starts it again.
+    Each host is imitated by an OS process on your machine. In pytest, use the fixture ``drill``.
 
-    ``releases`` are directories with different code for the same modules; all hosts begin with the
-    first. ``env`` has environment variables for the nodes. In their values ``{disk}`` stands for a
-    directory of the host, ``{shared}`` for one of all hosts, ``{host}`` for its letter,
-    ``{release}`` for the number of its release, and ``{store}`` for the ``HOST:PORT`` of its proxy
-    in front of ``store``. With ``new_names`` a node gets a new name at each start, and on Linux
-    a new address.
-    ``min_nodes`` is that of ``otpy run``. A pause of more than ``stall`` seconds must be named by
-    the log or by ``otpy ls``. Other options are those of ``Cluster``.
+    - ``tree`` is your application: "module:name" as for ``otpy run``, a ``Supervisor`` class, or a
+      function that returns such a class or a list of children. If the top supervisor ends, so does
+      its node, and the drill starts the node again as your platform would.
+    - ``releases`` are directories with different versions of the same modules. All hosts begin with
+      the first.
+    - ``env`` has environment variables for the nodes, whose values may use the placeholders below.
+    - ``store`` is your database, as a ``DrillStore``.
+    - With ``new_names=True``, a node gets a new name at each start, and on Linux a new address.
+    - ``min_nodes`` is the same as in ``otpy run``.
+    - If your application makes no progress for more than ``stall`` seconds, its log or ``otpy ls``
+      must say why, or ``Tally.check`` fails.
+    - The other options are those of ``Cluster``.
 
-    With ``env={"OTPY_CLUSTER": "postgresql://app@{store}/shop"}`` the nodes meet through the store,
-    as in production. ``otpy ls`` then needs the store, too, and reaches it as the first running
-    host does. With "none" the hosts stay apart.
+    | placeholder | stands for |
+    |---|---|
+    | ``{disk}`` | a directory that belongs to the host |
+    | ``{shared}`` | a directory that all hosts share |
+    | ``{host}`` | the host's letter |
+    | ``{release}`` | the number of the release that the host runs |
+    | ``{store}`` | the ``HOST:PORT`` of a proxy through which the host reaches ``store`` |
 
-    Operations take hosts by their letters. ``during`` is the length of a fault: seconds, or a
-    function that runs during it. An operation that starts nodes returns when their trees are up,
-    and raises ``DrillFailed`` after ``timeout`` seconds. Raises ``BadArgument``.
+    For example, with ``env={"OTPY_CLUSTER": "postgresql://app@{store}/shop"}``, the nodes meet
+    through the database, as in production. ``otpy ls`` then needs the database too, and reaches it
+    in the same way as the first running host. With "none" in place of the URL, the hosts stay
+    apart.
 
-    Wherever a drill takes a function, it also takes ``"module:function"``. Arguments and answers
-    should be plain values, because the test may have another release of a class than the node. Each
-    client has its own host, and moves only while that is down or stopping, as behind a load
-    balancer. So the clients of a frozen or cut-off host get errors.
+    The methods take hosts by their letters. Their argument ``during`` says how long a fault lasts:
+    either a number of seconds, or a function that runs in the meantime. A method that starts nodes
+    returns once their children have started, and raises ``DrillFailed`` after ``timeout`` seconds.
+
+    Wherever a drill takes a function, you can also pass "module:function". Use plain values as
+    arguments and results, because the test and the node may have different releases of a class.
+
+    Each client sends to its own host, and moves only while that host is down or stopping, as behind
+    a load balancer. So the clients of a frozen or cut-off host get errors.
+
+    Raises ``BadArgument``.
     """
 
     def __init__(

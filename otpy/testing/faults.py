@@ -1,4 +1,4 @@
-"""The public import path of the faults of simulations."""
+"""The faults that ``testing.simulate`` chooses from, and that you can cause in a simulation."""
 
 from otpy.simulation.faults import (
     KINDS,

@@ -91,10 +91,16 @@ class Log(logging.Handler):
 
 @contextmanager
 def capture_log(level: int = logging.DEBUG, logger: str = "") -> Generator[Log, None, None]:
-    """Capture what every process and thread logs during the block: ExUnit's ``capture_log``.
+    """Collect what every process and thread logs during a block, like ExUnit's ``capture_log``.
 
-    ``with capture_log() as log: ...``, then ``log.text``. It contains records of ``level`` and
-    above from ``logger`` and the loggers below it, by default from all. Blocks may be nested.
+    ::
+
+        with capture_log() as log:
+            catch_exit(lambda: gen_server.call("stock", Stock.buy("sofa")))
+        assert "KeyError" in log.text
+
+    You get the records of ``level`` and above, from ``logger`` and the loggers below it. By
+    default, that means all loggers. Blocks may be nested.
     """
     log = Log(level)
     with listening(logger, log, level):

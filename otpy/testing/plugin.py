@@ -201,36 +201,47 @@ def pytest_fixture_setup(
 
 @pytest.fixture
 def node(otpy_case: "Case") -> "Node":
-    """A fresh node, on which the test runs as a process.
+    """A fresh node, on which your test runs as a process.
 
-    With ``@pytest.mark.otpy_node(lease_time=1.0)`` it is started by ``start_node``, with these
-    options. It meets other nodes only if you give it a ``cookie`` and a way to find them.
+    To pass options of ``start_node``, use a marker such as
+    ``@pytest.mark.otpy_node(lease_time=1.0)``. The node meets other nodes only if you give it a
+    ``cookie`` and a way to find them.
 
-    The test fails if it leaves threads running, or processes that neither a link nor
-    ``start_supervised`` ends with the test. The marker ``otpy_leaves_processes`` (or the ini option
-    of that name) allows such processes.
+    After the test, the fixture cleans up in this order:
 
-    After the test its process exits with "shutdown". Then the children of ``start_supervised``
-    stop, the latest first, within the ini option ``otpy_shutdown_timeout`` (10 seconds) together.
-    Then the callbacks of ``on_exit`` run, the latest first. Other processes have one second to end;
-    those of a running application do not count. The test also fails if a callback crashes, if the
-    children do not stop in time, or if a link has killed the test.
+    1. The test's own process exits with "shutdown".
+    2. The children of ``start_supervised`` stop, the latest first. Together they have 10 seconds,
+       or the value of ``otpy_shutdown_timeout`` in your pytest configuration.
+    3. The callbacks of ``on_exit`` run, the latest first.
+    4. Other processes get one second to end. The processes of a running ``Application`` may stay.
+
+    The test fails if a thread or process is left over. To allow leftover processes, use the marker
+    ``otpy_leaves_processes``, or the configuration option of that name. The test also fails if a
+    callback of ``on_exit`` crashes, if the children do not stop in time, or if a link has killed
+    the test.
 
     An async test shares its process with its fixtures, so a process that a fixture links to ends
-    with the test. A task that the test starts cannot receive, except in ``aio.attached``. Under
-    ``asyncio.run`` in a plain test, the coroutine is a process of its own.
+    with the test. An asyncio task that the test starts can receive messages only inside
+    ``aio.attached``. If a plain test calls ``asyncio.run``, that coroutine is a separate process.
     """
     return otpy_case.node
 
 
 @pytest.fixture
 def start_supervised(otpy_case: "Case") -> Callable[..., Any]:
-    """Start a child under the test's own supervisor: ``start_supervised(child)`` returns its pid.
+    """Start a child for the length of the test, and return its pid.
 
-    In a coroutine it is ``await start_supervised(child)``, as with the next two fixtures.
+    ::
 
-    Keywords replace fields of the specification, as in ``restart="temporary"``. A plain fixture
-    calls it without ``await``, even for an async test.
+        def test_the_stock(start_supervised):
+            stock = start_supervised((Stock, {"lamp": 3}))
+
+    You can pass anything that a supervisor takes as a child. Keywords replace fields of the child
+    spec, as in ``restart="temporary"``.
+
+    In a coroutine, write ``await start_supervised(child)``, and also await
+    ``start_link_supervised`` and ``stop_supervised``. A plain fixture calls these functions without
+    ``await``, even if the test is async.
     """
     return otpy_case.start_supervised
 

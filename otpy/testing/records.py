@@ -47,10 +47,11 @@ def key_of(value: object) -> Key:
 
 
 def record(kind: str, key: object = None, /, **details: Any) -> None:
-    """Tell the witness of a drill that this node has done a piece of work.
+    """Tell a drill that this node has done a piece of work. Outside a drill, do nothing.
 
-    ``key`` identifies the piece, such as the slot of a job. ``details`` are stored as JSON, or else
-    as their ``repr``. Outside a drill the function does nothing.
+    Your test finds the records with ``Drill.watch``, under the same ``kind``. ``key`` identifies
+    the piece of work, such as one run of a cron job, so that the drill can notice if it is lost or
+    done twice. ``details`` are stored as JSON if possible, and otherwise as their ``repr``.
     """
     now = time.monotonic()
     _write({"kind": kind, "key": key_of(key), "at": now, "ended": now, "details": details})
@@ -60,7 +61,7 @@ def record(kind: str, key: object = None, /, **details: Any) -> None:
 def recording(kind: str, key: object = None, /, **details: Any) -> Generator[None, None, None]:
     """Record the beginning and the end of a block, as one piece of work. See ``record``.
 
-    The witness can then count work that raised or was killed, and work that overlapped.
+    A drill can then count work that raised or was killed, and work that overlapped.
     """
     block = secrets.token_hex(8)
     begin = {"kind": kind, "key": key_of(key), "at": time.monotonic(), "details": details}

@@ -57,7 +57,7 @@ class Tally:
     | ``succeeded``   | the number that were answered   | the number that ended without an error |
     | ``lost``        | answered, and not done          | expected, and never succeeded          |
     | ``doubled``     | done more than once             | begun more than once                   |
-    | ``failed``      | the ``Request`` of each error   | the ``Record`` of each error or kill   |
+    | ``failed``      | each request that got an error  | the ``Record`` of each error or kill   |
     | ``unexpected``  | done, but refused or never sent |                                        |
     | ``overlaps``    |                                 | pairs that ran at once with one key    |
 
@@ -101,11 +101,14 @@ class Tally:
         pause: Seconds | None = None,
         named: str = "",
     ) -> None:
-        """Raise ``DrillFailed`` if a count, or the longest pause, is above its limit.
+        """Raise ``DrillFailed`` if a count, or the longest pause, is above the limit that you give.
 
-        None means no limit. Whatever the limits, something must have succeeded, nothing may be
-        ``unexpected``, and the log or ``otpy ls`` must have named every loss and every stall, in a
-        line that matches the regular expression ``named``.
+        For example, ``check(failed=3, pause=10)`` allows three errors, and ten seconds without a
+        success. None means no limit.
+
+        Whatever your limits are, something must have succeeded, and nothing may be ``unexpected``.
+        The log or ``otpy ls`` must also have reported every loss and every stall, in a line that
+        matches the regular expression ``named``.
         """
         pause = in_seconds(pause)
         counts: list[tuple[str, Sequence[Any], int | None]] = [

@@ -91,14 +91,19 @@ class Lifespan:
 
 
 def post_worker_init(worker: Any) -> None:
-    """Start the tree of ``Lifespan`` or of Django. Import this hook in ``gunicorn.conf.py``."""
+    """Start the children of ``Lifespan`` or of Django in a worker of gunicorn.
+
+    otpy normally installs this hook by itself. To install it explicitly, write
+    ``from otpy.wsgi import post_worker_init`` in your ``gunicorn.conf.py``.
+    """
     WORKER.gunicorn_ready(worker)
 
 
 def tree_runs() -> bool:
-    """Return whether this worker's tree, of ``Lifespan`` or of Django, has started and still runs.
+    """Return whether this worker's children have started, and their supervisor still runs.
 
-    It never waits. The result is False where no tree starts, as in a test or a command.
+    Call this in your readiness view, with either ``Lifespan`` or Django. It never waits. The result
+    is False wherever no children are started, for example in a test or a command.
     """
     return WORKER.host is not None and WORKER.host.tree_runs()
 

@@ -5,8 +5,8 @@
 | the thread or coroutine of a dead process, or a thread that it waited for | the death |
 | a callback that a ``Leader`` began in the term | the end of its lease |
 
-From then on it is the problem ``orphan_running``, and the thread of a dead process is interrupted
-when it next runs the user's code. Nothing happens while the successor still waits for the term.
+From then on the node reports the code as ``orphan_running``, and interrupts the thread of a dead
+process when it next runs the user's code. Nothing happens while the successor waits for the term.
 
 A holder that has stopped by its own choice has lost nothing. What it leaves behind is only a
 warning, and is interrupted only if it computes, like any other orphan.

@@ -28,24 +28,24 @@ if TYPE_CHECKING:
 Item = dict[str, Any]
 ROW = "{:<23}  {:<23}  {:>8}  {}"  # fixed widths, because rows are printed as they arrive
 DESCRIPTION = """\
-List, export or delete the stored keys of hordes. A node of the horde must be running.
+List, export or delete durable servers by their keys. A node of the horde must be running.
 
-  otpy keys                              the classes that have stored keys
+  otpy keys                              the classes that have saved servers
   otpy keys carts Cart                   the keys of a class
-  otpy keys carts Cart ann               one key with its state
+  otpy keys carts Cart ann               one server with its state
   otpy keys carts Cart ann --delete      delete it, as horde.delete does
   otpy keys carts --export > carts.jsonl
-  otpy keys carts Cart --refresh-rows    write the horde.Row of each key into your table
+  otpy keys carts Cart --refresh-rows    write each server's horde.Row into your table
 
 Write a key as the list shows it: 7 is a number, and "'7'" a string.
 
 An export has one JSON object for each key. Data classes become objects, bytes base64, times
 ISO 8601, and durations seconds. A dict whose keys do not become distinct strings is a list of
 pairs. A row that cannot be read has an "error" and no "state", and the exit code is then 1.
-An export is no backup: keys may change while it runs, and otpy cannot import it.
+An export is not a backup: states may change while it runs, and otpy cannot import it.
 
---refresh-rows does what horde.refresh_rows does. It starts no key, and you can interrupt it and
-run it again. It lists the rows that have no stored key, but leaves them alone. The exit code is 1
+--refresh-rows does what horde.refresh_rows does. It starts no server, and you can interrupt it and
+run it again. It lists rows that belong to no saved server, but leaves them alone. It exits with 1
 if a row cannot be written, or if a node of the horde still runs code without the Row.
 """
 

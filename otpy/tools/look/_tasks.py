@@ -36,7 +36,7 @@ COMMANDS = {
     "fail": "end these tasks through their on_error",
 }
 DESCRIPTION = """\
-List, count or change the saved tasks of stored keys. A node of the horde must be running.
+List, count or change the saved tasks of durable servers. A node of the horde must be running.
 
   otpy tasks                   all tasks, timers and saved requests; failed and stuck ones first
   otpy tasks orders            those of one horde
