@@ -73,12 +73,12 @@ def sources() -> dict[str, str]:
     for file in (*written, ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "examples/README.md"):
         path = file.relative_to(ROOT).as_posix()
         pages[page_of(path)] = converted(path, pages)
+    pages["index.md"] += toctree(["Start here <contents>"], ":hidden:")
     for section in re.split(r"^## ", pages["contents.md"], flags=re.MULTILINE)[1:]:
         title = section.partition("\n")[0]
         rows = re.findall(r"^(?:\||-|\d+\.) \[([^]]+)\]\(([^)#]+)\.md\)", section, re.MULTILINE)
         entries = [f"{text} <{page}>" for text, page in rows if not page.startswith("reference/")]
         pages["index.md"] += toctree(entries, ":hidden:", f":caption: {title}")
-    pages["contents.md"] = f"---\norphan: true\n---\n{pages['contents.md']}"
     examples = sorted({file.parent for file in (ROOT / "examples").glob("*/*.py")})
     for folder in examples:
         files = [one for one in sorted(folder.rglob("*")) if one.suffix in LANGUAGES]

@@ -74,3 +74,12 @@ def test_a_cart_outlives_the_host_on_which_it_started(tmp_path, postgres_url):
         eventually(lambda: second.post("/peers") == "0", TIMEOUT)
         path, answer = MILK
         assert second.post(path) == answer
+
+
+def test_the_test_of_the_application_passes(tmp_path, own_cluster):
+    (tmp_path / "shop.py").write_text(SHOP)
+    (tmp_path / "test_carts.py").write_text(re.search(r"(?s)# test_carts.py\n(.*?)```", PAGE)[1])
+    env = own_cluster | {"DATABASE_URL": f"sqlite:///{tmp_path}/test.db"}
+    subprocess.run(
+        [sys.executable, "-m", "pytest"], cwd=tmp_path, env=env, check=True, timeout=TIMEOUT
+    )

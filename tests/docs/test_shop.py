@@ -51,7 +51,7 @@ def test_a_reader_gets_the_answers_of_the_pages(tmp_path, own_cluster):
         assert shop.sessions(page)
         for session in shop.sessions(page):
             run([sys.executable, shop.__file__, session], env)
-    assert "1 passed" in run([sys.executable, "-m", "pytest", "test_orders.py"], env)
+    assert "2 passed" in run([sys.executable, "-m", "pytest"], env)
 
     terminal = Terminal(tmp_path, "orders:children", None, env)
     try:
@@ -113,7 +113,11 @@ def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, own_clu
         assert len(requests) == console.count("$")
         for method, number, path, answer in requests:
             hosts[number].answers(method or "GET", path, answer.strip())
-        assert hosts["2"].client.post("/orders/A-1/payment?card=visa").status_code == 409
+        for card, status in (("visa", 409), ("visa", 409), ("another", 422)):
+            path = f"/orders/A-1/payment?card={card}"
+            assert (
+                hosts["2"].client.post(path, headers={"Idempotency-Key": "a"}).status_code == status
+            )
 
         hosts["1"].answers("POST", "/orders/A-2?customer=bob&cents=700", "")
         hosts["1"].answers("POST", "/orders/A-2/payment?card=slow", '"paying"')
