@@ -9,46 +9,46 @@ add = _wrap.awaited(_sync.add)
 """Store an entry in the ledger. Nodes that have declared its job run it from then on."""
 
 add_many = _wrap.awaited(_sync.add_many)
-"""Store entries, hundreds in each transaction. Each is a dict of the arguments of ``add``."""
+"""Store many entries at once. Each entry is a dict of the arguments of ``cron.add``."""
 
 backfill = _wrap.awaited(_sync.backfill)
-"""Run the slots after ``since`` and not after ``until`` that have not run; return their number."""
+"""Make up for the slots of a period that have not run, and return their number."""
 
 entries = _wrap.awaited(_sync.entries)
-"""Return the expression of each entry of the crontab, by name. See also ``find``."""
+"""Return a dict from the name of each entry in the crontab to that entry's expression."""
 
 explain = _wrap.awaited(_sync.explain)
-"""Return in words when an entry runs."""
+"""Return a description of an entry's schedule in plain English."""
 
 find = _wrap.awaited(_sync.find)
-"""Return up to ``most`` stored entries whose names contain ``match``, in their order."""
+"""Return the entries from ``cron.add`` whose names contain ``match``, sorted by name."""
 
 get = _wrap.awaited(_sync.get)
-"""Return an entry of either kind with its health and its last runs, or None."""
+"""Return an entry with its health and its last runs, or None if there is no such entry."""
 
 last_run = _wrap.awaited(_sync.last_run)
-"""Return the latest row of an entry in the ledger, whichever node dealt with it."""
+"""Return the record of an entry's latest slot, on any node, or None if there is none."""
 
 next_runs = _wrap.awaited(_sync.next_runs)
 """Return the next planned runs of an entry, in its time zone."""
 
 pause = _wrap.awaited(_sync.pause)
-"""Plan no further slots of an entry on any node, until ``resume``. Raises as ``run_now``."""
+"""Stop scheduling an entry on all nodes, until you call ``cron.resume``."""
 
 remove = _wrap.awaited(_sync.remove)
-"""Remove a stored entry; return whether there was one."""
+"""Remove an entry that ``cron.add`` has stored, and return whether the entry existed."""
 
 reschedule = _wrap.awaited(_sync.reschedule)
 """Change when an entry runs, on every node within a second and without a restart."""
 
 resume = _wrap.awaited(_sync.resume)
-"""Plan slots again from now on. What passed meanwhile is left out; see ``backfill``."""
+"""End the pause of an entry, so that its schedule applies again from now on."""
 
 run_now = _wrap.awaited(_sync.run_now)
-"""Run an entry as soon as possible, also if it is paused; return the id of the slot."""
+"""Request an extra run of an entry, and return the id of the new slot."""
 
 runs = _wrap.awaited(_sync.runs)
-"""Return the latest rows of the ledger, of one entry or of all."""
+"""Return the records of up to ``most`` slots, the latest first."""
 
 __all__ = [
     "add",

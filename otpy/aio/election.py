@@ -6,10 +6,10 @@ from otpy.aio import _wrappers
 _wrap = _wrappers.Wrappers("election")
 
 call = _wrap.on_node(_sync.call)
-"""Call the process that leads, on this node or a connected one, and return its reply."""
+"""Call whichever process leads, and return its reply."""
 
 leader = _wrap.offloaded(_sync.leader)
-"""Return the present leader, or None: a pid, or a string if another program leads."""
+"""Return the pid of the current leader, or None if nobody leads."""
 
 __all__ = ["call", "leader"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

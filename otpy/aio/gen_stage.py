@@ -7,7 +7,7 @@ from otpy.aio._functions import call
 _wrap = _wrappers.Wrappers("gen_stage")
 
 demand = _wrap.awaited(_sync.demand)
-"""Hold back the demand for events of a producer ("accumulate"), or pass it on ("forward")."""
+"""Pause or resume a producer, or return its current mode."""
 
 from_enumerable = _wrap.on_node(_sync.from_enumerable, links=True)
 """Start a producer, linked to the caller, that emits the items of an iterable."""
@@ -22,7 +22,7 @@ stop = _wrap.on_node(_sync.stop)
 """Stop a server with ``reason``, through its ``terminate``; return when it has ended."""
 
 sync_subscribe = _wrap.awaited(_sync.sync_subscribe)
-"""Subscribe the consumer ``stage`` to the producer ``to``; return the subscription."""
+"""Subscribe the consumer ``stage`` to the producer ``to``, and return the subscription."""
 
 __all__ = ["call", "demand", "from_enumerable", "start", "start_link", "stop", "sync_subscribe"]
 __dir__ = __all__.copy  # ``dir()`` lists only the public names

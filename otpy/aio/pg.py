@@ -6,7 +6,7 @@ from otpy.aio import _wrappers
 _wrap = _wrappers.Wrappers("pg")
 
 join = _wrap.awaited(_sync.join)
-"""Let processes of this node join a group."""
+"""Add a process of this node, or a list of such processes, to a group: ``pg:join/2,3``."""
 
 leave = _wrap.awaited(_sync.leave)
 """Let processes of this node leave a group."""

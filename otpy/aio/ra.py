@@ -6,7 +6,7 @@ from otpy.aio import _wrappers
 _wrap = _wrappers.Wrappers("ra")
 
 add_member = _wrap.awaited(_sync.add_member)
-"""Start a member on a node and add it to the cluster."""
+"""Start a member on ``node``, and add it to the cluster."""
 
 aux_command = _wrap.awaited(_sync.aux_command)
 """Give a command to ``handle_aux`` of one member, and return its reply."""
@@ -15,34 +15,34 @@ backup = _wrap.awaited(_sync.backup)
 """Copy a running member into a new, private file on the caller's machine; return its node."""
 
 consistent_query = _wrap.awaited(_sync.consistent_query)
-"""Call a function with a state that has every command answered before this call."""
+"""Call ``function(state)`` with an up-to-date state, and return the result in an ``Answer``."""
 
 delete_cluster = _wrap.awaited(_sync.delete_cluster)
 """Delete a cluster on all nodes; return the nodes that did not answer, or could not do it."""
 
 fail_command = _wrap.awaited(_sync.fail_command)
-"""Declare a command failed at which the leader has stopped, so that the cluster goes on."""
+"""Give up the command at ``index``, so that a cluster that is stuck there can go on."""
 
 force_delete_server = _wrap.awaited(_sync.force_delete_server)
 """Stop a member and delete its data, without asking the others."""
 
 force_shrink_to = _wrap.awaited(_sync.force_shrink_to)
-"""Continue with one member, after a majority of a cluster was lost permanently."""
+"""Continue with a single member, after you have lost a majority of the cluster for good."""
 
 key_metrics = _wrap.awaited(_sync.key_metrics)
 """Return role, term, leader and indexes of a member, also while it is busy."""
 
 leader_query = _wrap.awaited(_sync.leader_query)
-"""Call a function with the state of the leader. It may be old if there is a newer leader."""
+"""Call ``function(state)`` on the leader, and return the result in an ``Answer``."""
 
 leave_and_delete_server = _wrap.awaited(_sync.leave_and_delete_server)
 """Remove a member as ``remove_member`` does, and delete its data if its node answers."""
 
 local_query = _wrap.awaited(_sync.local_query)
-"""Call a function with the state of the member that is asked, which may be old."""
+"""Call ``function(state)`` on one member, and return the result in an ``Answer``."""
 
 members = _wrap.awaited(_sync.members)
-"""Return the nodes of the members and the leader."""
+"""Return the list of nodes that have a member, and the node of the leader."""
 
 members_info = _wrap.awaited(_sync.members_info)
 """Return the members by their node, with their ``key_metrics`` and a "status"."""
@@ -51,7 +51,7 @@ process_command = _wrap.awaited(_sync.process_command, links=True)
 """Apply a command on all members; return the machine's reply when it is applied."""
 
 remove_member = _wrap.awaited(_sync.remove_member)
-"""Remove a member, which may be lost; its data stays."""
+"""Remove the member on ``node`` from the cluster, but leave its data in place."""
 
 replace_member = _wrap.awaited(_sync.replace_member)
 """Replace a member whose data is damaged or lost by one that copies the others' state."""

@@ -19,15 +19,17 @@ atoms on the other side, and any other ``str`` is a binary. A Python exception a
 ``Crash("Elixir.ArgumentError", message)``. A reason that is too large or too deeply nested arrives
 as ``("unreadable", why)``.
 
-**Connections.** ``node.list_("hidden")`` lists the BEAM nodes, and ``node.monitor_nodes(True,
-node_type="hidden")`` reports when they come and go. A name that otpy's own mesh knows is reached
-through the mesh, and any other through EPMD. ``start_node`` raises ``NodeError`` without an EPMD;
-if that restarts, the node registers again within a second or two.
+**Connections.** ``node.list_("hidden")`` lists the BEAM nodes, and
+``node.monitor_nodes(True, node_type="hidden")`` reports when they come and go. otpy looks for a
+node's name first in its own cluster, and then in EPMD, Erlang's directory of nodes. ``start_node``
+raises ``NodeError`` if no EPMD is running. If EPMD restarts, the node registers again within a
+second or two.
 
 Long messages travel in fragments with short ones between them, so a call waits behind another
-process's long message only while Python decodes that. A message that cannot be read is dropped and
-logged. The connection ends only if the part of a frame that says where it goes is damaged. Busy
-Python code never blocks a BEAM node, because the node's I/O thread reads the connections.
+process's long message only while Python decodes the long message. A message that cannot be read is
+dropped and logged. The connection ends only if the part of a frame that says where it goes is
+damaged. Busy Python code never blocks a BEAM node, because the node's I/O thread reads the
+connections.
 """
 
 from otpy.beam import _typed_requests as _typed_requests  # lets servers use ``tagged``

@@ -33,11 +33,14 @@ RETRY_PAUSE = 1.0  # seconds until a follower tries again although nothing has c
 
 @dataclass(frozen=True)
 class BeamGlobal(StoreElection):
-    """The holder of a name in ``global`` of BEAM nodes leads: ``BeamGlobal(Atom("warmer"))``.
+    """An election in which Python processes compete with Erlang or Elixir processes.
 
-    The node must be connected with a BEAM node. There is no fencing token. When the connection with
-    one of several BEAM nodes breaks, that node can elect another leader at once, while
-    ``surrendered`` of this one still runs.
+    With ``BeamGlobal(Atom("warmer"))``, the leader is the process that holds the name ``:warmer``
+    in Erlang's ``global``. Your node must be connected with an Erlang or Elixir node.
+
+    There is no fencing token, and two leaders can overlap. If the connection with one of several
+    such nodes breaks, that node can elect another leader at once, while your ``surrendered`` is
+    still running.
     """
 
     # A process of a BEAM node would not refuse a call that was meant for its successor.

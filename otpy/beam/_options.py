@@ -33,29 +33,34 @@ class BeamTimings:
 
 @dataclass(frozen=True, slots=True)
 class Beam(OtherNodes):
-    """The options for connections with BEAM nodes: ``start_node("py@127.0.0.1", beam=Beam(...))``.
+    """The options for connections with Erlang and Elixir nodes, which are called BEAM nodes here.
 
-    ``cookie`` is that of the BEAM nodes. Anyone who has it can run any code on each of them, so it
-    is never otpy's own cookie, and never shown. ``epmd_port`` defaults to ``ERL_EPMD_PORT``, else
-    4369. ``port`` is where this node accepts BEAM nodes: by default any free port, and the first
-    free one of a range if it is a pair ``(first, last)``. A BEAM node that is silent for
-    ``net_ticktime`` seconds counts as down; the setting should be the same on all nodes. A message
-    of more than ``max_message`` bytes, at least 128 KiB, is dropped and logged. The unfinished
-    messages of one node may together take four times as much, or 16 MiB if that is more. Beyond
-    that, those that have stalled longest are dropped and logged.
+    Pass them as in ``start_node("py@127.0.0.1", beam=Beam(cookie="secret"))``.
 
-    With ``tls`` all connections are encrypted, and both sides show a certificate. Without, the node
-    listens on a loopback address and connects to such addresses only. ``allow_plain_tcp`` lifts
-    this, for a network that nobody else can use.
+    - ``cookie``: the shared secret of the BEAM nodes. Anyone who has it can run any code on those
+      nodes, so it is separate from otpy's own cookie, and otpy never shows it.
+    - ``tls``: encrypts all connections, and makes both sides present a certificate. Without it, the
+      node listens on a loopback address, and connects only to such addresses.
+    - ``allow_plain_tcp``: lifts that restriction, for a network that nobody else can use.
+    - ``port``: where this node accepts BEAM nodes; by default any free port. With a pair
+      ``(first, last)``, the node takes the first free port of that range.
+    - ``epmd_port``: the port of EPMD, Erlang's directory of nodes; by default the value of
+      ``ERL_EPMD_PORT``, or else 4369.
+    - ``net_ticktime``: the seconds after which a silent BEAM node counts as down. Use the same
+      value on all nodes.
+    - ``max_message``: the size in bytes above which a message is dropped and logged. The limit must
+      be at least 128 KiB. The partly received messages of one node may together take four times as
+      much, or 16 MiB if that is more. Beyond that, the messages that have stalled longest are
+      dropped and logged.
+    - ``hidden``: always True. A visible node could stall or split a healthy cluster, because
+      Erlang's ``global`` waits for the answers of every visible node.
 
-    ``functions`` are those that BEAM nodes may call, by the names that they have in Elixir:
-    ``{"Shop.price": price}`` is for ``:erpc.call(node, Shop, :price, [1])``, and ``":shop.price"``
-    for a module of Erlang. Any other function is ``:notsup``. A published function runs in a
-    process of its own: on a thread, or as a task if it is async. Elixir's ``Agent`` functions can
-    run one on the state of a Python agent, as in ``Agent.get(agent, Shop, :price, [1])``.
-
-    ``hidden`` is always True. A visible node could stop or split a healthy cluster, because
-    ``global`` on the other nodes waits for the answers of each visible one.
+    ``functions`` lists the Python functions that BEAM nodes may call, under their names in Elixir.
+    For example, ``{"Shop.price": price}`` allows ``:erpc.call(node, Shop, :price, [1])``. For an
+    Erlang module, write ``":shop.price"``. A call of any other function fails with ``:notsup``.
+    Each call runs in a process of its own, on a thread or, for an async function, as an asyncio
+    task. Elixir can also apply a listed function to the state of a Python ``Agent``, as in
+    ``Agent.get(agent, Shop, :price, [1])``.
     """
 
     cookie: str = field(repr=False)

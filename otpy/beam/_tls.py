@@ -26,19 +26,22 @@ ENCRYPT_BYTES = 256 * 1024  # bytes that are encrypted at once
 class Tls:
     """The files for encrypted connections with BEAM nodes, in PEM format.
 
-    ``ca`` has the certificate of the authority that has signed those of all nodes. ``cert`` is the
-    certificate of this node, with those between it and the authority behind it, and ``key`` its
-    private key without a password; it may be in the file of the certificate.
+    - ``ca``: the certificate of the authority that has signed the certificates of all nodes.
+    - ``cert``: this node's certificate, followed by any intermediate certificates.
+    - ``key``: this node's private key, without a password. Leave it out if the file ``cert``
+      contains the key.
 
-    A certificate names the host as the node's name has it: ``subjectAltName=DNS:db.example.com``.
-    The node ``ex@10.0.0.5`` needs ``IP:10.0.0.5,DNS:10.0.0.5``, because Erlang looks for the second
-    form. Each node is both client and server, so an ``extendedKeyUsage`` needs ``clientAuth`` and
-    ``serverAuth``. A BEAM node checks its peers only with ``verify_peer`` on both sides and
-    ``fail_if_no_peer_cert``. ``-kernel inet_dist_listen_min 9100 inet_dist_listen_max 9105`` fixes
-    its ports for a firewall.
+    A certificate must name the host exactly as it appears in the node's name, as in
+    ``subjectAltName=DNS:db.example.com``. The node ``ex@10.0.0.5`` needs
+    ``IP:10.0.0.5,DNS:10.0.0.5``, because Erlang looks for the second form. Each node is both client
+    and server, so an ``extendedKeyUsage`` needs ``clientAuth`` and ``serverAuth``.
 
-    TLS 1.2 and 1.3 work. Replaced files are used for new connections within a minute. If they
-    cannot be read, the old ones stay in use.
+    A BEAM node checks its peers only if you set ``verify_peer`` for both its client and its server,
+    and also ``fail_if_no_peer_cert``. To fix the BEAM node's ports for a firewall, start it with
+    ``-kernel inet_dist_listen_min 9100 inet_dist_listen_max 9105``.
+
+    TLS 1.2 and 1.3 work. If you replace the files, new connections use them within a minute. If
+    otpy cannot read the new files, it keeps using the old certificates.
     """
 
     ca: str

@@ -1,21 +1,23 @@
-"""Names and locks shared with ``global`` on BEAM nodes: ``otpy.beam.global_``.
+"""Names and locks that your node shares with Erlang's ``global`` on BEAM nodes.
 
-``global_.register_name(Atom("shop"), pid)`` gives a process of this node a name that each BEAM node
-knows: ``GenServer.call({:global, :shop}, request)`` reaches it from there. The node must be
-connected with a BEAM node first, for example by ``node.connect``.
+For example, after ``global_.register_name(Atom("shop"), pid)``, Elixir reaches your process with
+``GenServer.call({:global, :shop}, request)``. Connect to a BEAM node first, for example with
+``node.connect``.
 
-When a connection with a BEAM node breaks, this node gives its names up for a moment and registers
-them again, because the BEAM node frees them. If another process has got the name by then, the old
-holder is killed, as ``global`` does after a conflict. So a name serves to find a process. One that
-must know at once whether it still leads takes part in an election.
+A name is any value that you can send to a BEAM node, and ``Atom("shop")`` and ``"shop"`` are
+different names. These names are separate from otpy's own ``Global(...)`` names. To pass one to
+otpy's functions, write ``Via(global_, name)``.
 
-A name is any term. ``Atom("shop")`` and ``"shop"`` are two names. These names are not those of
-``Global(...)``, and ``Via(global_, name)`` is one for the functions of otpy.
+When a connection with a BEAM node breaks, that node frees your names. So your node gives them up
+everywhere for a moment, and registers them again. If another process has taken a name by then, the
+old holder is killed, as after a conflict in Erlang. Names are also given up once a BEAM node has
+been silent for half of ``net_ticktime``, until that node answers or counts as down. So use a name
+only to find a process. If the process must know at once whether it still leads, use
+``election.BeamGlobal``.
 
-A name is also given up while a BEAM node has been silent for half of ``net_ticktime``, until that
-node answers or counts as down. On other nodes, ``whereis_name`` returns a pid that stands for the
-process. Calls, messages and exit signals reach the process through it. A monitor reports its end,
-but also ``noconnection`` when the name is given up.
+On other nodes, ``whereis_name`` returns a proxy pid, through which calls, messages and exit signals
+reach your process. A monitor of the proxy reports the end of your process, but also reports
+``noconnection`` when the name is given up.
 """
 
 from typing import Any

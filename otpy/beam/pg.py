@@ -4,11 +4,13 @@
 Each BEAM node with a scope of the same name then lists the members of this node, and this node
 lists theirs. Elixir starts the scope "pg" with ``-kernel start_pg true`` or ``:pg.start_link()``.
 
-The name of a group is any term. ``Atom("users")`` and ``"users"`` are two groups. These groups are
-not those of ``otpy.pg``, and other otpy nodes are not asked for their members.
+The name of a group is any value that you can send to a BEAM node. ``Atom("users")`` and ``"users"``
+are two groups. These groups are separate from the groups of ``otpy.pg``, and other otpy nodes are
+not asked for their members.
 
 A new BEAM node is found within a second or two. An unexpected message would crash ``pg`` on a BEAM
-node, so nothing else can be sent to that name there. Do not send to its pid either.
+node, so otpy does not let you send messages to the scope's name there. Do not send any to the
+scope's pid either.
 
 ``Phoenix.PubSub`` sends its broadcasts through a group, whose members get ``("forward_to_local",
 topic, message, dispatcher)`` for every topic. This joins a pubsub named ``Shop.PubSub`` that has

@@ -92,18 +92,16 @@ class ClusterReadyOptions(TypedDict, total=False):
 
 
 class ClusterReady:
-    """A first child that lets a supervisor start the others only when the cluster is ready.
-
-    ::
+    """A first child that holds back the other children until enough nodes are connected::
 
         children = [(ClusterReady, {"min_nodes": 2, "timeout": 30.0}), (LeaderWorker, {})]
 
-    It leaves no process, and does not run again when its siblings restart. It also lets them start
-    if it meets a node that has seen so many before: then the cluster has formed, and this node
-    joins it.
+    The wait also ends if this node meets another node that has seen ``min_nodes`` nodes before. The
+    cluster has then formed already, and this node simply joins it. The child leaves no process
+    behind, and does not run again when its siblings restart.
 
-    If the cluster is not ready in time, the supervisor does not start; the reason contains
-    ``("cluster_not_ready", nodes, min_nodes)``.
+    If the cluster is not ready within ``timeout`` seconds, the supervisor fails to start, with a
+    reason that contains ``("cluster_not_ready", nodes, min_nodes)``.
     """
 
     @classmethod

@@ -114,9 +114,10 @@ def add(
 
 
 def add_many(entries: Iterable[Mapping[str, Any]], *, cron: Any = NAME, ledger: Any = None) -> None:
-    """Store entries, hundreds in each transaction. Each is a dict of the arguments of ``add``.
+    """Store many entries at once. Each entry is a dict of the arguments of ``cron.add``.
 
-    All are checked first. After a ``StoreError`` some may be stored; repeat the call.
+    otpy checks all entries first, and then stores hundreds in each transaction. If you get a
+    ``StoreError``, some of the entries may have been stored, and you can safely repeat the call.
     """
     check_may_wait("cron.add_many")
     for batch in batches(entries):
@@ -124,10 +125,11 @@ def add_many(entries: Iterable[Mapping[str, Any]], *, cron: Any = NAME, ledger: 
 
 
 def remove(name: str, *, cron: Any = NAME, ledger: Any = None) -> bool:
-    """Remove a stored entry; return whether there was one.
+    """Remove an entry that ``cron.add`` has stored, and return whether the entry existed.
 
-    A running attempt continues. Its slot gets no further attempt, even if the name is added again.
-    Raises ``BadArgument`` for an entry of a crontab, and ``StoreError``.
+    If the job is running, it continues. It is not retried if it fails, even if you add the name
+    again. Raises ``BadArgument`` for an entry of a crontab, and ``StoreError`` if the ledger does
+    not answer.
     """
     check_may_wait("cron.remove")
     found: bool = _ask(cron, ledger, "remove", name)
@@ -135,7 +137,10 @@ def remove(name: str, *, cron: Any = NAME, ledger: Any = None) -> bool:
 
 
 def get(name: str, *, cron: Any = NAME, ledger: Any = None) -> EntryInfo | None:
-    """Return an entry of either kind with its health and its last runs, or None."""
+    """Return an entry with its health and its last runs, or None if there is no such entry.
+
+    The entry may come from a crontab or from ``cron.add``.
+    """
     check_may_wait("cron.get")
     found: EntryInfo | None = _ask(cron, ledger, "get", name)
     return found
@@ -144,9 +149,9 @@ def get(name: str, *, cron: Any = NAME, ledger: Any = None) -> EntryInfo | None:
 def find(
     match: str = "", *, after: str = "", most: int = 100, cron: Any = NAME, ledger: Any = None
 ) -> list[EntryInfo]:
-    """Return up to ``most`` stored entries whose names contain ``match``, in their order.
+    """Return the entries from ``cron.add`` whose names contain ``match``, sorted by name.
 
-    For the next ones, give the last name as ``after``.
+    You get up to ``most`` entries. For the next page, pass the last name as ``after``.
     """
     check_may_wait("cron.find")
     found: list[EntryInfo] = _ask(cron, ledger, "find", match, after, most)
@@ -154,10 +159,12 @@ def find(
 
 
 def run_now(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
-    """Run an entry as soon as possible, also if it is paused; return the id of the slot.
+    """Request an extra run of an entry, and return the id of the new slot.
 
-    The next planned slot runs all the same. Raises ``BadArgument`` for an unknown name, and
-    ``StoreError`` if the ledger does not answer.
+    A node starts the job as soon as possible, even if the entry is paused. This function does not
+    wait for the job, and the next planned slot runs all the same.
+
+    Raises ``BadArgument`` for an unknown name, and ``StoreError`` if the ledger does not answer.
     """
     check_may_wait("cron.run_now")
     slot = secrets.token_hex(8)
@@ -166,16 +173,20 @@ def run_now(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
 
 
 def pause(name: str, *, cron: Any = NAME, ledger: Any = None) -> None:
-    """Plan no further slots of an entry on any node, until ``resume``. Raises as ``run_now``.
+    """Stop scheduling an entry on all nodes, until you call ``cron.resume``.
 
-    The pause survives restarts. The single run of a stored entry is only postponed.
+    The pause survives restarts. If you pause an entry from ``cron.add`` that runs only once, that
+    run is postponed, not dropped. Raises the same errors as ``cron.run_now``.
     """
     check_may_wait("cron.pause")
     _ask(cron, ledger, "pause", name, True)
 
 
 def resume(name: str, *, cron: Any = NAME, ledger: Any = None) -> None:
-    """Plan slots again from now on. What passed meanwhile is left out; see ``backfill``."""
+    """End the pause of an entry, so that its schedule applies again from now on.
+
+    Slots that fell within the pause do not run, unless you ask for them with ``cron.backfill``.
+    """
     check_may_wait("cron.resume")
     _ask(cron, ledger, "pause", name, False)
 
@@ -190,8 +201,8 @@ def reschedule(
 ) -> None:
     """Change when an entry runs, on every node within a second and without a restart.
 
-    This holds until a crontab gives the entry another expression than before. Raises as
-    ``run_now``, and ``BadArgument`` for a bad expression or zone.
+    Your change lasts until you deploy a crontab in which the entry's expression has changed. Raises
+    ``BadArgument`` for an invalid expression or zone, and the same errors as ``cron.run_now``.
     """
     check_may_wait("cron.reschedule")
     if isinstance(expression, (timedelta, datetime)):
@@ -205,11 +216,13 @@ def reschedule(
 def backfill(
     name: str, since: datetime, until: datetime, *, cron: Any = NAME, ledger: Any = None
 ) -> int:
-    """Run the slots after ``since`` and not after ``until`` that have not run; return their number.
+    """Make up for the slots of a period that have not run, and return their number.
 
-    Raises as ``run_now``, and ``BadArgument`` for more than 10,000 slots.
+    For example, use this function for the runs that a pause has left out. The period excludes
+    ``since`` and includes ``until``, and both times need a time zone. The slots that you backfill
+    wait behind the other slots of their queue.
 
-    Other slots of the same queue go first.
+    Raises ``BadArgument`` for more than 10,000 slots, and the same errors as ``cron.run_now``.
     """
     check_may_wait("cron.backfill")
     for what, at in (("since", since), ("until", until)):
@@ -221,7 +234,10 @@ def backfill(
 
 
 def entries(*, cron: Any = NAME, ledger: Any = None) -> dict[str, str]:
-    """Return the expression of each entry of the crontab, by name. See also ``find``."""
+    """Return a dict from the name of each entry in the crontab to that entry's expression.
+
+    To list the entries that you have stored with ``cron.add``, use ``cron.find``.
+    """
     check_may_wait("cron.entries")
     found: dict[str, str] = _ask(cron, ledger, "entries")
     return found
@@ -235,7 +251,10 @@ def next_runs(name: str, count: int = 1, *, cron: Any = NAME, ledger: Any = None
 
 
 def last_run(name: str, *, cron: Any = NAME, ledger: Any = None) -> SlotRow | None:
-    """Return the latest row of an entry in the ledger, whichever node dealt with it."""
+    """Return the record of an entry's latest slot, on any node, or None if there is none.
+
+    Check the record's ``state``, because the slot may have been skipped, or may still be running.
+    """
     check_may_wait("cron.last_run")
     found: list[SlotRow] = _ask(cron, ledger, "rows", name, 1)
     return found[0] if found else None
@@ -244,14 +263,17 @@ def last_run(name: str, *, cron: Any = NAME, ledger: Any = None) -> SlotRow | No
 def runs(
     name: str | None = None, most: int = 100, *, cron: Any = NAME, ledger: Any = None
 ) -> list[SlotRow]:
-    """Return the latest rows of the ledger, of one entry or of all."""
+    """Return the records of up to ``most`` slots, the latest first.
+
+    You get the slots of the entry ``name``, or of all entries if you give no name.
+    """
     check_may_wait("cron.runs")
     found: list[SlotRow] = _ask(cron, ledger, "rows", name, most)
     return found
 
 
 def explain(name: str, *, cron: Any = NAME, ledger: Any = None) -> str:
-    """Return in words when an entry runs."""
+    """Return a description of an entry's schedule in plain English."""
     check_may_wait("cron.explain")
     found: str = _ask(cron, ledger, "explain", name)
     return found

@@ -27,7 +27,10 @@ HOOKS = "a function that returns a context manager, such as one with @contextlib
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A job that calls a server: ``Call("report", "make")``."""
+    """A job that sends a request to one of your servers, and waits for the reply.
+
+    For example, ``cron.Call("report", "make")`` calls the server "report" with the request "make".
+    """
 
     server: Any
     request: Any

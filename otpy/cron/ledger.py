@@ -90,7 +90,19 @@ class EntryRow:
 
 @dataclass(frozen=True, slots=True)
 class SlotRow:
-    """A row of the ledger, for people."""
+    """The ledger's record of one slot, as ``cron.runs`` and ``cron.last_run`` return it.
+
+    ``name`` is the name of the entry, and ``at`` is the planned time. ``state`` is one of these:
+
+    - "waiting": the slot has yet to begin its first or next attempt.
+    - "claimed": a node, which ``holder`` identifies, is running the job.
+    - "done": the job has succeeded.
+    - "failed": all attempts have failed.
+    - "skipped": the slot was left out.
+    - "interrupted": the job was killed or its node died, so nobody knows how far the job got.
+
+    In the last three states, ``reason`` tells you why.
+    """
 
     name: str
     slot: str

@@ -25,17 +25,19 @@ LATE = timedelta(seconds=60)  # the time after which a slot that no node has dea
 
 @dataclass(frozen=True, slots=True)
 class EntryInfo:
-    """An entry of a crontab, or a stored one, which has a ``job`` and arguments.
+    """The schedule, health and recent runs of an entry, as ``cron.get`` returns them.
 
-    ``runs`` are its open slots and the last 20 that have ended, the latest first. ``health`` is:
+    ``job``, ``args`` and ``kwargs`` are set only for an entry from ``cron.add``. ``runs`` lists the
+    entry's unfinished slots and the last 20 finished slots, the latest first. ``health`` is "ok",
+    "running", "paused" or one of these:
 
-    - "ok", or "new" if it has not run yet; "running"; "paused";
-    - "failing": its last attempt failed or was interrupted;
-    - "hanging": a run goes on for so long that later slots are left out;
-    - "late": no node has started a slot that was due a minute ago;
-    - "missed": its only run was left out;
-    - "no job": no running node has declared its job;
-    - "unreadable": its row is damaged, or was written by a later version.
+    - "new": the entry has not run yet.
+    - "failing": the last attempt failed or was interrupted.
+    - "hanging": a run is taking so long that later slots are skipped.
+    - "late": a slot was due a minute ago, but no node has started it.
+    - "missed": the entry's only run was skipped.
+    - "no job": no running node lists the entry's function in its option ``jobs``.
+    - "unreadable": the entry's row is damaged, or was written by a later version of otpy.
     """
 
     name: str

@@ -25,10 +25,13 @@ class SlotLost(OtpyError):
 
 @dataclass(frozen=True)
 class Slot:
-    """The argument of a job, if it takes one.
+    """One planned run of an entry. If your job has a parameter, ``Cron`` passes it the slot.
 
-    ``id`` is the same for each attempt and on each node, so other systems can use it as an
-    idempotency key. ``at`` is the planned time, or None for ``run_now`` and ``@reboot``.
+    - ``name``: the name of the entry.
+    - ``at``: the planned time, or None for ``cron.run_now`` and ``@reboot``.
+    - ``attempt``: the number of this attempt, counted from 1.
+    - ``id``: a string that identifies the slot. It is the same in each attempt and on each node, so
+      you can pass it to other systems as an idempotency key.
     """
 
     name: str

@@ -170,7 +170,10 @@ class SqliteDatabase(SqliteFile, Database):
 
 
 class MemoryDatabase(SqliteMemory, SqliteDatabase):
-    """A ledger in memory, which the nodes of one simulation share: ``MemoryLedger()``."""
+    """A ledger in memory, for tests. Give ``Cron`` the option ``"ledger": MemoryLedger()``.
+
+    The nodes of a simulation share the ledger if you give them all the same object.
+    """
 
     def __init__(self, path: str | None = None) -> None:
         super().__init__(path or f"file:otpy-cron-{id(self)}?mode=memory&cache=shared")

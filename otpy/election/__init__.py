@@ -1,18 +1,24 @@
-"""Elections: one process at a time leads, by names of the cluster or by an outside store.
+"""Elections, which choose one process among several nodes to do a job.
 
 Give an election, such as ``Postgres`` or ``Etcd``, to any child with
-``supervisor.child_spec(child, election=...)``, or to a subclass of ``Leader``.
+``supervisor.child_spec(child, election=...)``, or to a subclass of ``Leader``. The processes that
+compete are the *candidates*, the winner is the *leader*, and the time for which it leads is its
+*term*. Either your nodes decide among themselves, or an outside *store* does, such as your
+database.
 
 ## Servers and credentials
 
-- Each address of a host name counts as a server. When one fails, the next is asked. While the
-  resolver is slow or unavailable, a name keeps the addresses that it had.
-- A token or etcd's password that is a ``Path`` or a function is read again when the server refuses
-  it, and a token also every 50 seconds. A function must return within a third of the ``ttl``.
-- TLS files are read again when they change. A key must not have a password.
+These rules apply when otpy connects to a store:
+
+- If a host name has several addresses, each address counts as a server, and otpy tries the next
+  when one fails. While DNS is slow or unavailable, otpy uses the last known addresses.
+- You can give an access token or etcd's password as a ``Path`` or a function. otpy then reads the
+  value again whenever the server refuses it, and reads a token every 50 seconds as well. Your
+  function must return within a third of the ``ttl``.
+- TLS files are read again when they change. The private key must not have a password.
 - A newline or byte-order mark around a URL or token is ignored.
 - ``HTTPS_PROXY``, redirects, ``Retry-After``, kubeconfig files and their exec plugins are not
-  supported. From outside a managed Kubernetes cluster, pass a function as ``token``.
+  supported. To reach a managed Kubernetes cluster from outside, pass a function as ``token``.
 """
 
 from importlib import import_module

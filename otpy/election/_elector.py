@@ -147,9 +147,10 @@ class AreYouHere(FromElector):
 
 @dataclass(frozen=True, slots=True)
 class LeaderChanged(Notice):
-    """Another process leads now, or None if nobody does.
+    """The message with which a ``Leader`` that has ``candidate=False`` learns who leads now.
 
-    ``leader`` is a ``Pid``, or a string if the leader is no process of otpy.
+    ``name`` is the name of the election, and ``token`` is the leader's fencing token. ``leader`` is
+    a ``Pid``, a string if the leader is not an otpy process, or None if nobody leads.
     """
 
     name: Any

@@ -44,31 +44,37 @@ LOOKUP_TIMEOUT = 2.0  # seconds for which such an attempt waits for the store
 def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> ChildSpec:
     """Return a child that runs ``fn(*args)`` before the later children start, such as a migration.
 
-    Every node runs the function when its supervisor starts, but only one at a time, so it must skip
-    what is done already. It runs as a task, may be ``async def`` or return a coroutine, and can
-    call ``election.lease``. Give it an election with a name of its own: it waits for as long as
-    another process leads, and while the store is down. After 10 seconds that wait is the lasting
-    problem ``start_waits``.
+    Every node runs the function when its supervisor starts, but only one node at a time. So your
+    function must skip what is done already. It runs as a ``Task``, may be ``async def`` or return a
+    coroutine, and can call ``election.lease``. The child leaves no process behind, and does not run
+    again when its siblings restart.
 
-    If the function raises, the supervisor does not start. If its node dies, the next one goes on.
-    A graceful stop lets it finish. If the term is lost, it is stopped, and runs again in a later
-    term. The child leaves no process, and does not run again when its siblings restart. Raises
-    ``BadArgument``.
+    Use an election whose name you use for nothing else, because the child waits for as long as
+    another process leads. It also waits while the store is down. After 10 seconds, the node reports
+    the wait as ``start_waits``.
 
-    A function that blocks may outlast its term. So in PostgreSQL and MySQL, also through Django's
-    ``DatabaseElection``, the node holds a lock until the function's code has stopped, and the next
-    node waits for that. Meanwhile ``--exit-on-orphan`` does not apply. Other elections have no such
-    lock. Its limits:
+    If the function raises, the supervisor does not start. If a node dies while it runs the
+    function, the next node takes its turn. A graceful stop lets the function finish. If the node
+    loses its term, otpy stops the function, and runs it again in a later term.
 
-    - A node loses the lock when the server has not heard from it for 60 seconds, as when its host
-      has died. TCP is slow to resume, so a network cut of more than half that time may be enough.
-      Before PostgreSQL 14, a program that is only frozen keeps the lock.
-    - The transaction of a dead host may keep its own locks for longer. Only the server's settings
-      limit that, such as ``idle_in_transaction_session_timeout``.
-    - A restart of the server releases the lock. The node warns and takes it again, but if it has
-      lost its term, another node may be faster.
-    - Behind a pooler, or if the server refuses the lock or its connection, the node warns and runs
-      the function without it. ``Postgres`` takes the lock at ``direct``, if that is given.
+    **The lock.** A function that blocks cannot be stopped at once, so it may outlast its term. In
+    PostgreSQL and MySQL, including Django's ``DatabaseElection``, the node therefore holds a
+    database lock until the function's code has stopped, and the next node waits for that lock.
+    Meanwhile ``--exit-on-orphan`` does not apply. Other elections have no such lock, and the lock
+    has these limits:
+
+    - A node loses the lock when the database has not heard from the node for 60 seconds, for
+      example because the host has died. TCP is slow to resume, so a network cut of more than 30
+      seconds may be enough. Before PostgreSQL 14, a program that is only frozen keeps the lock.
+    - Your function's own transaction may keep its locks for longer after the host has died. Only
+      the database's settings limit that time, such as ``idle_in_transaction_session_timeout``.
+    - A restart of the database releases the lock. The node logs a warning and takes the lock again,
+      but if the node has lost its term, another node may be faster.
+    - Behind a connection pooler, or if the database refuses the lock or the connection for it, the
+      node logs a warning and runs the function without the lock. To bypass a pooler, give
+      ``Postgres`` the database's own URL as ``direct``.
+
+    Raises ``BadArgument`` for an invalid argument.
     """
     check_election(election)
     check_function("election.once", fn)

@@ -517,11 +517,13 @@ def store_election(election: Election) -> StoreElection:
 
 
 def leader(election: Election | type[Leader[Any]], timeout: Seconds = 5.0) -> Pid | str | None:
-    """Return the present leader, or None: a pid, or a string if another program leads.
+    """Return the pid of the current leader, or None if nobody leads.
 
-    The answer may be out of date, so it decides nothing. Each call connects to the store anew.
-    Raises ``StoreError`` if none of its servers answers within ``timeout`` seconds; in a coroutine
-    ``WouldBlockLoop``.
+    If the leader is not an otpy process, you get a string. The answer may already be out of date,
+    so do not use it to decide who does the job.
+
+    Each call opens a new connection to the store. Raises ``StoreError`` if none of the store's
+    servers answers within ``timeout`` seconds, and ``WouldBlockLoop`` in a coroutine.
     """
     check_may_wait("election.leader")
     timeout = check_seconds("timeout", timeout)
@@ -550,11 +552,18 @@ def call(
 def call(
     election: Election | type[Leader[Any]], request: Any, timeout: Seconds | None = 5.0
 ) -> Any:
-    """Call the process that leads, on this node or a connected one, and return its reply.
+    """Call whichever process leads, and return its reply.
 
-    The call waits while nobody leads. Only a leader in its term gets the request, and one that was
-    surely never handled goes to the next leader. Raises ``MaybeHandled`` and ``NotHandled`` as
-    ``gen_server.call(..., wait=True)`` does, and ``StoreRefused``.
+    ``election`` is the election, or your ``Leader`` class. The leader must run on this node or on a
+    connected node.
+
+    While nobody leads, the call waits, for up to ``timeout`` seconds in all. A process handles the
+    request only during its term. If the leader changes and the old leader has certainly not handled
+    the request, otpy sends the request to the new leader.
+
+    A call that fails raises ``NotHandled`` if it is safe to repeat, and otherwise ``MaybeHandled``,
+    as ``gen_server.call(..., wait=True)`` does. You get ``StoreRefused`` if the store rejects the
+    lookup of the leader.
     """
     current_for_blocking("election.call")
     seconds = in_seconds(timeout)
@@ -563,11 +572,14 @@ def call(
 
 
 def resign(server: Dest | None = None) -> None:
-    """End the term of a leader of this node, by default of the current process.
+    """End a leader's term, so that another candidate can be elected.
 
-    ``surrendered`` runs next, before any message that waits, and then another candidate can be
-    elected. A process that does not lead stays as it is. A child with ``election=``, and any
-    process of a term, stands for its leader. Raises ``NoProcess`` for other processes.
+    ``server`` is a process of this node, by default the caller. It may be a ``Leader``, a child
+    with ``election=``, or any process that belongs to their term, such as a linked ``Task``. Any
+    other process raises ``NoProcess``. If the candidate does not lead at present, nothing happens.
+
+    A ``Leader`` runs ``surrendered`` next, before it handles any waiting message. Only then can
+    another candidate be elected.
     """
     me = current()
     pid = me.pid if server is None else where(me, server)
@@ -582,11 +594,15 @@ def resign(server: Dest | None = None) -> None:
 
 
 def lease() -> Lease:
-    """Return the lease of the term in which the current process works. It never waits.
+    """Return the ``Lease`` of the term to which the calling process belongs.
 
-    It works in a ``Leader``, in a child with ``election=``, in a process that was started under a
-    name with a quorum, and in whatever these start with a link. The lease stays that of this term:
-    afterwards its ``valid()`` is False. Raises ``NotRegistered`` in any other process.
+    Use the lease to check that you still lead, and to get the fencing token. You can call this
+    function in a ``Leader``, in a child with ``election=``, in a process that was started under a
+    name with a quorum, and in any process that one of these starts with a link. Anywhere else, it
+    raises ``NotRegistered``. It never waits.
+
+    A lease belongs to one term. Once that term is over, the lease's ``valid()`` stays False, even
+    if the process is elected again.
     """
     me = current()
     for term in outwards(me.term):

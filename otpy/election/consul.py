@@ -78,7 +78,7 @@ VARIABLES = {
 
 @dataclass(frozen=True, repr=False)
 class Consul(StoreElection):
-    """An election by the key ``name``: ``Consul("warmer", "http://127.0.0.1:8500")``.
+    """An election in Consul, for the key ``name``: ``Consul("warmer", "http://127.0.0.1:8500")``.
 
     ``endpoints`` are the URLs of agents of one datacenter, in a list or separated by commas;
     ``unix:///PATH`` is a socket. The other options are a ``token`` for servers with access rules

@@ -99,14 +99,16 @@ class OwnTerm:
 
 @dataclass(frozen=True, repr=False)
 class KubernetesLease(StoreElection):
-    """An election by the Lease ``name``: ``KubernetesLease("warmer", namespace="default")``.
+    """An election for a Lease object in Kubernetes: ``KubernetesLease("warmer")``.
 
-    In a pod the server, the token and the namespace are those of its service account. Elsewhere
-    pass ``server``, such as ``"https://10.0.0.1:6443"``, and what it asks for: a ``token`` or the
-    files ``cert`` and ``key``, and the file ``ca`` of the authority that signed its certificate. A
-    ``token`` that is a ``Path`` is read again each minute and after a refusal, because Kubernetes
-    replaces it. So is a function that returns the token. A cluster with several API servers may
-    have several URLs, in a list or separated by commas.
+    In a pod, otpy takes the server, the token and the namespace from the service account. Elsewhere
+    pass ``server``, such as ``"https://10.0.0.1:6443"``, and your credentials: a ``token``, or the
+    files ``cert`` and ``key``. ``ca`` is the file of the authority that signed the server's
+    certificate.
+
+    A ``token`` that is a ``Path`` is read again each minute and after a refusal, because
+    Kubernetes replaces it. A function that returns the token is called just as often. A cluster
+    with several API servers may have several URLs, in a list or separated by commas.
 
     ``ttl`` is a whole number of seconds.
 

@@ -41,9 +41,10 @@ class Key:
 
 
 class MemoryServer:
-    """The store itself. All candidates of an election need the same one.
+    """A stand-in for a store, which decides ``Memory`` elections in tests.
 
-    ``now`` is its clock, in seconds; in a simulation pass the simulated one.
+    Give all candidates of an election the same object. ``now`` is a function that returns the time
+    in seconds. In a simulation, pass the simulated clock.
     """
 
     def __init__(self, now: Now = SystemClock.boottime) -> None:
@@ -100,7 +101,10 @@ class MemoryServer:
 
 @dataclass(frozen=True)
 class Memory(StoreElection):
-    """An election in the memory of this program: ``Memory("warmer", server)``."""
+    """An election for tests, which needs no database: ``Memory("warmer", server)``.
+
+    ``server`` is a ``MemoryServer``, which plays the store within this program.
+    """
 
     server: MemoryServer = field(default_factory=MemoryServer, repr=False)
     ttl: Seconds = TTL

@@ -163,11 +163,14 @@ class GlobalWatch(Watch):
 
 @dataclass(frozen=True)
 class Pg(StoreElection):
-    """The smallest pid of a process group leads, which is a process of the node that started first.
+    """An election in which the candidate on the oldest node leads: ``Pg("warmer")``.
 
-    ``Pg("warmer")`` asks nobody: each node reads its own view of the group. So while views
-    differ, as during a network split, there may be two leaders. ``scope`` is that of ``pg``; it is
-    started if it does not run.
+    The candidates join a process group, and the member with the smallest pid leads, which is a
+    process of the node that started first. Each node decides from its own view of the group,
+    without asking other nodes. So there may be two leaders while the views differ, as during a
+    network split.
+
+    ``scope`` names the scope of ``pg`` that holds the group. otpy starts the scope if necessary.
     """
 
     is_local: ClassVar[bool] = True

@@ -162,12 +162,13 @@ class LocalWatch(Watch):
 
 @dataclass(frozen=True, repr=False)
 class StoreElection(ABC):
-    """An election that an outside store decides.
+    """The base class of elections that an outside store decides, such as ``Postgres``.
 
-    ``ttl`` is the time in seconds after which the store replaces a leader that is silent.
+    A subclass usually has a field ``ttl``: the seconds after which the store replaces a leader that
+    has stopped renewing its lease.
 
-    To add a store, subclass this and ``Store``, whose rules are at the top of
-    ``otpy/election/store.py``, and run ``testing.suites.ElectionSuite``.
+    To support another store, subclass both this class and ``Store``, whose rules you find at the
+    top of ``otpy/election/store.py``. Check your classes with ``testing.suites.ElectionSuite``.
     """
 
     least_ttl: ClassVar[float] = 1.0

@@ -1,22 +1,25 @@
-"""Tables that all processes of a node read and write without a message: Erlang's ``ets``.
+"""Tables in memory, which all processes of a node read and write directly.
 
-A row is a tuple, one element of which is its key. A table belongs to the process that creates it,
-and is gone the instant that this process ends. ``(ets.Table, {"name": "prices"})`` is a child that
-owns a table and does nothing else, so the rows outlive the servers that use them.
+A row is a tuple, one element of which is the row's key. A named tuple works too, and keeps its
+class. Rows are not copied, so a list in a row is the same list for all processes.
 
-No function here waits, so all can be called in any kind of process. A read takes no lock. Every
-search sees a snapshot. Rows are not copied: a list in a row is the same list for all processes.
+A table belongs to the process that creates it with ``ets.new``, and disappears as soon as that
+process ends. If the rows should outlive the servers that use them, give your supervisor the child
+``(ets.Table, {"name": "prices"})``, which owns a public table and does nothing else.
 
-- ``table`` is a table's name or what ``new`` returned. ``NoTable`` is raised if there is none.
-- Positions of elements count from 1, as in Erlang.
-- Keys need a hash; 1, 1.0 and True are three keys. Those of an ordered table must also have an
-  order, in which 1 and 1.0 are the same.
-- Patterns, in place of match specifications, are those of ``registry.match``.
+No function of this module waits, so you can call them in any kind of process. A read takes no lock,
+and every search sees a snapshot. These rules apply to all functions:
 
-``Table`` creates a public table; its dict may also have ``type`` and ``keypos``. A named tuple can
-be a row, and stays one. In a bag, rows that differ only in a list or dict are compared one by one.
-Errors name the table, and are raised in the calling process only; a write without the right to it
-raises ``BadArgument``.
+- ``table`` is a table's name, or the object that ``ets.new`` returned. If there is no such table,
+  you get ``NoTable``.
+- Positions in a row count from 1.
+- Keys must be hashable, and 1, 1.0 and True are three different keys. The keys of an ordered table
+  must also be comparable with each other, and there 1 and 1.0 are the same key.
+- Searches take the patterns of ``registry.match``, in place of Erlang's match specifications.
+- A write that the table's ``access`` forbids raises ``BadArgument``. Errors name the table, and
+  affect only the calling process.
+
+A text such as ``ets:lookup/2`` in this module names the function's counterpart in Erlang.
 """
 
 from collections.abc import Callable, Sequence
@@ -69,14 +72,25 @@ def new(
     keypos: int = 1,
     named_table: bool = False,
 ) -> Table:
-    """Create a table that belongs to the current process: ``ets:new/2``.
+    """Create a table that belongs to the calling process: ``ets:new/2``.
 
-    ``type`` is "set" (one row for each key), "ordered_set" (the same, sorted by key), "bag"
-    (several different rows for each key) or "duplicate_bag" (also equal ones). Every process reads
-    a "protected" table, and only the owner writes to it. Every process writes to a "public" one,
-    and only the owner uses a "private" one. ``keypos`` is the position of the key in a row. With
-    ``named_table=True`` the name stands for the table in all functions. Raises ``BadArgument``,
-    ``NotAName``, and ``NameTaken`` if a table has the name.
+    ``type`` says how many rows a key can have:
+
+    - "set": one row for each key.
+    - "ordered_set": one row for each key, and the rows are sorted by key.
+    - "bag": several different rows for each key. To find duplicates among rows that differ only in
+      a list or dict, otpy has to compare them one by one.
+    - "duplicate_bag": several rows for each key, even equal rows.
+
+    ``access`` says who may use the table:
+
+    - "protected": every process may read, but only the owner may write.
+    - "public": every process may read and write.
+    - "private": only the owner may read and write.
+
+    ``keypos`` is the position of the key in a row, counted from 1. With ``named_table=True``, you
+    can pass ``name`` to all functions in place of the table, and you get ``NameTaken`` if another
+    table has that name. Invalid arguments raise ``BadArgument`` or ``NotAName``.
     """
     return create(
         options(name=name, type=type, access=access, keypos=keypos, named_table=named_table)
@@ -280,9 +294,10 @@ def take(table: AnyTable, key: Any) -> list[Row]:
 
 
 def delete(table: AnyTable, key: Any = UNSET) -> None:
-    """Delete the rows with a key, if there are any; without a key, the table: ``ets:delete/1,2``.
+    """Delete the rows that have ``key``, or **the whole table** if you give no key.
 
-    Only the owner and, if the table is public, other processes may do either.
+    Only the table's owner may do either, unless the table is public. A key that has no rows is
+    ignored. In Erlang, this is ``ets:delete/1,2``.
     """
     if key is not UNSET:
         take(table, key)
@@ -318,12 +333,14 @@ def delete_all_objects(table: AnyTable) -> None:
 def update(
     table: AnyTable, key: Any, fn: CalledBack[Callable[[Any], Row]], default: Row | None = None
 ) -> Row:
-    """Replace the row with a key by ``fn(row)``, and return the new row. ETS has no such function.
+    """Atomically replace the row of ``key`` with ``fn(row)``, and return the new row.
 
-    No write of another process is lost: if the row changes while ``fn`` runs, ``fn`` is called
-    again with the new one, so it should have no effects. If there is no row, ``fn`` gets
-    ``default``. Raises ``BadArgument`` if that is None, and if ``fn`` returns no row with the same
-    key. An exception of ``fn`` reaches the caller, and the row stays.
+    If another process changes the row while ``fn`` runs, otpy calls ``fn`` again with the changed
+    row. No write is lost that way, but ``fn`` should have no side effects. If ``fn`` raises, the
+    exception reaches the caller, and the row stays as it is.
+
+    If the key has no row, ``fn`` gets ``default``. Without a default, you get ``BadArgument``, as
+    you do if ``fn`` does not return a row with the same key. Erlang has no such function.
     """
     found = _single(writable(table, "update"), "update")
     check_function("ets.update", fn)
@@ -410,13 +427,19 @@ def update_counter(
     change: Counting | list[Counting],
     default: Row | None = None,
 ) -> Any:
-    """Add to a counter in the row with a key, and return the new value: ``ets:update_counter``.
+    """Atomically add to an integer in the row of ``key``, and return the new value.
 
-    ``change`` is the number to add to the element after the key; ``(position, n)``; or
-    ``(position, n, threshold, value)``, which sets the counter to ``value`` when it passes the
-    threshold. A list of them gives a list of results, and takes effect as a whole or not at all.
-    If there is no row with the key, ``default`` is inserted first, with this key. Raises
-    ``BadArgument`` for an unknown key without a default, and for an element that is not an int.
+    ``change`` is one of these:
+
+    - An integer, which is added to the element after the key.
+    - ``(position, n)``, which adds ``n`` to the element at that position.
+    - ``(position, n, threshold, value)``, which also sets the counter to ``value`` if the sum
+      passes ``threshold``.
+    - A list of such changes. You get a list of results, and either all changes happen or none.
+
+    If the key has no row, the row ``default`` is first inserted under that key. Without a default,
+    you get ``BadArgument``, as you do if the element is not an int. In Erlang, this is
+    ``ets:update_counter``.
     """
     found = writable(table, "update_counter")
     form = key if type(key) in PLAIN else _form(found, "update_counter", key)
@@ -493,12 +516,16 @@ def _is_int(value: object) -> bool:
 
 
 def match_object(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> list[Row]:
-    """Return the rows that match: ``ets:match_object/2``.
+    """Return the rows that match a pattern: ``ets:match_object/2``.
 
-    ``pattern`` is a tuple of patterns, as in ``registry.match``, or a function of the row.
-    ``guards`` are functions of the row's elements. An exception of one of them reaches the caller.
-    A pattern with a constant key reads only the rows of that key. In an ordered table with tuples
-    as keys, one that fixes the first elements of the key reads only that range.
+    ``pattern`` is a function that takes the row, or a tuple with a pattern for each element, as in
+    ``registry.match``. For example, ``(ANY, "web", int)`` matches ``("ann", "web", 10)``.
+    ``guards`` are further functions, which get the row's elements as their arguments and must
+    return true. If one of your functions raises, the exception reaches the caller.
+
+    If the pattern has a constant key, otpy reads only the rows of that key. In an ordered table
+    whose keys are tuples, you can also fix just the first elements of the key, and otpy reads only
+    that range.
     """
     clause = _clause("match_object", pattern, guards)
     found = readable(table, "match_object")
@@ -526,11 +553,15 @@ def match_delete(table: AnyTable, pattern: Pattern, guards: Guards = ()) -> None
 
 
 def select(table: AnyTable, spec: Sequence[tuple[Pattern, Guards, CalledBack[Any]]]) -> list[Any]:
-    """Apply the clauses of ``spec`` to all rows and return the results: ``ets:select/2``.
+    """Search all rows, and return a result for each match: ``ets:select/2``.
 
-    A clause is ``(pattern, guards, body)``; pattern and guards are those of ``match_object``. The
-    body, which gives the result, is a function of the row's elements, a ``Var``, a tuple that
-    contains some, or a constant. For each row the first clause that matches applies.
+    ``spec`` is a list of clauses, and the first clause that matches a row applies. A clause is
+    ``(pattern, guards, body)``, with a pattern and guards as in ``ets.match_object``. The body
+    gives the result. It is a function of the row's elements, a ``Var`` from the pattern, a tuple
+    that contains such variables, or a constant.
+
+    For example, ``[((Var("item"), 0), [], Var("item"))]`` selects "milk" from the row
+    ``("milk", 0)``.
     """
     made = clauses("ets.select", spec, 3, None)
     found = readable(table, "select")
@@ -674,7 +705,10 @@ def first(table: AnyTable) -> Any:
 
 
 def last(table: AnyTable) -> Any:
-    """Return the last key; without an order the first one, as ETS does: ``ets:last/1``."""
+    """Return the last key of an ordered table: ``ets:last/1``.
+
+    In other tables, this function does the same as ``ets.first``.
+    """
     found = readable(table, "last")
     with found.lock:
         return found.data.last()
@@ -683,16 +717,19 @@ def last(table: AnyTable) -> Any:
 def next(table: AnyTable, key: Any) -> Any:
     """Return the key after ``key``, or None at the end: ``ets:next/2``.
 
-    ``key`` need not be in the table any more. A loop over the keys visits each row once that is
-    there from its beginning to its end, whatever other processes write.
+    ``key`` need not be in the table any more. Other processes may write while you loop over the
+    keys. Every row that stays in the table throughout your loop is still visited exactly once.
 
-    If None is a key of the table, use ``tab2list`` instead.
+    If None is a key of the table, use ``ets.tab2list`` instead.
     """
     return _beside(table, "next", key)
 
 
 def prev(table: AnyTable, key: Any) -> Any:
-    """Return the key before ``key``, or None; without an order as ``next``: ``ets:prev/2``."""
+    """Return the key before ``key`` in an ordered table, or None: ``ets:prev/2``.
+
+    In other tables, this function does the same as ``ets.next``.
+    """
     return _beside(table, "prev", key)
 
 

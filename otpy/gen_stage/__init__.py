@@ -1,8 +1,11 @@
-"""GenStage: producers and consumers of events, where consumers say how many they can take.
+"""Pipelines of producers and consumers, in which the consumers set the pace.
 
-Names and guarantees are those of Elixir's ``GenStage``. Only the results of ``init`` and the
-events that callbacks emit are classes here: ``Producer``, ``Consumer``, ``ProducerConsumer`` and
-``Emit``.
+Each step of a pipeline is a *stage*, a subclass of ``GenStage``. Its ``init`` returns ``Producer``,
+``Consumer`` or ``ProducerConsumer``. A consumer *subscribes* to a producer, and says how many
+items, or *events*, it can take. That number is its *demand*. A producer sends events by returning
+``Emit`` from a callback.
+
+The names and guarantees are the same as in Elixir's library GenStage.
 """
 
 from collections.abc import Iterable, Iterator
@@ -71,24 +74,32 @@ class SubscriptionOptions(TypedDict, total=False):
 
 
 class GenStage(GenServer[S], Generic[S]):
-    """Base class of stages; its class options are those of ``GenServer``, and ``drain``.
+    """The base class of stages, the producers and consumers of a pipeline.
 
-    ``init`` returns ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``, or
-    ``IGNORE`` or ``Stop(reason)``. The other callbacks return what those of a ``GenServer`` do, or
-    ``Emit(events, state)`` if the stage produces events. ``handle_call`` may add ``reply=value``.
-    ``Emit(events, last=True)`` ends the stage with "normal" when its consumers have all events.
+    A stage has the class options of ``GenServer``, and also ``drain``. Its ``init`` returns the
+    stage's role, as ``Producer(state)``, ``Consumer(state)`` or ``ProducerConsumer(state)``. As in
+    any server, ``init`` may also return ``IGNORE`` or ``Stop(reason)``.
 
-    When a stage is stopped, it drains for at most four fifths of its ``shutdown`` time. If that is
-    "infinity", as for a ``ConsumerSupervisor``, it drains until nothing has happened for two
-    seconds. A consumer that is stopped alone handles what it has received, and its producer keeps
-    the rest. A producer that drains refuses calls with ``wait=True``, so these go to its successor.
-    When the program stops, its deadline limits the drain, and replaces the default ``shutdown``.
-    A class with ``drain=False`` does not drain, and stops as a ``GenServer`` does.
+    The other callbacks return the same results as in a ``GenServer``, or ``Emit(events, state)`` to
+    send events to the consumers. To answer a call as well, add ``reply=value``.
+    ``Emit(events, last=True)`` ends the stage with "normal" once its consumers have all events.
 
-    An event that a consumer's node cannot read is not confirmed, and does not count as a delivery.
-    If the producer keeps it, that reports ``stage_events_wait``. When 10,000 such events wait, the
-    consumer gets no more in their place. A producer that cannot read the ``selector`` or
-    ``partition`` of a subscription ends it with ``("unreadable", why)``.
+    **Stopping.** A stage that is stopped first *drains*: it finishes the events that are under way,
+    for at most four fifths of its ``shutdown`` time. If that time is "infinity", as for a
+    ``ConsumerSupervisor``, the stage drains until nothing has happened for two seconds. When the
+    whole program stops, the program's deadline limits the drain, and replaces the default
+    ``shutdown``. A class with ``drain=False`` does not drain, and stops like any ``GenServer``.
+
+    If you stop only a consumer, it handles the events that it has received, and its producer keeps
+    the rest. While a producer drains, it refuses calls with ``wait=True``, which therefore go to
+    its successor.
+
+    **Events that a node cannot read.** During a deploy, a consumer's node may lack the class of an
+    event. The event is then not confirmed, and does not count towards ``max_deliveries``. If the
+    producer keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are
+    waiting, the consumer gets no further events in their place. If a producer cannot read the
+    ``selector`` or ``partition`` of a subscription, the subscription ends with
+    ``("unreadable", why)``.
     """
 
     _otpy_loop = StageLoop
@@ -122,13 +133,14 @@ class GenStage(GenServer[S], Generic[S]):
         )
 
     def init(self, arg: Any, /) -> Any:
-        """Return the stage's role with its state: ``Producer``, ``Consumer`` or both."""
+        """Return the stage's role: ``Producer``, ``Consumer`` or ``ProducerConsumer``."""
         raise NotImplementedError(f"{type(self).__name__} has no init")
 
     def handle_demand(self, demand: int, state: S, /) -> Next[S]:
-        """Emit up to ``demand`` events; remember the rest, and emit them later from any callback.
+        """Return ``Emit`` with up to ``demand`` events. Every producer defines this method.
 
-        Producers implement this. It is called once for each request.
+        otpy does not ask for the same events again. If you have fewer events now, remember in your
+        state how many you owe, and emit them later from any callback.
         """
         raise RuntimeError(f"{type(self).__name__} is a producer without handle_demand")
 
@@ -173,12 +185,14 @@ class GenStage(GenServer[S], Generic[S]):
         return None
 
     def handle_done(self, events: list[Any], state: S, /) -> Next[S]:
-        """Handle events that have gone through the pipeline, as have all earlier ones.
+        """Handle events that have gone through the pipeline, for example to commit an offset.
 
-        A producer with ``track_done=True`` implements this, to commit an offset. It gets each event
-        once and in the order of emission, also after ``handle_failed`` has seen it. Every
-        subscription of the pipeline needs ``max_deliveries``; this stage refuses others, and
-        cannot have a ``BroadcastDispatcher``. The events of one ``Emit`` are reported together.
+        Define this method in a producer with ``track_done=True``. You get each event once, in the
+        order of emission, so all earlier events are done too. That includes events that went to
+        ``handle_failed``. The events of one ``Emit`` are reported together.
+
+        Every subscription of the pipeline needs ``max_deliveries``, and the producer refuses a
+        subscription without that option. The producer cannot have a ``BroadcastDispatcher``.
         """
         raise RuntimeError(f"{type(self).__name__} has track_done=True, but no handle_done")
 
@@ -240,31 +254,42 @@ def _checked_module(module: type[GenStage[Any]]) -> type[GenStage[Any]]:
 def sync_subscribe(
     stage: Dest, to: Dest, timeout: Seconds | None = 5.0, **options: Unpack[SubscriptionOptions]
 ) -> Subscription:
-    """Subscribe the consumer ``stage`` to the producer ``to``; return the subscription.
+    """Subscribe the consumer ``stage`` to the producer ``to``, and return the subscription.
 
-    ``max_demand`` (1000) limits the events in flight. The consumer asks for more when its open
-    demand has fallen to ``min_demand`` (half of that).
+    You can use the same options in the ``subscribe_to`` of a ``Consumer``.
 
-    ``cancel`` decides what happens to the consumer when the subscription ends: "permanent" ends it
-    with the same reason, "transient" only if the reason is abnormal, "temporary" never. With
-    "resubscribe" the consumer waits for a named producer, and subscribes to its successor. In every
-    case the consumer first handles the events that it has received.
+    **The pace.** ``max_demand`` limits the events in flight, by default to 1,000. The consumer asks
+    for more events when only ``min_demand`` are outstanding, by default half as many. With
+    ``batch=(100, 1.0)``, the consumer gets lists of 100 events, or whatever has arrived after a
+    second. With ``rate=(100, 1.0)``, it gets at most 100 events in any second.
 
-    With ``max_deliveries`` the producer keeps events until the consumer has handled them. If the
-    consumer dies, the next one gets them, and the list that was being handled comes one event at a
-    time. An event that ends that many consumers goes to the producer's ``handle_failed``. A
-    shutdown of the consumer or its node counts against no event. A producer-consumer confirms an
-    event when everything that it emitted for it is confirmed. Requests for more events carry the
-    confirmations, so there are no extra messages.
+    **When the subscription ends**, for example because the producer has ended, the consumer first
+    handles the events that it has received. Then ``cancel`` decides what happens:
 
-    ``batch=(100, 1.0)`` lets the consumer handle lists of 100 events, or whatever has arrived when
-    a second has passed. ``rate=(100, 1.0)`` gives it at most 100 events in any second.
+    - "permanent", the default: the consumer ends with the same reason.
+    - "transient": the consumer ends only if the reason is abnormal.
+    - "temporary": the consumer keeps running.
+    - "resubscribe": the consumer waits until a process has the producer's name, and subscribes
+      again.
 
-    ``partition`` is for a ``PartitionDispatcher``; ``selector``, a function of an event, is for a
-    ``BroadcastDispatcher``. ``handle_subscribe`` finds any other option in ``options.extra``. A
-    name that looks like a misspelt option is refused; pass it in ``extra={...}``.
+    **Crashes.** With ``max_deliveries``, the producer keeps each event until the consumer has
+    handled it. If the consumer dies, the next consumer gets these events. The list that was being
+    handled is delivered one event at a time, to single out a bad event. An event that has crashed
+    ``max_deliveries`` consumers goes to the producer's ``handle_failed``. A shutdown of the
+    consumer or its node does not count as a crash.
 
-    Raises ``BadArgument`` and ``CallExit``.
+    A stage in the middle confirms an event once all events that it has emitted in response are
+    confirmed. Confirmations travel with the requests for more events, so they cost no extra
+    messages.
+
+    **Other options.** ``partition`` names the consumer's partition in a ``PartitionDispatcher``.
+    With a ``BroadcastDispatcher``, ``selector`` is a function that says whether the consumer wants
+    an event. You can add options of your own, which ``handle_subscribe`` finds in
+    ``options.extra``. If otpy refuses such an option because it looks like a misspelling, pass it
+    in ``extra={...}``.
+
+    Raises ``BadArgument`` for an invalid option, and ``CallExit`` if the call to the consumer
+    fails.
     """
     timeout = in_seconds(timeout)
     current_for_blocking("gen_stage.sync_subscribe")
@@ -312,9 +337,11 @@ def demand(stage: Dest) -> DemandMode: ...
 @overload
 def demand(stage: Dest, mode: DemandMode) -> None: ...
 def demand(stage: Dest, mode: DemandMode = UNSET) -> DemandMode | None:
-    """Hold back the demand for events of a producer ("accumulate"), or pass it on ("forward").
+    """Pause or resume a producer, or return its current mode.
 
-    Without ``mode`` it asks the stage for its mode, and raises ``BadArgument`` for a consumer.
+    In the mode "accumulate", the producer only collects the demand of its consumers. In the mode
+    "forward", the demand reaches ``handle_demand``. If you give no ``mode``, the function returns
+    the current mode, and raises ``BadArgument`` if the stage is a consumer.
     """
     if mode is UNSET:
         current_for_blocking("gen_stage.demand")
@@ -404,9 +431,10 @@ def from_enumerable(
 ) -> Pid:
     """Start a producer, linked to the caller, that emits the items of an iterable.
 
-    It reads an item when a consumer has asked for it, and ends with "normal" when its consumers
-    have the last one. It has a thread of its own, because the iterable may block; ``green=True`` is
-    for one that never does.
+    The producer reads an item only when a consumer has asked for it. Once the consumers have the
+    last item, the producer ends with "normal". It runs on a thread of its own, because your
+    iterable may block. If the iterable never blocks, you can pass ``green=True`` to save the
+    thread.
     """
     current_for_blocking("gen_stage.from_enumerable")
     check_flag("green", green)
@@ -423,12 +451,15 @@ def from_enumerable(
 
 
 def stream(producers: Dest | list[Any], **options: Unpack[SubscriptionOptions]) -> Stream[Any]:
-    """Return the events of a producer, or of a list of them, as a lazy sequence.
+    """Return an iterable over the events of a producer, or of a list of producers.
 
-    Use it with ``for``, and in a coroutine with ``async for``. The options are those of
-    ``sync_subscribe``; in a list, ``(producer, options)`` gives a producer its own. By default
-    events in flight are kept until they are taken, so leaving the loop loses none. If a producer
-    ends abnormally, the loop raises ``CallExit(reason)``, with ``cancel="temporary"`` it ends.
+    Use the result with ``for``, or in a coroutine with ``async for``. The options are the same as
+    for ``gen_stage.sync_subscribe``. To give one producer in a list its own options, write
+    ``(producer, options)``.
+
+    By default, the producer keeps each event until your loop has taken it, so you lose no event by
+    leaving the loop early. If a producer ends abnormally, the loop raises ``CallExit(reason)``.
+    With ``cancel="temporary"``, the loop simply ends instead.
     """
     given = checked_options({"max_deliveries": NO_LIMIT, **options})
     if not isinstance(producers, list):

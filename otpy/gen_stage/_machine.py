@@ -617,14 +617,16 @@ class BroadcastDispatcher(Dispatcher):
 
 
 class PartitionDispatcher(Dispatcher):
-    """Give each event to the one consumer of its partition.
+    """Divide the events into partitions, each of which has one consumer.
 
-    ``partitions`` is a number, for the partitions 0 to n - 1, or a list of them. ``hash`` returns
-    the partition of an event; by default it is a stable hash of the event. Each partition has a
-    buffer of its own. If one is full, its events fail and the others go on; with
-    ``when_full="wait"`` the producer is asked for no more until there is room.
+    ``partitions`` is a list of partitions, or a number ``n`` for the partitions 0 to ``n - 1``.
+    ``hash`` is a function that returns the partition of an event, by default from a stable hash of
+    the event. A consumer chooses its partition with the subscription's option ``partition``. A
+    second consumer of the same partition is refused with ``("partition_taken", partition)``.
 
-    A second consumer of a partition is refused with ``("partition_taken", partition)``.
+    Each partition has a buffer of its own. If a buffer is full, the surplus events go to
+    ``handle_failed``, and the other partitions go on. With ``when_full="wait"``, the producer is
+    instead asked for no more events until there is room.
     """
 
     def __init__(

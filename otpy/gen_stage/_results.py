@@ -57,10 +57,13 @@ if TYPE_CHECKING:
 else:  # the fields of a subclass would come after ``state``
 
     class Emit(msgspec.Struct, Generic[S], gc=False):
-        """Emit ``events``; every callback except ``init`` and ``terminate`` may return it.
+        """The result with which a callback sends ``events`` to the stage's consumers.
 
-        It is ``{:noreply, events, state}``, and with ``reply`` ``{:reply, reply, events, state}``.
-        With ``last`` the stage ends with "normal" as soon as its consumers have all events.
+        Every callback except ``init`` and ``terminate`` may return it. ``state`` is the stage's
+        next state, and ``reply`` answers a call. With ``last=True``, the stage ends with "normal"
+        as soon as its consumers have all events.
+
+        In Elixir, this is ``{:noreply, events, state}`` or ``{:reply, reply, events, state}``.
         """
 
         events: list[Any]
@@ -76,17 +79,21 @@ class Manual(NoReply[S], Generic[S]):
 
 
 class Producer(Ok[S], Generic[S]):
-    """The result of ``init`` of a producer.
+    """The result of ``init`` that makes a stage a producer.
 
-    ``dispatcher`` is a new ``DemandDispatcher()``, ``BroadcastDispatcher()`` or
-    ``PartitionDispatcher(...)``. Up to ``buffer_size`` events without demand are buffered. Beyond
-    that the node emits ``stage_buffer_full``, and the oldest events go to ``handle_failed``, or
-    with ``buffer_keep="first"`` the newest.
+    - ``dispatcher`` decides which consumer gets an event. Pass a new ``DemandDispatcher()``, which
+      is the default, ``BroadcastDispatcher()`` or ``PartitionDispatcher(...)``.
+    - ``buffer_size`` is the number of events that can wait because no consumer has asked for them.
+      When the buffer overflows, the oldest events go to ``handle_failed``, and the node emits the
+      telemetry event ``stage_buffer_full``.
+    - ``buffer_keep="first"`` gives up the newest events instead of the oldest.
+    - ``demand="accumulate"`` holds the demand back until you call
+      ``gen_stage.demand(stage, "forward")``. For example, you can let all consumers subscribe
+      before a broadcast begins.
+    - ``track_done=True`` passes the events that have gone through the whole pipeline to the stage's
+      ``handle_done``.
 
-    ``demand="accumulate"`` holds demand back until ``gen_stage.demand(stage, "forward")``, so that
-    consumers that subscribe at the start of a broadcast miss nothing. With ``track_done=True`` the
-    stage's ``handle_done`` gets the events that have gone through the pipeline. Raises
-    ``BadArgument``.
+    Raises ``BadArgument`` for an invalid option.
     """
 
     dispatcher: Dispatcher | None = None

@@ -1,20 +1,28 @@
-"""Names and locks of the whole cluster: OTP's ``global``.
+"""Names and locks that all connected nodes share, as in Erlang's module ``global``.
 
-``name=Global(...)`` works on nodes that run the name server. ``start_node`` starts it, and
-``global_.start`` does so on a plain ``Node``.
+Usually you just give a server ``name=Global("stock")``. Use this module to register a name
+yourself, to take a lock, or to change a quorum. The process that has a name is its *holder*. A name
+with a quorum is held as a *lease*, which a majority of the nodes must keep granting.
 
-- Of two registrations at the same time, at most one succeeds. A registration never takes a name
-  from a holder, even one on a node that connects meanwhile.
-- When a process learns of the holder's death, the name is already free for it, even if other nodes
-  do not know yet. These may return the dead pid for a moment; a call to it fails with "noproc".
-- The names of a node that is out of reach are hidden, and return with its session. If only part of
-  the network is cut, a name stays taken while any node in the registration sees its holder.
-- A silent node delays registrations on other nodes for at most ``net_ticktime``.
-- A conflict is won by the node that started first, by the nodes' clocks. A resolver runs once for
-  each conflict, on that node, and only that node must have loaded it.
-- A name is either plain or leased, and a registration of the other kind is refused; a standby waits
-  for either. If two sides of a split register it differently, both holders stay, and
-  ``whereis_name`` returns the one with the lease.
+Global names need a process on each node, the *name server*. ``start_node`` starts it for you. If
+you create a plain ``Node`` instead, call ``global_.start``.
+
+- If two processes register a name at the same time, at most one succeeds. A registration never
+  takes a name from its holder, even if the holder's node only connects meanwhile.
+- Once your process has learned that a holder has ended, the name is free for you to take. Other
+  nodes may still return the dead pid for a moment, and a call to that pid fails with "noproc".
+- While a node is out of reach, the other nodes do not see its names. The names return when the node
+  reconnects. If only some connections are cut, a name stays taken as long as any node that takes
+  part in your registration sees the holder.
+- A node that stops answering delays registrations on other nodes for at most ``net_ticktime``.
+- If two holders meet after a network split, the holder on the node that started first keeps the
+  name. The nodes' clocks decide which node that is. If you have passed a resolver function, it runs
+  once for each conflict, on that older node. Only that node must have imported the function.
+- While a name is held with a quorum, a registration without a quorum is refused, and vice versa. A
+  standby waits for either kind of holder. If the two sides of a split register the name in
+  different ways, both holders stay, and ``whereis_name`` returns the holder of the lease.
+
+A text such as ``global:sync/0`` in this module names the function's counterpart in Erlang.
 """
 
 from collections.abc import Callable, Iterator
@@ -371,18 +379,31 @@ def _register(what: str, name: Any, pid: Any, resolve: Resolver, force: bool) ->
 def register_name(
     name: Any, pid: Pid, resolve: Resolver = DEFAULT, *, quorum: Quorum | None = None
 ) -> bool:
-    """Register ``pid`` under ``name`` in the whole cluster: ``global:register_name/3``.
+    """Give a process a name on all connected nodes, and return whether that has succeeded.
 
-    When it returns True, every connected node sees the name. It returns False if the name is
-    taken, if the process has a global name already (see ``multi_name_action``), or if the
-    process's node is not connected. ``resolve`` decides conflicts after a netsplit; a function
-    must be defined at the top level of a module. Raises ``NotAName``, ``BadArgument``,
-    ``NotDistributed``.
+    When you get True, every connected node sees the name. You get False if the name is taken, or if
+    the process's node is not connected. You also get False if the process has a global name
+    already, unless the node has ``multi_name_action="allow"``.
 
-    With ``quorum`` (node names or their number), the process holds the name as a lease, see
-    ``lease``, and must run on this node. If it loses the lease, it gets the exit reason
-    ``("lease_lost", name)``. The result is False if another process holds the name, or if no
-    majority grants the lease within twice ``lease_time``.
+    ``resolve`` decides what happens if two holders meet after a network split:
+
+    - By default, the holder on the older node keeps the name. The other process gets the exit
+      signal ``("name_conflict", name, winner)``.
+    - With ``random_exit_name``, the process that loses is killed.
+    - With ``random_notify_name``, the process that loses only receives the message
+      ``("global_name_conflict", name)``.
+    - With ``notify_all_name``, both processes lose the name, and each receives
+      ``("global_name_conflict", name, other_pid)``.
+    - Your own function is called as ``resolve(name, pid1, pid2)``. It returns the pid that keeps
+      the name, or None to free the name. Define the function at the top level of a module.
+
+    With ``quorum``, a list of node names or their number, the process holds the name as a lease,
+    which you can get from ``global_.lease``. The process must then run on this node. The result is
+    False if no majority grants the lease within twice ``lease_time``. If the process later loses
+    the lease, it gets the exit signal ``("lease_lost", name)``.
+
+    Raises ``NotAName``, ``BadArgument`` or ``NotDistributed``. In Erlang, this is
+    ``global:register_name/3``.
     """
     if quorum is not None:
         return _register_leased(name, pid, resolve, quorum)
@@ -431,9 +452,10 @@ def send(name: Any, message: Any) -> Pid:
 
 
 def monitor_name(name: Any) -> Ref:
-    """Have ``NameFree(ref, name, reason)`` sent to the caller when the name has no holder.
+    """Ask for a message when a name becomes free, and return the monitor's reference.
 
-    If it has none now, the message comes at once. Returns ``ref``.
+    The calling process receives ``NameFree(ref, name, reason)``. If the name has no holder now, the
+    message comes at once.
     """
     me = current()
     ref = me.node.new_ref(me.pid.number)

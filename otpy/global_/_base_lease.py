@@ -33,7 +33,12 @@ class Grant(Protocol):
 
 
 class Lease:
-    """The right to lead for one term, in any kind of election. Reading it never waits."""
+    """The right to lead for one term, in any kind of election.
+
+    You get a lease as an argument of ``Leader.elected``, or from ``election.lease``. Check
+    ``valid()`` before each step of a long job, and send ``token`` with your writes. Neither of them
+    waits.
+    """
 
     __slots__ = ("_assigned_token", "_now", "_term", "name")
 
@@ -48,10 +53,12 @@ class Lease:
 
     @property
     def token(self) -> int | NoToken:
-        """The fencing token: greater than every earlier leader's, and constant during the term.
+        """The fencing token, a number that is greater than the token of every earlier leader.
 
-        A store that refuses a token lower than the greatest it has seen is safe from a leader that
-        does not know yet that its term is over. ``NO_TOKEN`` if the election has none.
+        The token does not change during the term. Let your database refuse any write whose token is
+        lower than the highest that it has seen. A former leader then cannot do damage, even if it
+        has not yet noticed that its term is over. If the election has no tokens, the value is
+        ``NO_TOKEN``.
         """
         token = self._term.token if self._assigned_token is None else self._assigned_token
         return NO_TOKEN if token is None else token
@@ -62,15 +69,21 @@ class Lease:
 
     @property
     def until(self) -> float:
-        """The end of the lease in seconds of CLOCK_BOOTTIME; renewals move it, ``-inf`` if over."""
+        """When the lease expires, in seconds of the system clock CLOCK_BOOTTIME.
+
+        Each renewal moves this time. Once the term is over, the value is ``-inf``.
+        """
         return self._term.until
 
     def valid(self) -> bool:
-        """Return whether no other process can lead now.
+        """Return whether the term still lasts.
 
-        The lease may expire, at ``until``, while work is under way. If that work must not be done
-        twice, send the ``token`` with it. In a task on a thread it is also False once that task has
-        been told to stop, so that a loop on it ends.
+        With a store, Raft or a quorum, True means that no other process can lead now. The lease can
+        still expire right after your check, so also send ``token`` with any work that must not be
+        done twice.
+
+        In a ``Task`` that runs on a thread, the result also turns False once the task has been told
+        to stop. A loop such as ``while lease.valid():`` therefore ends.
         """
         return not is_task_stopped() and self._lasts()
 

@@ -41,24 +41,30 @@ WHY = {
 class Lease(_base_lease.Lease):
     """The ``otpy.Lease`` under which a process of this node holds a name with a quorum.
 
-    - The holder may run on any node, also on one outside the quorum. It renews the lease every
-      quarter of ``lease_time``. If that fails, it steps down a tenth of ``lease_time`` before the
-      end.
-    - After a suspend that outlasted the lease, ``valid`` is False at once, before the process is
-      notified. Other nodes may still name a holder whose lease has just expired.
-    - A node with another ``quorum=`` or ``lease_time`` gets no lease, and logs that. To change
-      ``lease_time``, stop all nodes. With ``quorum=3``, a node that sees more than three grants
-      nothing.
-    - A node that has just started grants nothing for one ``lease_time``. With a ``state_dir`` it
-      renews what it granted last. If a node's lease server is killed, the holders there exit with
-      ``("lease_lost", name)``, and the server restarts in the same way.
-    - A start without a supervisor fails at once if the name is held, and with "no_quorum" after
-      twice ``lease_time`` without a majority.
+    You get this object from ``global_.lease``. The node's option ``lease_time`` is the length of
+    the lease.
+
+    - The holder may run on any node, even outside the quorum. It renews the lease every quarter of
+      ``lease_time``. If the renewals fail, the holder steps down a tenth of ``lease_time`` before
+      the lease expires.
+    - If the machine was suspended for longer than the lease, ``valid()`` is False at once, even
+      before the holder is notified. Other nodes may still return the pid of a holder whose lease
+      has just expired.
+    - A node whose ``quorum=`` or ``lease_time`` differs from that of the other nodes gets no lease,
+      and logs why. So stop all nodes to change ``lease_time``. With ``quorum=3``, a node grants no
+      lease while it sees more than three nodes in the cluster.
+    - A node that has just started grants no lease for one ``lease_time``. If the node has a
+      ``state_dir``, it does renew the lease that it granted last.
+    - If the process that manages a node's leases is killed, the holders on that node exit with
+      ``("lease_lost", name)``. That process then restarts, and waits as on a node that has just
+      started.
+    - If you start a server without a supervisor, the start fails at once if the name is held. If
+      there is no majority, the start fails with "no_quorum" after twice ``lease_time``.
     - If several processes compete after the holder has fallen silent, the takeover takes up to
-      twice ``lease_time``, or three times with an even number of granting nodes.
-    - Only one node can use a ``state_dir``. A second one raises ``NodeError``, even while the first
-      is only suspended; forked children do not keep it locked. A damaged file raises ``NodeError``
-      at every start, so treat that directory as lost.
+      twice ``lease_time``, or three times if the number of granting nodes is even.
+    - Only one node can use a ``state_dir``. A second node raises ``NodeError``, even while the
+      first node is only suspended. OS processes that the node has forked do not keep the directory
+      locked. A damaged file raises ``NodeError`` at every start, so treat that directory as lost.
     """
 
     __slots__ = ("_candidacy",)
@@ -242,11 +248,13 @@ def _leases() -> Leases:
 
 
 def lease(name: Any) -> Lease:
-    """Return the lease under which a process of this node holds the name.
+    """Return the lease of a name with a quorum, which a process of this node must hold.
 
-    The holder can call this from its ``init`` on. Keep the result, because its ``valid`` follows
-    the lease. Raises ``NotRegistered`` if no process of this node holds the name as a lease,
-    ``NotAName``, ``NotDistributed``.
+    The holder can call this function as early as in its ``init``. You can keep the result, because
+    its method ``valid`` takes later renewals into account.
+
+    Raises ``NotRegistered`` if no process of this node holds the name as a lease, and may also
+    raise ``NotAName`` or ``NotDistributed``.
     """
     key, leases = Global(name).name, _leases()
     for (held, _), candidacy in list(leases.candidacies.items()):
@@ -256,9 +264,10 @@ def lease(name: Any) -> Lease:
 
 
 def members(name: Any) -> list[str]:
-    """Return the nodes that grant a leased name now; [] if its quorum is a number.
+    """Return the nodes in the quorum of a name, or an empty list if the quorum is a number.
 
-    The holder is asked. Raises ``NotRegistered`` if there is none within reach.
+    This function asks the holder of the name, and raises ``NotRegistered`` if it can reach no
+    holder.
     """
     check_may_wait("global_.members")
     key = Global(name).name
@@ -269,23 +278,25 @@ def members(name: Any) -> list[str]:
 
 
 def add_member(name: Any, node: str) -> None:
-    """Add a node to the members that grant a leased name; the majority then includes it.
+    """Add a node to the quorum of a name, so that the node counts towards the majority.
 
-    A majority of the present members must agree, and each of these needs a ``state_dir``. Only
-    one change can be under way at a time. The members store the new list, which replaces the
-    ``quorum=`` of later registrations.
+    A majority of the present members must agree, and each of these needs a ``state_dir``. Only one
+    change can be under way at a time. The members store the new list of nodes, and use it in place
+    of the ``quorum=`` of later registrations.
 
-    Raises ``QuorumError``, ``NotRegistered``, ``BadArgument`` if the node is a member already, and
-    ``CallTimeout`` if no majority answers; the change may still happen then.
+    Raises ``CallTimeout`` if no majority answers, in which case the change may still happen. Raises
+    ``BadArgument`` if the node is a member already, and may also raise ``QuorumError`` or
+    ``NotRegistered``.
     """
     check_may_wait("global_.add_member")
     _change(name, "add", node)
 
 
 def remove_member(name: Any, node: str) -> None:
-    """Remove a node from the members that grant a leased name.
+    """Remove a node from the quorum of a name.
 
-    Raises as ``add_member``, but ``BadArgument`` if the node is no member or the only one.
+    Raises ``BadArgument`` if the node is not a member, or is the only member. The other errors are
+    the same as for ``global_.add_member``.
     """
     check_may_wait("global_.remove_member")
     _change(name, "remove", node)

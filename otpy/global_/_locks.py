@@ -35,20 +35,24 @@ T = TypeVar("T")
 
 
 def set_lock(lock: LockId, nodes: list[str] | None = None, retries: float = float("inf")) -> bool:
-    """Take the lock ``(resource, requester)`` on the nodes: ``global:set_lock/3``.
+    """Take a lock on several nodes, and return whether that has succeeded.
 
-    ``nodes`` are by default all that this node knows. A node that is out of reach is skipped, and
-    so is one that cannot read the resource, because nobody can lock it there. If another requester
-    has the lock, this tries again ``retries`` times, after random waits of up to 8 s,
-    and then returns False.
+    ``lock`` is ``(resource, requester)``, which says what you are locking and who is asking, as in
+    ``("reindex", self_pid())``. If another requester has the lock, otpy tries again ``retries``
+    times, after random waits of up to 8 seconds, and then returns False.
 
-    Processes with the same requester share the lock. It is free when each of them has released it
-    or ended, or its node is out of reach. Raises ``BadArgument``, ``NotSendable``,
-    ``NotDistributed``, and ``CallExit`` if none of the nodes can read the resource.
+    Processes that give the same requester share the lock. The lock is free again once each of them
+    has called ``global_.del_lock``, has ended, or is on a node that is out of reach.
 
-    Two requesters exclude each other if their lists of nodes overlap, as long as no session with a
-    common node ends. The nodes are asked in sorted order. If one refuses, the locks of this attempt
-    are released before the next one.
+    ``nodes`` defaults to all nodes that this node knows. otpy skips a node that is out of reach. It
+    also skips a node that cannot decode ``resource``, because nobody can lock the resource there.
+    Two requesters exclude each other if their lists have a node in common, for as long as both stay
+    connected to that node. otpy asks the nodes in sorted order. If a node refuses, otpy releases
+    the locks of this attempt before it tries again.
+
+    Raises ``CallExit`` if none of the nodes can decode ``resource``, and may also raise
+    ``BadArgument``, ``NotSendable`` or ``NotDistributed``. In Erlang, this is
+    ``global:set_lock/3``.
     """
     check_may_wait("global_.set_lock")
     checked = _checked_lock(lock, nodes)
@@ -114,10 +118,14 @@ def trans(
     nodes: list[str] | None = None,
     retries: float = float("inf"),
 ) -> Any:
-    """Call ``fun()`` under the lock; return its result, or "aborted": ``global:trans/4``.
+    """Take a lock, call ``fun()``, release the lock, and return the function's result.
 
-    The result is "aborted" if ``set_lock`` fails. The lock is released even if ``fun`` raises. In
-    ``await aio.global_.trans(...)`` ``fun`` may be async. Raises as ``set_lock``.
+    The other arguments and the errors are the same as for ``global_.set_lock``. If the lock cannot
+    be taken within ``retries``, the result is "aborted". The lock is released even if ``fun``
+    raises.
+
+    In a coroutine, write ``await aio.global_.trans(...)``, where ``fun`` may be async. In Erlang,
+    this is ``global:trans/4``.
     """
     check_may_wait("global_.trans")
     if not callable(fun):

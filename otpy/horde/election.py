@@ -29,7 +29,8 @@ RETRY_PAUSE = 5.0  # seconds between a follower's attempts while it sees no chan
 class Horde(StoreElection):
     """An election in which the process that holds a key in a ``horde.registry`` is the leader.
 
-    With ``election=horde.Horde("warmer")``, the candidates compete for the key "warmer".
+    With ``election=horde.Horde("warmer")``, the candidates compete for one key of the registry.
+    That key is separate from your own keys, so find the leader with ``election.leader``.
     ``registry`` is the name of the registry. It must run on every node, so put
     ``horde.registry.child_spec(name="horde")`` before the candidate in your list of children.
 

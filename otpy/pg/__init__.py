@@ -1,22 +1,27 @@
-"""Groups of processes by name, on all nodes that run the scope: Erlang's ``pg``.
+"""Process groups: named sets of processes on any nodes, as in Erlang's module ``pg``.
 
-``pg.start_link()`` starts a scope on a node, best as ``pg.child_spec()`` under a supervisor. Each
-node sends the changes of its own members to the others and waits for no answer. So the views of
-two nodes may differ for as long as a message travels. In a netsplit each side sees its own members.
+For example, each of your workers calls ``pg.join("workers", self_pid())``, and any node finds them
+all with ``pg.get_members("workers")``.
 
-``min(pg.get_members(group))`` is the member on the node that started first. It is a *soft* leader:
-all nodes with the same view name the same process, but while views differ there may be two.
+**Scopes.** Groups live in a *scope*, which has a process on each node. ``start_node`` starts no
+scope, so put ``pg.child_spec()`` among every node's children. The default scope is named "pg". You
+can start further, independent scopes, and choose among them with ``scope=``.
 
-Erlang's functions with and without a scope are one function here: ``scope=``, by default "pg".
+If a scope's process restarts, it gets the members of other nodes back, but the members on its own
+node must join again. So list the scope before its members, under a supervisor with the strategy
+"rest_for_one".
 
-All connected nodes reach the same view, also one that joins late or returns after a split. They see
-the changes of each node in order. The cost of a change hardly depends on the size of the group. A
-new node does not become the soft leader, as long as the clocks differ by less than the time between
-the nodes' starts.
+**What each node sees.** A node sends the changes of its own members to the other nodes, and waits
+for no answer. So two nodes may disagree for as long as a message travels, and during a network
+split each side sees only its own members. In the end, all connected nodes agree, including a node
+that joins late or returns after a split. The changes from one node arrive in order, and the cost of
+a change hardly depends on the size of the group.
 
-Scopes are independent of each other, and ``start_node`` starts none. A scope that restarts gets the
-members of other nodes back, but those of its own node must join again. So put the scope and its
-members under "rest_for_one".
+**A soft leader.** ``min(pg.get_members(group))`` is a member on the node that started first. You
+can let that member lead, but there may be two leaders while the nodes disagree. A new node does not
+take over, as long as the nodes' clocks differ by less than the time between their starts.
+
+A text such as ``pg:leave/2,3`` in this module names the function's counterpart in Erlang.
 """
 
 from functools import partial
@@ -91,16 +96,19 @@ def child_spec(scope: ScopeName = DEFAULT) -> ChildSpec:
 def join(
     group: Any, pids: Pid | list[Pid] | tuple[Pid, ...], *, scope: ScopeName = DEFAULT
 ) -> None:
-    """Let processes of this node join a group: ``pg:join/2,3``.
+    """Add a process of this node, or a list of such processes, to a group: ``pg:join/2,3``.
 
-    ``group`` is any hashable value that can be sent, of at most 64 KiB. Two groups are the same if
-    they are equal and have the same types (1 is neither 1.0 nor True). A process can join a group
-    several times, also by one list, and must leave it as often. When this returns, this node sees
-    the members, and the messages to the other nodes are on their way.
+    ``group`` is any hashable value that can be sent to another node, of at most 64 KiB. Types
+    count, so 1, 1.0 and True are three different groups.
 
-    Raises ``BadArgument`` for a pid of another node (OTP: ``nolocal``), a value that is not a
-    pid or a bad group; ``NotSendable``; ``CallExit("noproc")`` if the scope does not run here; in a
-    coroutine ``WouldBlockLoop``.
+    A process can join a group several times, even through one list, and must then leave as often.
+    When the function returns, this node sees the new members, and the messages to the other nodes
+    are on their way.
+
+    Raises ``CallExit("noproc")`` if the scope does not run on this node. Raises ``BadArgument`` for
+    a pid of another node (OTP's ``nolocal``), or for a value that is not a pid. An invalid group
+    raises ``BadArgument`` or ``NotSendable``. In a coroutine, write ``await aio.pg.join(...)``,
+    because this function raises ``WouldBlockLoop`` there.
     """
     check_may_wait("pg.join")
     name = _name(scope)
@@ -166,14 +174,16 @@ def which_local_groups(*, scope: ScopeName = DEFAULT) -> list[Any]:
 
 
 def monitor(group: Any, *, scope: ScopeName = DEFAULT) -> tuple[Ref, list[Pid]]:
-    """Return a ref and the members of a group, and report every later change: ``pg:monitor/1,2``.
+    """Watch a group, and return a reference and the current members: ``pg:monitor/1,2``.
 
-    Until ``demonitor`` the current process receives ``GroupJoin(ref, group, pids)`` and
-    ``GroupLeave(ref, group, pids)``: one message for each call, each process that ends and each
-    node that is lost, in the order of these events. The list may contain a process that has just
-    ended; its ``GroupLeave`` follows. The end of the scope itself is not reported.
+    Until you call ``pg.demonitor``, the calling process receives ``GroupJoin(ref, group, pids)``
+    and ``GroupLeave(ref, group, pids)``. You get one message for each call of ``pg.join`` or
+    ``pg.leave``, for each member that ends, and for each node that is lost, in the order of these
+    events. You get no message if the scope itself ends.
 
-    This never waits, so it can be called in any kind of process. Raises as ``join``.
+    The returned list may contain a process that has just ended, whose ``GroupLeave`` then follows.
+    This function never waits, so you can call it in any kind of process. Its other errors are the
+    same as for ``pg.join``.
     """
     key, found = key_of(group), _running("monitor", scope)
     return begin_monitor(found, partial(found.groups.monitor, key))

@@ -1,17 +1,23 @@
 """Presence: which processes of the cluster are in a topic, such as the users of a chat room.
 
-Elixir's ``Phoenix.Tracker`` and ``Phoenix.Presence``. Start it under the same name on every node:
+Start the child ``Presence``, the *tracker*, under the same name on every node. Pass that name to
+the functions of this module as ``presence``::
 
     children = [(Presence, {"name": "users"})]
 
-Each node keeps all entries, so reading never waits. An entry belongs to a process, and ends with
-it. The process is only monitored: a crash of the tracker, or of ``handle_diff``, does not end it,
-and the tracker restarts with all its entries.
+``presence.track`` creates an *entry*, which lists a process in a topic under a key, with some
+metadata. A topic is a string, and a key is a string or an integer, such as a user's id. The entry
+disappears when its process ends. Each node has a copy of all entries, so reading never waits.
 
-Topics are strings; keys are strings or integers. Metadata must be a value that can be sent to other
-nodes. Each read returns a new copy of metadata that is a container. If this node cannot read the
-metadata of an entry, it leaves the entry out and reports the problem ``unreadable_values``. The
-entry joins within a second after its class has been imported.
+If the tracker or your ``handle_diff`` crashes, the tracked processes keep running, and the tracker
+restarts with all its entries.
+
+Metadata must be a value that can be sent to other nodes. If it is a container, such as a dict, each
+read gives you a new copy. A node that cannot decode an entry's metadata leaves the entry out, and
+reports this as ``unreadable_values``. The entry appears within a second after the node has imported
+the missing class.
+
+Each function also names its counterpart in Elixir's ``Phoenix.Tracker`` or ``Phoenix.Presence``.
 """
 
 from collections import Counter
@@ -150,9 +156,10 @@ class PresenceOptions(TypedDict, total=False):
 
 
 class Presence(GenServer[S], Generic[S]):
-    """A tracker. As a child: ``(Presence, {"name": "users"})``, the same on every node.
+    """The child that tracks who is present in each topic, for the module ``otpy.presence``.
 
-    A subclass can handle changes, and its name defaults to the class:
+    Give every node the same child, such as ``(Presence, {"name": "users"})``. To react when
+    somebody joins or leaves, start a subclass instead. Its name defaults to the class itself::
 
         class Users(Presence):
             def handle_diff(self, diff, state):
@@ -160,8 +167,8 @@ class Presence(GenServer[S], Generic[S]):
 
         children = [Users]
 
-    It is a ``GenServer`` with the same class options and callbacks. ``"arg"`` is the argument of
-    its ``init``.
+    Your subclass is a ``GenServer``, with the usual class options and callbacks. To pass an
+    argument to its ``init``, write the child as ``(Users, {"arg": value})``.
     """
 
     _otpy_takes_name = False  # its name is in its argument
@@ -173,22 +180,27 @@ class Presence(GenServer[S], Generic[S]):
         return (*super()._otpy_callbacks(), "handle_diff")
 
     def handle_diff(self, diff: Diff, state: S, /) -> Next[S]:
-        """Handle changes: ``{topic: (joins, leaves)}``, each a list of ``(key, meta)``.
+        """React to entries that have joined or left.
 
-        This runs on every node, for the changes of all nodes. An update is a leave with the old
-        metadata and a join with the new. The first call after a start has all present entries as
-        joins. The result is that of ``handle_info``.
+        ``diff`` is ``{topic: (joins, leaves)}``, where both lists hold ``(key, meta)`` pairs. An
+        update appears as a leave with the old metadata and a join with the new. You can return the
+        same results as from ``handle_info``.
 
-        If a callback raises, only this process restarts. It then gets its first changes no earlier
-        than 3 s after the previous start, so a repeating error does not end the tracker.
+        This method runs on every node, for the changes of all nodes. In the first call after a
+        start, all existing entries appear as joins.
+
+        If one of your callbacks raises, only the process that runs the callbacks restarts. It gets
+        its first changes no earlier than 3 seconds after its previous start, so a recurring error
+        does not bring the whole tracker down.
         """
         return None
 
     @classmethod
     def fetch(cls, topic: str, presences: dict[Key, Any], /) -> dict[Key, Any]:
-        """Return what ``list_`` returns, for example with names from a database.
+        """Override this to change the result of ``presence.list_``, which you get as ``presences``.
 
-        This runs in the process that calls ``list_``.
+        For example, you can add the users' names from a database. The method runs in the process
+        that calls ``presence.list_``.
         """
         return presences
 
@@ -231,13 +243,16 @@ def _options(cls: type[Presence[Any]], arg: Any) -> tuple[Name, Any]:
 
 
 def track(presence: Name, pid: Pid, topic: str, key: Key, meta: Any) -> None:
-    """List a process of this node in a topic under a key, until it ends or ``untrack``.
+    """List a process of this node in a topic under a key, with the metadata ``meta``.
 
-    Several processes can have the same key. This node sees the entry when the function returns, and
-    the message to the other nodes is on its way. Raises ``AlreadyRegistered`` if the process is
-    listed in the topic under the key already; ``NotSendable`` for bad metadata, or a string that is
-    not valid Unicode; ``BadArgument``; ``NotRegistered`` if the tracker does not run here.
-    ``Phoenix.Tracker.track/5``.
+    The entry stays until the process ends, or you call ``presence.untrack``. Several processes can
+    have the same key. When the function returns, this node sees the entry, and the message to the
+    other nodes is on its way. In Elixir, this is ``Phoenix.Tracker.track/5``.
+
+    Raises ``AlreadyRegistered`` if the process already has this key in this topic, and
+    ``NotRegistered`` if the tracker does not run on this node. Raises ``NotSendable`` for metadata
+    that cannot be sent or a string that is not valid Unicode, and ``BadArgument`` for other invalid
+    arguments.
     """
     tracker = _tracker("track", presence, pid, topic, key)
     kept = stored(meta)
@@ -315,11 +330,13 @@ def _check_key(what: str, key: Any) -> None:
 
 
 def list_(presence: Name, topic: str) -> dict[Key, Any]:
-    """Return who is present in a topic: ``{key: {"metas": [meta, ...]}}``.
+    """Return who is present in a topic, as ``{key: {"metas": [meta, ...]}}``.
 
-    A key has the metadata of each of its processes, in the same order on all nodes. The result
-    passes ``fetch`` if the tracker's class has it. Raises ``NotRegistered`` and ``BadArgument``.
-    ``Phoenix.Presence.list/2``.
+    The list under "metas" has the metadata of each process with that key, in the same order on all
+    nodes. If your subclass of ``Presence`` defines ``fetch``, you get that method's result instead.
+
+    Raises ``NotRegistered`` if the tracker does not run on this node, and ``BadArgument`` for an
+    invalid argument. In Elixir, this is ``Phoenix.Presence.list/2``.
     """
     _check_topic("list_", topic)
     trackers, tracker = find(current().node, presence)

@@ -1,14 +1,19 @@
-"""Messages to all processes of the cluster that have subscribed to a topic: ``Phoenix.PubSub``.
+"""Broadcasts to all processes in the cluster that have subscribed to a topic.
 
-Start it under the same name on every node:
+Start ``PubSub`` under the same name on every node, and pass that name to the functions of this
+module as ``pubsub``::
 
     children = [(PubSub, {"name": "news"})]
 
-A broadcast never waits, and is not stored. A node that is out of reach misses it, and so does a
-node that is too slow: the event ``broadcast_missed`` reports that.
+A topic is any string. For example, after ``pubsub.subscribe("news", "prices")``, a process receives
+the message of every ``pubsub.broadcast("news", "prices", message)``. The message crosses the
+network once for each node that runs this ``PubSub``.
 
-Topics are strings. None of the functions waits, so they can be called in any kind of process. A
-message crosses the network once for each node that runs the pubsub.
+Messages are not stored, so a node misses them while it is out of reach. A node that is too slow
+misses messages too, which the event ``broadcast_missed`` reports.
+
+None of the functions waits, so you can call them in any kind of process. Each also names its
+counterpart in Elixir's ``Phoenix.PubSub``.
 """
 
 from typing import Any, Required, TypedDict
@@ -34,7 +39,11 @@ class PubSubOptions(TypedDict, total=False):
 
 
 class PubSub(ChildClass):
-    """A pubsub. As a child: ``(PubSub, {"name": "news"})``, the same on every node."""
+    """The child that delivers the messages of ``pubsub.broadcast`` to their subscribers.
+
+    Give every node the same child, such as ``(PubSub, {"name": "news"})``, and pass the name to the
+    functions of ``otpy.pubsub``.
+    """
 
     @classmethod
     def start_link(cls, arg: PubSubOptions | AnyOptions, /) -> Pid:
@@ -74,10 +83,13 @@ def _name(arg: Any) -> str:
 
 
 def subscribe(pubsub: Name, topic: str) -> None:
-    """Let the current process receive all messages that are broadcast on a topic, as they are.
+    """Subscribe the calling process to a topic, until the process unsubscribes or ends.
 
-    It does so until it unsubscribes or ends. A second subscription has no effect. Raises
-    ``BadArgument``, and ``NotRegistered`` for an unknown pubsub. ``Phoenix.PubSub.subscribe/2``.
+    Each broadcast arrives as a plain message, without its topic, so a server gets it in
+    ``handle_info``. Subscribing a second time has no effect.
+
+    Raises ``NotRegistered`` if this node has no ``PubSub`` of that name, and ``BadArgument`` for an
+    invalid argument. In Elixir, this is ``Phoenix.PubSub.subscribe/2``.
     """
     me, table = _of("subscribe", pubsub, topic)
     table.subscribe(me, topic)
@@ -99,8 +111,9 @@ def unsubscribe(pubsub: Name, topic: str) -> None:
 def broadcast(pubsub: Name, topic: str, message: Any) -> None:
     """Send a message to the subscribers of a topic on all nodes.
 
-    Raises ``NotSendable`` if there are other nodes and the message cannot go to them; otherwise as
-    ``subscribe``. ``Phoenix.PubSub.broadcast/3``.
+    Raises ``NotSendable`` if there are other nodes and the message cannot be sent to them. The
+    other errors are the same as for ``pubsub.subscribe``. In Elixir, this is
+    ``Phoenix.PubSub.broadcast/3``.
     """
     me, table = _of("broadcast", pubsub, topic)
     _broadcast(me, table, None, topic, message)

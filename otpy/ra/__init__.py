@@ -1,7 +1,8 @@
-"""Raft: replicated state machines with one leader, as RabbitMQ's ``ra`` gives them on the BEAM.
+"""Raft: a state that several nodes keep on their disks, modelled on RabbitMQ's library ``ra``.
 
-A machine is a class with ``init`` and ``apply``. Its state is the same on all members of a cluster,
-and survives as long as a majority of them does::
+You write a *machine*, a class whose ``apply`` changes the state by one *command*. Each node runs a
+copy of the machine, called a *member*, and the members form a Raft *cluster*. The state is the same
+on all members, and survives as long as a majority of them do::
 
     class Counter(ra.Machine[int]):
         def init(self, config):
@@ -14,13 +15,21 @@ and survives as long as a majority of them does::
     ra.start_cluster("hits", Counter, ["a@h1", "b@h2", "c@h3"])
     reply, leader = ra.process_command("hits", 5)
 
-A *server* argument is the name of a cluster with a member on this node, ``At(cluster, node)`` for
-the member on another node, or a list of these, which are tried in turn. A query travels to another
-node by its name, so it must be a function at the top level of a module that both nodes have. In a
-coroutine, write ``await aio.ra.process_command(...)``.
+The members elect a *leader*, which puts the commands into a *log*. An entry's position in the log
+is its *index*, and its *term* is the number of the election that its leader had won. An entry is
+*committed* once a majority has stored it. From time to time, a *snapshot* of the state replaces the
+older part of the log.
 
-A network that fails only between some nodes stops no cluster in which one member reaches a
-majority, because the prevention of overlapping partitions spares the sessions that Raft needs.
+The argument ``server`` says which member to ask. Pass the cluster's name for the member on this
+node, ``At(cluster, node)`` for the member on another node, or a list of these, which otpy tries in
+turn. In a coroutine, write ``await aio.ra.process_command(...)`` and so on.
+
+A *query* is a function that reads the state. otpy sends it to another node by its name, so it must
+then be defined at the top level of a module that both nodes have.
+
+If the network fails only between some nodes, the cluster keeps working as long as one member
+reaches a majority. otpy normally cuts further connections in that case, to get a clean split, but
+it keeps the connections that Raft needs.
 """
 
 import time
@@ -100,14 +109,20 @@ from otpy.terms.values import ByName, Seconds, in_seconds, is_list, is_mapping, 
 
 
 class Replied(NamedTuple):
-    """The reply to a command, and the node that leads: the best one for the next command."""
+    """The result of ``ra.process_command``, whose ``reply`` is what ``apply`` has replied.
+
+    ``leader`` is the node that leads, and so the best node to ask for your next command.
+    """
 
     reply: Any
     leader: str | None
 
 
 class Answer(NamedTuple):
-    """The result of a query; ``applied`` and ``term`` are those of the last entry that it saw."""
+    """The result of a query, whose ``value`` is what your function has returned.
+
+    ``applied`` and ``term`` are the index and the term of the last entry that the query saw.
+    """
 
     value: Any
     leader: str | None
@@ -200,22 +215,25 @@ def child_spec(
     timings: Timings | None = None,
     clusters: Sequence[ClusterSpec] = (),
 ) -> ChildSpec:
-    """Return the child specification of ``start_link``.
+    """Return the child that runs this node's Raft members, with their data in ``data_dir``.
 
-    Give all nodes the same ``clusters``. They found each of these clusters as soon as all its nodes
-    run, and a node without data joins one that exists. The start does not wait for either. A
-    request on this node waits for the cluster within its timeout, and its error says what is
-    missing. ``timings=ra.Timings(election=2.0)`` suits a slow network.
+    Give all nodes the same ``clusters``. A new cluster is created as soon as all its nodes are
+    running, and a node without data joins the existing cluster. The child's start waits for
+    neither. Instead, each command or query waits for the cluster within its timeout, and its error
+    tells you what is missing. On a slow network, pass ``timings=ra.Timings(election=2.0)``.
 
-    The folder has one SQLite file for all members of the node, and no other program may use it. A
-    snapshot replaces the log every 20,000 entries or 32 MiB. A state of more than 990 MB is
-    reported, and the log then grows. A member that stops gracefully writes a checkpoint, so that
-    its restart replays nothing.
+    The folder holds one SQLite file for all members of the node, and no other program may use it. A
+    snapshot replaces the log every 20,000 entries or 32 MiB. If the state exceeds 990 MB, the node
+    reports that, and the log keeps growing. A member that stops gracefully saves its state, so that
+    it need not replay any commands when it restarts. ``ra.start_link`` explains what to do with a
+    damaged folder.
 
-    While the leader's disk is full, new commands raise ``NotDone``, and those being written
-    ``MaybeDone``. Clusters can still be deleted, because each node keeps 5 MB in reserve. A leader
-    reports a member whose folder is gone. If it notices that a member has lost entries, it logs an
-    error and sends them again.
+    While the leader's disk is full, new commands raise ``NotDone``, and the commands that were just
+    being written raise ``MaybeDone``. You can still delete a cluster, because each node keeps 5 MB
+    in reserve.
+
+    The leader reports a member whose folder is gone. If the leader notices that a member has lost
+    entries, it logs an error and sends the entries again.
     """
     _check_options(timings, clusters)
     where = data_dir if isinstance(data_dir, Store) else str(checked_path("data_dir", data_dir))
@@ -327,14 +345,16 @@ def process_command(
 ) -> Replied:
     """Apply a command on all members; return the machine's reply when it is applied.
 
-    Any member finds the leader. If the leader changes meanwhile, the command is sent again and
-    still counts once. Commands from five or more processes of a node travel together, which costs
-    each of them less.
+    You can ask any member, and otpy finds the leader. If the leader changes meanwhile, the command
+    is sent again and still counts once. Commands from five or more processes of a node travel
+    together, which costs each of them less.
 
-    ``once=(client, number)`` makes a command count once across calls: a repetition gets the first
-    reply. The members keep the last 16 numbers of each client of the last minute, and of the latest
-    10,000 clients. Of replies with 64 bytes or more they keep the latest 8 MiB. A repetition whose
-    reply is gone is not applied again, and raises ``MaybeDone``.
+    To make your own retries safe, pass ``once=(client, number)``, with a name for the sender and a
+    new number for each new command. A repetition then only gets the first reply. The members
+    remember the last 16 numbers of a client. They remember the latest 10,000 clients, and every
+    client that was active in the last minute. Of the replies that have 64 bytes or more, they keep
+    only the latest 8 MiB. If the reply is gone, a repetition is still not applied, but raises
+    ``MaybeDone``.
 
     ``reply_from`` names a node, or is "local" for this one. The member there answers, so a
     ``local_query`` there sees the command. The leader answers if that node has no member. If the
@@ -369,11 +389,13 @@ def pipeline_command(
     *,
     max_bytes: int | None = MAX_COMMAND_BYTES,
 ) -> None:
-    """Send a command without waiting for it.
+    """Send a command without waiting for the reply.
 
-    With a correlation, the process gets ``Applied(leader, ((correlation, reply), ...))``, or
-    ``Rejected`` if the member does not lead. Without one it gets no answer. Raises ``NotDone``
-    for a command of more than ``max_bytes``, which is as for ``process_command``.
+    To learn the outcome, pass a ``correlation``, a value of your choice that identifies the
+    command. The calling process then receives ``Applied(leader, ((correlation, reply), ...))``, or
+    ``Rejected`` if the member does not lead. Without a correlation, you get no answer.
+
+    Raises ``NotDone`` if the command exceeds ``max_bytes``, as ``ra.process_command`` does.
     """
     member = _member_of(server)
     me = current()
@@ -388,12 +410,13 @@ def pipeline_command(
 
 
 def fail_command(server: Server, index: int, *, timeout: Seconds = 5.0) -> None:
-    """Declare a command failed at which the leader has stopped, so that the cluster goes on.
+    """Give up the command at ``index``, so that a cluster that is stuck there can go on.
 
-    The leader's report names this call if ``apply`` raises on a command that an earlier leader with
-    other code may have answered. If that leader did answer it, the command is lost.
+    A cluster gets stuck if ``apply`` raises on a command that an earlier leader, with other code,
+    may have confirmed. The leader's report then tells you to call this function. If the earlier
+    leader did confirm the command, you lose a confirmed command.
 
-    Raises ``NotDone``: "not_undecided" if the leader does not wait at this index, and
+    Raises ``NotDone`` with "not_undecided" if the leader is not waiting at this index, and with
     "has_succeeded" if a member knows that the command has succeeded.
     """
     timeout = in_seconds(timeout)
@@ -415,10 +438,13 @@ def local_query(
     index: int = 0,
     timeout: Seconds = 5.0,
 ) -> Answer:
-    """Call a function with the state of the member that is asked, which may be old.
+    """Call ``function(state)`` on one member, and return the result in an ``Answer``.
 
-    With ``index`` it waits until the member has applied that entry. The function must not change
-    the state. For a member of another node it must be one that can be sent: defined in a module.
+    The query needs no majority, but the member's state may be out of date. With ``index``, the
+    query waits until the member has applied that entry of the log.
+
+    Your function must not change the state. If the member is on another node, the function must be
+    defined at the top level of a module.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.local_query")
@@ -430,7 +456,10 @@ def local_query(
 def leader_query(
     server: Server, function: ByName[Callable[[Any], Any]], *, timeout: Seconds = 5.0
 ) -> Answer:
-    """Call a function with the state of the leader. It may be old if there is a newer leader."""
+    """Call ``function(state)`` on the leader, and return the result in an ``Answer``.
+
+    The state may be out of date if that leader has been replaced and does not know it yet.
+    """
     timeout = in_seconds(timeout)
     check_may_wait("ra.leader_query")
     return _answer(ask(members_of(server), Ask(function, "leader"), timeout))
@@ -439,10 +468,11 @@ def leader_query(
 def consistent_query(
     server: Server, function: ByName[Callable[[Any], Any]], *, timeout: Seconds = 5.0
 ) -> Answer:
-    """Call a function with a state that has every command answered before this call.
+    """Call ``function(state)`` with an up-to-date state, and return the result in an ``Answer``.
 
-    The function runs on the member that is asked, when that has applied all such commands. Raises
-    ``NotDone`` if no majority answers.
+    The state includes every command that was confirmed before this call. Your function runs on the
+    member that you ask, once that member has applied these commands, and must not change the state.
+    Raises ``NotDone`` if no majority answers.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.consistent_query")
@@ -494,13 +524,14 @@ def cast_aux_command(server: Server, command: Any) -> None:
 def add_member(
     server: Server, node: str, *, vote: Vote = "later", timeout: Seconds = 10.0
 ) -> tuple[int, int]:
-    """Start a member on a node and add it to the cluster.
+    """Start a member on ``node``, and add it to the cluster.
 
-    Returns the index and the term of the change when it is in the leader's log.
+    ``vote`` says when the new member counts towards a majority: "later", once it has caught up, or
+    "now", or "never". The function returns the index and the term of the change, as soon as the
+    change is in the leader's log.
 
-    ``vote="later"``: it counts for majorities when it has caught up; "now": at once; "never".
-    Raises ``NotDone``: "already_member", or data of such a member on the node; and ``MaybeDone`` if
-    no leader has answered in time.
+    Raises ``NotDone`` if the node is a member already ("already_member"), or still has the data of
+    a member of this cluster. Raises ``MaybeDone`` if no leader answers in time.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.add_member")
@@ -515,16 +546,18 @@ def add_member(
 def remove_member(
     server: Server, node: str, *, force: bool = False, timeout: Seconds = 10.0
 ) -> tuple[int, int]:
-    """Remove a member, which may be lost; its data stays.
+    """Remove the member on ``node`` from the cluster, but leave its data in place.
 
-    Returns the index and the term of the change when it is committed. Raises ``NotDone``:
-    "not_member", or "no_majority" if too few of the other members answer; and ``MaybeDone`` as
-    ``add_member``.
+    The member need not be running. If you remove several members, begin with those that are down,
+    so that you keep a majority. Returns the index and the term of the change, once the change is
+    committed.
 
-    With ``force`` the change is made even then, and the call returns when it is in the leader's
-    log. The cluster answers nothing until a majority of the remaining members is back.
+    Raises ``NotDone`` with "not_member" if there is no such member, and with "no_majority" if too
+    few of the other members answer. Raises ``MaybeDone`` if no leader answers in time.
 
-    To keep a majority, remove the members that are down first.
+    With ``force=True``, the member is removed even if too few others answer, and the call returns
+    as soon as the change is in the leader's log. The cluster then answers nothing until a majority
+    of the remaining members is back.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.remove_member")
@@ -586,20 +619,21 @@ def transfer_leadership(server: Server, node: str, *, timeout: Seconds = 5.0) ->
 
 
 def force_shrink_to(server: Server) -> int:
-    """Continue with one member, after a majority of a cluster was lost permanently.
+    """Continue with a single member, after you have lost a majority of the cluster for good.
 
-    Returns the index of the last entry that the member has. Commands after it are lost, also those
-    that were answered. Add new members afterwards. Raises ``NotDone`` if a majority answers, or if
-    another member that answers has more.
+    Returns the index of the last entry that this member has. Later commands are lost, even if they
+    were confirmed. Add new members afterwards. As a safeguard, the function raises ``NotDone`` if a
+    majority still answers, or if it can reach another member that has more entries.
 
-    The member restarts in a new *epoch*. ``meta.index``, terms and fencing tokens jump to about the
-    time in microseconds. They can go back only if this member missed an earlier recovery, and its
-    clock shows a time before that recovery.
+    The member restarts in a new *epoch*, which sets it apart from the old cluster. ``meta.index``,
+    terms and fencing tokens jump to about the current time in microseconds. These numbers can go
+    back only if this member missed an earlier recovery, and its clock shows a time before that
+    recovery.
 
-    Old members stop when they connect to a member of the new epoch. Until then, a majority of them
-    can still answer clients. Each moves its data into a file ``superseded-*.backup``, and reports
-    ``raft_superseded`` until you move that file elsewhere. Nodes with a ``ClusterSpec`` then rejoin
-    by themselves; for others, call ``add_member``.
+    If old members come back, they stop when they connect to a member of the new epoch. Until then,
+    a majority of them can still answer clients. Each old member moves its data into a file
+    ``superseded-*.backup``, and reports ``raft_superseded`` until you move that file elsewhere.
+    Nodes with a ``ClusterSpec`` then rejoin by themselves. For other nodes, call ``ra.add_member``.
     """
     check_may_wait("ra.force_shrink_to")
     member = _member_of(server)
@@ -633,9 +667,9 @@ def _end_of_log(metrics: dict[str, Any]) -> tuple[int, int]:
 def members(
     server: Server, *, own: bool = False, timeout: Seconds = 5.0
 ) -> tuple[list[str], str | None]:
-    """Return the nodes of the members and the leader.
+    """Return the list of nodes that have a member, and the node of the leader.
 
-    ``own``: as the member that is asked sees them, whether it leads or not.
+    With ``own=True``, you get the view of the member that you ask, whether it leads or not.
     """
     timeout = in_seconds(timeout)
     check_may_wait("ra.members")

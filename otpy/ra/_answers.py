@@ -24,9 +24,10 @@ LOG = logger("otpy.ra")
 
 @dataclass(frozen=True, slots=True)
 class Applied(Notice):
-    """Notify a process of the results of its pipelined commands, in the order of application.
+    """The message that brings you the replies to commands from ``ra.pipeline_command``.
 
-    ``replies`` has pairs of a correlation and the reply.
+    ``replies`` holds ``(correlation, reply)`` pairs, in the order in which the commands were
+    applied.
     """
 
     leader: str | None
@@ -35,9 +36,10 @@ class Applied(Notice):
 
 @dataclass(frozen=True, slots=True)
 class Rejected(Notice):
-    """Notify a process that its pipelined command was not taken; ``leader`` is a better address.
+    """The message that tells you that a command from ``ra.pipeline_command`` was not accepted.
 
-    ``why`` is "not_leader", "disk_full", or "lost" if the command may still be applied.
+    ``why`` is "not_leader", "disk_full" or "lost". A "lost" command may still be applied.
+    ``leader`` is the node to which you should send your next command, if that is known.
     """
 
     why: str

@@ -50,7 +50,7 @@ READ_TIMEOUT = 2.0  # seconds for a read from the log of the own member
 
 @dataclass(frozen=True, slots=True)
 class MachineEvent:
-    """Wrap a message of a machine: ``SendMessage(..., event=True)``. ``server`` has sent it."""
+    """The message that you receive from ``SendMessage(..., event=True)``, sent by ``server``."""
 
     server: At
     message: Any

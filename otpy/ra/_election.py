@@ -34,9 +34,10 @@ Keys = dict[str, Key]
 
 
 class Elections(Machine[Keys]):
-    """The machine of the cluster: ``ra.start_cluster("elections", ra.Elections, nodes)``.
+    """The ready-made machine that decides ``ra.Raft`` elections.
 
-    It takes three commands:
+    Start it with ``ra.ClusterSpec("elections", ra.Elections, nodes)``. The machine keeps one
+    record, or *key*, for each election. otpy sends its three commands for you:
 
     - ``take, name, who, expired`` gives the key to ``who``, and returns the key. That succeeds if
       the key is free, already belongs to ``who``, or has not changed since it expired.
@@ -72,10 +73,11 @@ class Elections(Machine[Keys]):
 
 @dataclass(frozen=True)
 class Raft(StoreElection):
-    """An election in a Raft cluster: ``Raft("warmer")``.
+    """An election that your own nodes decide with Raft: ``ra.Raft("warmer")``.
 
-    Each node with a candidate needs a member of the cluster, whose machine is ``ra.Elections``.
-    The token is the index of the command that elected, so each leader has a greater one.
+    Each node with a candidate needs a member of the Raft cluster named ``cluster``, as in
+    ``ra.ClusterSpec("elections", ra.Elections, nodes)``. The fencing token is the log index of the
+    command that elected the leader, so each leader has a greater token.
     """
 
     cluster: str = CLUSTER

@@ -54,24 +54,25 @@ REPORT_AFTER = 10.0  # seconds after which a node that waits reports that
 
 @dataclass(frozen=True, slots=True)
 class ClusterSpec:
-    """A Raft cluster that its nodes start by themselves: see ``ra.child_spec``.
+    """The description of a Raft cluster, which you give to ``ra.child_spec`` on every node.
 
-    ``nodes`` lists the nodes that have a member. A listed node without data joins in place of its
-    earlier member, and one whose member was removed joins again at its next start.
+    ``nodes`` lists the nodes that have a member. If a listed node starts without data, it joins in
+    place of its earlier member. If you have removed the member of a listed node, the node joins
+    again at its next start.
 
-    If the names change, as those of pods do, ``nodes`` is the number of nodes that run this
-    specification; run no more than that. A node without data then joins if members are missing, in
-    place of one that the leader does not hear.
+    If the names of your nodes change, as the names of pods do, give the number of nodes instead,
+    and never run more than that. A node without data then joins if members are missing, in place of
+    a member from which the leader hears nothing.
 
-    The first start needs all nodes, so nodes that have lost their disks never found a second
-    cluster while a node with the data is away. ``config`` is for ``Machine.init``, and is used only
-    when the cluster is founded.
+    The very first start needs all nodes. That way, nodes that have lost their disks cannot create a
+    second cluster while a node with the data is away. ``config`` is the argument of
+    ``Machine.init``, and is used only when the cluster is created.
 
-    A member keeps its identity with its folder. Its node may come back at another address, and all
-    nodes may do so at once. With a number as ``nodes``, the part of the name before the ``@`` may
+    A member is identified by its folder. So a node may come back at another address, and all nodes
+    may even do so at once. If ``nodes`` is a number, the part of the name before the ``@`` may
     change too. If two nodes run copies of one folder, the member that started later stops.
 
-    Raises ``BadArgument``.
+    Raises ``BadArgument`` for an invalid argument.
     """
 
     name: str

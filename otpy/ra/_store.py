@@ -132,7 +132,7 @@ class MemberData:
 
 
 class MemoryStore(Store):
-    """A store in memory. It survives the node that uses it, but not the program."""
+    """A stand-in for ``data_dir`` in tests. It survives its node, but not the program."""
 
     def __init__(self) -> None:
         self.checkpoints = CheckpointsInMemory()

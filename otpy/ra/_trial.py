@@ -61,12 +61,14 @@ class Trial:
 
 
 def try_out(machine: type[Machine[Any]], commands: Iterable[Any], config: Any = None) -> list[Step]:
-    """Apply commands to a new machine; return what each one did.
+    """Test a machine without nodes or disks, and return a ``Step`` for each command.
 
-    The machine runs as in a cluster: a command on which it raises leaves the state as it was.
-    ``ProcessDown`` and ``TimedOut`` are applied if the machine has asked for them. Raises
-    ``NotSendable`` for a state or command that a cluster could not store, and ``BadArgument`` if
-    the machine breaks its promise ``raises_before_changes``.
+    otpy creates a new machine, and applies the commands as a cluster would. If ``apply`` raises,
+    the state stays as it was. You can include ``ProcessDown`` and ``TimedOut`` among the commands,
+    which are applied if the machine has set the corresponding monitor or timer.
+
+    Raises ``NotSendable`` for a state or command that a cluster could not store, and
+    ``BadArgument`` if the machine breaks the promise of ``raises_before_changes``.
     """
     trial = Trial(machine, config)
     return [trial.apply(command) for command in commands]

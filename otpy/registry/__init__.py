@@ -1,20 +1,26 @@
-"""Registry: processes of this node, registered under keys with values. Elixir's ``Registry``.
+"""Registries, which find the processes of one node by any hashable key.
 
-In a ``"unique"`` registry a key belongs to one process, in a ``"duplicate"`` registry to any
-number, as for pub/sub. The caller reads the registry's dicts itself, without a message, and
-writes them under the partition's lock. Each partition has a process of its own. It is linked to
-all processes that have entries there, and removes their entries when they end.
+For example, give your node the child ``registry.child_spec(name="rooms", keys="unique")``. A server
+with ``name=Via(registry, ("rooms", 7))`` is then registered under the key 7. A process can also
+call ``registry.register`` itself, and store a value with its *entry*. In a ``"unique"`` registry, a
+key belongs to one process. In a ``"duplicate"`` registry, any number of processes can share a key.
 
-A registry belongs to its supervisor's process and ends with it, as an ETS table does.
+A registry consists of a supervisor and one or more *partitions*, and lasts as long as that
+supervisor. Each partition holds some of the entries, and has a process that is linked to their
+owners and removes the entries when they end. The functions of this module send these processes no
+request: they read the registry's dicts directly, and write under the partition's lock.
 
-- A read never waits, and shows one moment. ``select`` shows one moment for each partition, and in a
-  duplicate registry for each key. When ``register`` returns, every process sees the entry.
-- Before anybody learns of a process's end, it is gone from ``lookup``, ``match``, ``select``,
-  ``keys`` and ``dispatch``, and its unique keys are free. ``count`` may include it for an instant.
-- If a partition crashes, its entries are lost and their processes end, unless they trap exits. In a
-  unique registry the other partitions restart, too.
-- Your functions (guards, ``update_value``, ``dispatch``) run in the calling process, outside the
-  lock.
+- A read never waits, and sees a snapshot. ``select`` sees a separate snapshot of each partition,
+  and in a duplicate registry of each key. When ``register`` returns, every process sees the entry.
+- By the time that anybody learns that a process has ended, the process is gone from ``lookup``,
+  ``match``, ``select``, ``keys`` and ``dispatch``, and its unique keys are free. Only ``count`` may
+  include it for an instant longer.
+- If a partition crashes, its entries are lost, and their processes end unless they trap exits. In a
+  unique registry, the other partitions restart too.
+- The functions that you pass as guards, or to ``update_value`` or ``dispatch``, run in the calling
+  process, outside the lock.
+
+A text such as ``Registry.lookup/2`` in this module names the function's counterpart in Elixir.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -105,12 +111,14 @@ def child_spec(
 
 
 def register(registry: Name, key: Any, value: Any) -> Pid:
-    """Register the current process under ``key`` and link it to the partition's process.
+    """Register the calling process under ``key``, and store ``value`` with the entry.
 
-    Returns the pid of that process. Raises ``AlreadyRegistered`` if the registry is unique and a
-    live process, even the caller itself, has the key; ``BadArgument`` for a key without a hash;
-    ``NotRegistered`` if there is no such registry; and ``NoProcess`` while it restarts.
-    ``Registry.register/3``.
+    The caller is linked to the process of one of the registry's partitions, whose pid is returned.
+    In Elixir, this is ``Registry.register/3``.
+
+    Raises ``AlreadyRegistered`` if the registry is unique and a live process has the key, even if
+    that is the caller. Raises ``BadArgument`` for an unhashable key, ``NotRegistered`` if there is
+    no such registry, and ``NoProcess`` while the registry restarts.
     """
     me = current()
     return _register(me, find(me.node, registry), key, value)
@@ -262,10 +270,18 @@ def _pid(what: str, value: object) -> Pid:
 def match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ()) -> list[Entry]:
     """Return ``(pid, value)`` for each entry of ``key`` whose value matches: ``Registry.match/4``.
 
-    ``pattern`` is ``ANY``; ``Var(name)``, which stands for the same value wherever the name
-    occurs; a class, which matches its instances; a function of the value; a tuple of patterns; or
-    a value to compare with, where 1, 1.0 and True differ. ``guards`` are functions of the value.
-    ``key`` is a plain key, not a pattern. An exception of one of the functions reaches the caller.
+    ``key`` is a plain key. The pattern applies to the value, and is one of these:
+
+    - ``ANY`` matches every value.
+    - ``Var(name)`` also matches every value, but if the name occurs twice, the two values must be
+      the same.
+    - A class matches its instances.
+    - A function gets the value, and matches if it returns true.
+    - A tuple of patterns matches a tuple, element by element.
+    - Anything else must equal the value. Here 1, 1.0 and True count as different.
+
+    ``guards`` are further functions that get the value and must return true. If one of your
+    functions raises, the exception reaches the caller.
     """
     test = value_test(pattern, guards)
     return [entry for entry in lookup(registry, key) if test(entry[1])]
@@ -285,12 +301,19 @@ def count(registry: Name) -> int:
 
 
 def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[Any]]]) -> list[Any]:
-    """Apply the clauses of ``spec`` to all entries and return the results: ``Registry.select/2``.
+    """Search all entries, and return a result for each match: ``Registry.select/2``.
 
-    A clause is ``(pattern, guards, body)``. The pattern is ``ANY`` or ``(key, pid, value)``, each
-    a pattern as in ``match``. Guards are functions of key, pid and value. The body, which gives the
-    result, is such a function, a ``Var``, a tuple that contains some, or a constant. For each entry
-    the first clause that matches applies. Raises ``BadArgument`` for a wrong specification.
+    ``spec`` is a list of clauses, and the first clause that matches an entry applies. A clause is
+    ``(pattern, guards, body)``:
+
+    - ``pattern`` is ``ANY``, or a tuple ``(key, pid, value)`` of patterns as in ``registry.match``.
+    - ``guards`` is a list of functions that get the key, the pid and the value, and must return
+      true.
+    - ``body`` gives the result. It is a function with the same three parameters, a ``Var`` from the
+      pattern, a tuple that contains such variables, or a constant.
+
+    For example, ``[((Var("key"), ANY, ANY), [], Var("key"))]`` selects all keys. Raises
+    ``BadArgument`` for an invalid ``spec``.
     """
     made = clauses("registry.select", spec, 3, 3)
     return [result for row in _rows(registry) for result in selected(made, row)]
@@ -416,7 +439,11 @@ def _no_name() -> BadArgument:
 
 
 def register_name(name: tuple[Any, ...], pid: Pid) -> bool:
-    """Register ``pid``, the current process; return whether the key was free."""
+    """Register the calling process, ``pid``, and return whether the key was free.
+
+    ``name`` is a tuple such as ``("rooms", 7)``, with the registry and the key. otpy calls this
+    function for you when a server starts with ``name=Via(registry, name)``.
+    """
     me, table, key = _via(name)
     if pid != me.pid:
         raise BadArgument(f"register_name({shown(name)}, {pid!r}): a process registers itself only")
@@ -434,7 +461,7 @@ def unregister_name(name: tuple[Any, ...]) -> None:
 
 
 def whereis_name(name: tuple[Any, ...]) -> Pid | None:
-    """Return the live process that has the key, or None."""
+    """Return the live process for ``name``, which is ``(registry, key)``, or None."""
     if not is_tuple(name) or not 2 <= len(name) <= 3:
         raise _bad_via(name)
     node, table = here(name[0])

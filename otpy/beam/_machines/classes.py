@@ -105,17 +105,20 @@ def _fields(kind: Any) -> tuple[tuple[str, ...], frozenset[str]]:
 
 
 def tagged(tag: str) -> Callable[[type[T]], type[T]]:
-    """Make the objects of a data class tuples with a tag: ``{:put, key, value}``.
+    """Return a class decorator that maps a dataclass to a tuple that begins with an atom.
 
-    A callback of a ``GenServer`` gets such objects if the annotation of its request or message
-    names the class. A request that does not fit the annotation is answered with ``("badarg",
-    why)``. Raises ``BadArgument``.
+    For example, with ``@tagged("put")``, your ``Put(key, value)`` stands for
+    ``{:put, key, value}``. To receive such objects in a callback of a ``GenServer``, annotate the
+    request or message with the class. Without that annotation, the callback gets the plain tuple.
+    It also does if otpy cannot evaluate the annotation, such as the name of a class that is defined
+    inside a function.
 
-    Fields may be annotated with any type that can cross the connection, ``bytes``, ``float``,
-    unions, ``Literal``, enums, ``list[...]``, ``tuple[...]``, ``dict[...]`` and other such classes.
-    A cast that does not fit is logged and dropped, and ``handle_info`` gets such a message
-    unchanged. A callback gets the plain tuple if it has no such annotation, or one that cannot be
-    evaluated, such as the name of a class defined inside a function.
+    You can annotate the fields with any type that can cross the connection, ``bytes``, ``float``,
+    unions, ``Literal``, enums, ``list[...]``, ``tuple[...]``, ``dict[...]`` and other tagged
+    classes. If a call does not fit the annotations, it is answered with ``("badarg", why)``. A cast
+    that does not fit is logged and dropped. Any other message reaches ``handle_info`` unchanged.
+
+    Raises ``BadArgument`` for an unsuitable class.
     """
     word = _word(tag, "tagged")
 
@@ -127,11 +130,14 @@ def tagged(tag: str) -> Callable[[type[T]], type[T]]:
 
 
 def struct(module: str) -> Callable[[type[T]], type[T]]:
-    """Make the objects of a data class structs of an Elixir module: ``%Shop.Order{id: 1}``.
+    """Return a class decorator that maps a dataclass to a struct of an Elixir module.
 
-    Each struct of the module that arrives is such an object. One that does not fit the annotations
-    stays a dict. The class must not run code of its own when an object is created, because that
-    would hold up the messages of every node. Raises ``BadArgument``.
+    For example, with ``@struct("Shop.Order")``, your ``Order(id=1)`` is sent as
+    ``%Shop.Order{id: 1}``, and each such struct arrives as an ``Order``. A struct whose fields do
+    not fit your annotations arrives as a dict.
+
+    Your class must not run code of its own when an object is created, because that would hold up
+    the messages of every node. Raises ``BadArgument`` for an unsuitable class.
     """
     word = elixir(_word(module, "struct"))
 

@@ -32,7 +32,7 @@ class Tables:
 
 
 class RaftLedger(Machine[Tables]):
-    """The machine of the ledger: ``ra.start_cluster("cron", cron.RaftLedger, nodes)``.
+    """A ledger without a database: ``ra.start_cluster("cron", cron.RaftLedger, nodes)``.
 
     Under a supervisor, give each node the child ``ra.child_spec(folder,
     clusters=[ra.ClusterSpec("cron", cron.RaftLedger, nodes)])``, and give ``Cron`` the ledger

@@ -27,9 +27,21 @@ Role = Literal["follower", "pre_candidate", "candidate", "leader", "removed"]
 
 
 class Timings(msgspec.Struct, frozen=True):
-    """The times in seconds, and the sizes, with which the Raft members of a node work.
+    """The timeouts and sizes for the Raft members of a node. All times are in seconds.
 
-    Raises ``BadArgument`` for a size that is no whole number, or too small.
+    - ``heartbeat``: the time between two heartbeats of the leader.
+    - ``election``: how long a member waits for a silent leader before it starts an election. The
+      actual wait is up to half as long again.
+    - ``disk``: how long a write may take before the leader hands its leadership over.
+    - ``snapshot``: the pause before a snapshot is sent again, which doubles each time.
+    - ``hold_timeouts``: for how many election timeouts requests wait for a leader before they are
+      refused.
+    - ``snapshot_entries``, ``snapshot_bytes``: the entries, or bytes of commands, between two
+      snapshots.
+    - ``kept_entries``: how many entries from before a snapshot stay in memory for members that lag.
+    - ``message_entries``, ``piece_bytes``: the entries, or bytes of a snapshot, in one message.
+
+    Raises ``BadArgument`` for a size that is not a whole number, or is too small.
     """
 
     heartbeat: float = 0.1

@@ -61,8 +61,9 @@ KEPT_SOURCES = 1000  # senders of commands whose pids are kept in both forms
 class Meta(msgspec.Struct, frozen=True):
     """The facts that ``apply`` gets with a command, the same on every member and in every replay.
 
-    ``time`` is that of the leader that took the command, in seconds since 1970. ``index`` and
-    ``term`` jump ahead at a forced shrink or a restore.
+    Use ``time`` in place of a clock. It is the leader's time when it accepted the command, in
+    seconds since 1970. ``index`` is the command's position in the log. Both ``index`` and ``term``
+    jump ahead after ``ra.force_shrink_to`` or a restore.
     """
 
     index: int
@@ -87,13 +88,13 @@ class AuxMeta(msgspec.Struct, frozen=True):
 
 
 class SendMessage(msgspec.Struct, frozen=True):
-    """Send a message to a process.
+    """An effect that sends ``message`` to the process ``to``.
 
-    ``local``: the member on the node of the process sends it, not the leader, if there is one. The
-    process then finds the command applied on its own node.
+    Normally the leader sends the message. With ``local=True``, the member on the receiver's node
+    does, if there is one. The receiver then finds the command already applied on its own node.
 
-    ``event`` wraps the message in a ``MachineEvent``, which names its sender. ``cast`` sends it as
-    ``gen_server.cast`` does.
+    ``event=True`` wraps the message in a ``MachineEvent``, which names the sender. ``cast=True``
+    sends the message as ``gen_server.cast`` does.
     """
 
     to: Any
@@ -104,10 +105,11 @@ class SendMessage(msgspec.Struct, frozen=True):
 
 
 class Monitor(msgspec.Struct, frozen=True):
-    """Turn the end of a process into the command ``ProcessDown(pid, reason)``.
+    """An effect that watches a process or a node.
 
-    Given the name of a node, turn its coming and going into ``NodeUp`` and ``NodeDown``. The node
-    counts as up at first, so one that is down is reported at once.
+    When the process ends, the machine gets the command ``ProcessDown(pid, reason)``. If you pass
+    the name of a node, the machine gets ``NodeUp`` and ``NodeDown``. The node counts as up at
+    first, so you get ``NodeDown`` at once if it is down.
     """
 
     pid: Pid | str
@@ -120,9 +122,10 @@ class Demonitor(msgspec.Struct, frozen=True):
 
 
 class Timer(msgspec.Struct, frozen=True):
-    """Apply the command ``TimedOut(name)`` after some seconds, or ``at`` a Unix time.
+    """An effect that sets a timer, which gives the machine the command ``TimedOut(name)``.
 
-    A timer that is set again is replaced. Without a time, or with an infinite one, it is cancelled.
+    The timer fires ``after`` so many seconds, or ``at`` a Unix time. A new timer replaces an
+    earlier timer of the same name. To cancel a timer, give no time, or an infinite time.
     """
 
     name: Any
@@ -170,11 +173,12 @@ class Aux(msgspec.Struct, frozen=True):
 
 
 class ReadLog(msgspec.Struct, frozen=True):
-    """Call a function with commands that are still in the log, and carry out what it returns.
+    """An effect that reads earlier commands from the log.
 
-    The function gets the commands with these indexes in a list, and returns effects. It is not
-    called if one of them was replaced by a snapshot; see ``Machine.keeps_log``. ``node``: the
-    member on this node does it, not the leader, if there is one.
+    ``function`` gets a list of the commands at ``indexes``, and returns further effects. It is not
+    called if a snapshot has replaced any of these commands, which you prevent with
+    ``Machine.keeps_log``. The function runs on the leader, or on ``node`` if that node has a
+    member.
     """
 
     indexes: Sequence[int]
@@ -187,10 +191,11 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 class ReleaseCursor(msgspec.Struct, frozen=True):
-    """Take a snapshot on every member, in place of the log.
+    """An effect that lets every member replace the older part of its log with a snapshot.
 
-    Without an ``index`` the snapshot is the present state. With one it is the latest checkpoint up
-    to there, so the log after that checkpoint stays. If there is none, nothing happens.
+    Without ``index``, the snapshot is the current state. With ``index``, the snapshot is the latest
+    checkpoint up to that index, and the log after the checkpoint stays. If there is no such
+    checkpoint, nothing happens.
     """
 
     index: int | None = None
@@ -242,7 +247,7 @@ class NewVersion:
 
 
 class Machine(Generic[S]):
-    """Base class of replicated machines.
+    """The base class of Raft machines, which apply the same commands to a state on several nodes.
 
     ``apply`` must be deterministic: it may use its arguments only, neither a clock nor random
     numbers. The state must be a value that can be sent to another node. An object that it holds in
@@ -299,20 +304,22 @@ class Machine(Generic[S]):
     of the version with which the cluster was started. A member whose code is older than the version
     in force stays down.
 
-    **Large commands.** A queue need not keep large messages in its state, which is copied for each
-    snapshot. With ``keeps_log = True`` it keeps ``meta.index`` instead, and fetches the command
-    with ``ReadLog``. The log then stays until ``ReleaseCursor(index)`` says that nothing up to
-    there is needed. The log since that release is held in memory. Restarts are still short, because
-    otpy writes checkpoints.
+    **Large commands.** Suppose that your machine is a queue of large messages. If you keep them in
+    the state, they are copied for each snapshot. Instead, set ``keeps_log = True``, keep only
+    ``meta.index``, and fetch the command with ``ReadLog``. The log then stays until you return
+    ``ReleaseCursor(index)`` to say that you need nothing up to that index. The rest of the log is
+    held in memory. Restarts are still short, because otpy writes checkpoints.
 
     **Comparisons.** After a change, members compare digests of their states, at most twice a second
     and for at most 2% of the time. A state whose digest takes more than 0.1 s is compared only at
     snapshots and after a second without commands. A digest covers values and the order of dicts,
-    but neither replies nor which objects are shared. In a cycle it can miss the number and order of
-    equal objects. A member that differs stops, keeps voting, and takes the leader's state. A leader
-    whose state no majority has first replays its commands, to undo a change by a query.
-    A member waits half a second before it takes the leader's state, and twice as long at each
-    recurrence, up to 30 s. ``raft_differs`` lasts until the states have agreed for a minute.
+    but neither replies nor which objects are shared. Among objects that refer to each other in a
+    cycle, a digest can miss the number and order of equal objects.
+
+    A member whose state differs stops, keeps voting, and takes the leader's state. If no majority
+    agrees with the leader, the leader first replays its commands, in case a query has changed its
+    state. A member waits half a second before it takes the leader's state, and twice as long at
+    each recurrence, up to 30 s. ``raft_differs`` lasts until the states have agreed for a minute.
 
     A query can change the state by accident, as by reading a missing key of a ``defaultdict``. That
     wrong state wins if the leader saves or sends a snapshot before it notices. While all members
