@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe", "4fdd99d1")
-FIRST, SECOND, THIRD, FOURTH, FIFTH = RELEASES  # 0.1 to 0.5
+RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe", "4fdd99d1", "59ad14cd")
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = RELEASES  # 0.1 to 0.6
 LATEST = RELEASES[-1]
-COMPATIBLE = (FOURTH, FIFTH)  # their running nodes share every subsystem with this version
+COMPATIBLE = (FOURTH, FIFTH, SIXTH)  # their running nodes share every subsystem with this version
 OUTDATED = (SECOND, THIRD)  # they have Raft, hordes and stages, in which this version refuses them
 REPOSITORY = Path(__file__).parents[2]
 
