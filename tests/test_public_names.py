@@ -321,7 +321,7 @@ MODULES = [
         election,
         """
         BeamGlobal Consul Election Etcd KubernetesLease Leader LeaderChanged Lease Memory
-        MemoryServer MySQL Pg Postgres Redis StoreElection call leader lease once resign
+        MemoryServer MySQL Pg Postgres Redis StoreElection call in_database leader lease once resign
         """,
     ),
     (

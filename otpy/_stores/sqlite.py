@@ -77,7 +77,7 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
                     connection.execute(statement)
                     return
                 except sqlite3.OperationalError as error:
-                    if _code(error) not in LOCKED or time.monotonic() > until:
+                    if not is_locked(error) or time.monotonic() > until:
                         raise
                 time.sleep(LOCK_PAUSE)
         finally:
@@ -126,6 +126,11 @@ class SqliteMemory(SqliteFile):
 
     def _identity(self) -> None:
         return None
+
+
+def is_locked(error: BaseException | None) -> bool:
+    """Return whether an error says that another connection has the lock."""
+    return isinstance(error, sqlite3.Error) and _code(error) in LOCKED
 
 
 def _code(error: sqlite3.Error) -> int:

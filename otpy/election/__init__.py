@@ -25,6 +25,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from otpy.election._elector import LeaderChanged
+from otpy.election._in_database import in_database
 from otpy.election._once import once
 from otpy.election.behaviour import Election, Leader, call, leader, lease, resign
 from otpy.election.consul import Consul
@@ -68,6 +69,7 @@ __all__ = [
     "Redis",
     "StoreElection",
     "call",
+    "in_database",
     "leader",
     "lease",
     "once",

@@ -5,9 +5,7 @@ store's own clock, and each new holder gets a greater token.
 """
 
 import threading
-from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
 
 from otpy import process
 from otpy.election.store import (
@@ -24,8 +22,8 @@ from otpy.election.store import (
 )
 from otpy.runtime._current import current
 from otpy.runtime.ports import SystemClock
+from otpy.runtime.process_state import Process
 from otpy.terms.errors import ReceiveTimeout
-from otpy.terms.pid import Pid
 from otpy.terms.values import Seconds
 
 CHANGED = "otpy_election_changed"
@@ -52,7 +50,7 @@ class MemoryServer:
         self.keys: dict[str, Key] = {}
         self.last_token = 0
         self._lock = threading.Lock()
-        self._watching: dict[Pid, tuple[str, Callable[[Pid, Any], None]]] = {}
+        self._watching: dict[Process, str] = {}
 
     def take(self, name: str, candidate: str, ttl: float) -> Key:
         """Give the key to the candidate if it is free or its own; return who holds it.
@@ -81,11 +79,9 @@ class MemoryServer:
             if key is None or token not in (None, key.token):
                 return
             del self.keys[name]
-            watching = list(
-                (pid, put) for pid, (what, put) in self._watching.items() if what == name
-            )
-        for pid, put in watching:
-            put(pid, CHANGED)
+            watching = [one for one, what in self._watching.items() if what == name]
+        for one in watching:
+            one.node.delivery.put_message(one.pid, CHANGED)
 
     def holding(self, name: str) -> Key | None:
         """Return the key, or None if it is free or its time is up."""
@@ -96,7 +92,8 @@ class MemoryServer:
         """Send the current process ``CHANGED`` whenever the key is freed."""
         me = current()
         with self._lock:
-            self._watching[me.pid] = (name, me.node.delivery.put_message)
+            self._watching = {one: what for one, what in self._watching.items() if one.alive}
+            self._watching[me] = name
 
 
 @dataclass(frozen=True)

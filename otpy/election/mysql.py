@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
+from otpy._stores.databases import refuse_sqlite
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy._stores.tables import report_vanished
 from otpy.election._lock import WithLock
@@ -108,6 +109,7 @@ class MySQL(ServerElection, WithLock):
     def __post_init__(self) -> None:
         super().__post_init__()
         vars(self).update(url=plain_url(self.url))
+        refuse_sqlite("MySQL", self.url)
         primary_of(self.url)
 
     def store(self, candidate: str, now: Now) -> "MySQLStore":

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
+from otpy._stores.databases import refuse_sqlite
 from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url
 from otpy._stores.tables import report_vanished
 from otpy.election._lock import WithLock
@@ -218,6 +219,7 @@ class Postgres(StoreElection, WithLock):
         check_ttl("Postgres", self.ttl, self.least_ttl, least)
         if is_postgres_url(self.name) and not self.url:
             LOG.warning("Postgres(%r): the first argument is the name, not the URL", self.name)
+        refuse_sqlite("Postgres", self.url)
         for conninfo in (self.url, self.direct):
             if conninfo is not None:
                 database_of(conninfo)

@@ -44,8 +44,8 @@ FORWARDED = """agent application consumer_supervisor cron dynamic_supervisor ele
     task_supervisor timer"""
 MODULES = {f"otpy.{name}" for name in FORWARDED.split()}
 # Functions that need no node, and those that cannot work in a child.
-LOCAL = ("child_spec", "enter_loop", "hms", "hours", "init", "minutes", "reply_error", "request",
-         "seconds", "tc", "try_out")  # fmt: skip
+LOCAL = ("child_spec", "enter_loop", "fence", "hms", "hours", "in_database", "init", "minutes",
+         "reply_error", "request", "seconds", "tc", "try_out")  # fmt: skip
 AT_IMPORT = frozenset(("get_env", "fetch_env", "fetch_env_", "get_all_env"))  # a module may call
 INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need
 _signature = cache(signature)

@@ -12,6 +12,7 @@ from otpy import Cron, MySQL, Postgres, cron
 from otpy._stores.tables import TABLES
 from otpy.cron._migrations import ADDED_TABLES
 from otpy.cron.urls import _database_at
+from otpy.election import in_database
 from otpy.horde._storage.table import COMPARE_INTERVAL, table_at
 from otpy.testing import eventually
 from tests.helpers.forking import Forked
@@ -27,9 +28,8 @@ class Database:
     def __init__(self, kind, servers, folder):
         name = f"shop{time.monotonic_ns()}"
         if kind == "sqlite":
-            module = pytest.importorskip("otpy.django._election")
             self.url = f"sqlite:///{folder}/shop.db"
-            self.election = module.SqliteElection("job", f"{folder}/shop.db", TIMEOUT)
+            self.election = in_database("job", self.url, TIMEOUT)
             return
         server = servers(kind)
         server.sql(f"CREATE DATABASE {name}")

@@ -34,6 +34,10 @@ OTHER_ELECTIONS = {
     **dict.fromkeys(("Consul", "Etcd", "KubernetesLease", "MySQL", "Redis"), NEEDS_SERVER),
     **dict.fromkeys(("Postgres", "PostgresElection", "DatabaseElection"), NEEDS_SERVER),
     "SqliteElection": ("store", "it needs a file, and has the same elector as the store in memory"),
+    "Sqlite": ("store", "it passes its requests to an SqliteElection"),
+    "Database": ("store", "it passes its requests to the election of a database"),
+    "StandIn": ("store", "it is the store in memory"),
+    "Replaceable": ("store", "it is an abstract base of stores"),
     "ServerElection": ("store", "it is an abstract base of stores"),
     "BeamGlobal": ("global", "it needs Erlang, and is a name without a quorum too"),
 }
@@ -68,7 +72,7 @@ def test_each_public_kind_of_child_is_in_the_matrix_or_has_a_stand_in(modules):
 
 def test_each_election_is_in_the_matrix_or_has_a_stand_in(modules):
     found = {*subclasses(StoreElection)} - {*ELECTIONS.values()}
-    assert sorted(one.__name__ for one in found) == sorted(OTHER_ELECTIONS)
+    assert sorted({one.__name__ for one in found}) == sorted(OTHER_ELECTIONS)
 
 
 def test_each_kind_of_process_is_in_the_matrix_or_has_a_stand_in(modules):

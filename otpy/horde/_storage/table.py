@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, Protocol, cast
 
 import msgspec
 
-from otpy._stores import address, mysql, postgres
+from otpy._stores import address, databases
 from otpy._stores.tables import report_vanished
 from otpy.distribution.codec import encode_key
 from otpy.horde._key_values import MAX_TEXT, KeyedChild, key_text
@@ -49,7 +49,6 @@ COMPARE_INTERVAL = 5.0  # seconds between two checks that the table has not been
 SEARCHED_ALARMS = 1000  # how many of the earliest alarms are searched for a failing one
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LAST_TIME = 253_402_300_799.99997  # the end of the year 9999, in seconds since 1970
-EXPECTED = "sqlite:///FILE, postgresql://USER@HOST/DATABASE or mysql://USER@HOST/DATABASE"
 # Splits an identity into a type code, the encoded class and the encoded key.
 PARTS = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw, msgspec.Raw])
 
@@ -406,14 +405,9 @@ def _dialect_at(store: object, folder: str, function: object = None) -> Dialect:
 
     If ``function`` is given, PostgreSQL and MySQL call it to get the URL for later connections.
     """
-    url = address.unquoted(store) if isinstance(store, str) else ""
-    path = address.sqlite_path(store)
-    if path and not (path.endswith(":memory:") or "mode=memory" in url or "\0" in path):
+    vendor, url = databases.database_at(store, folder, "store")
+    if vendor == "sqlite":
         from otpy.horde._storage.sqlite import Sqlite
 
-        return Sqlite(os.path.join(folder, path))
-    if postgres.CONNINFO.match(url) or postgres.is_postgres_url(url):
-        return Postgres(function or url)
-    if mysql.is_mysql_url(url):
-        return MySQL(function or url)
-    raise BadArgument(f"store={address.shown_unknown(store)}; expected {EXPECTED}")
+        return Sqlite(url)
+    return (Postgres if vendor == "postgresql" else MySQL)(function or url)

@@ -1,0 +1,210 @@
+"""The requests of an election in SQLite, by the rules of ``mysql.py`` and the host's clock.
+
+SQLite has one write lock for the whole file, which the application needs too. A long transaction,
+such as the leader's own migration, must not end the term, or it would be repeated forever. So:
+
+- Followers only read, until the term in the row is over.
+- A leader that cannot get the lock writes its renewal to an *extension*, a small file beside the
+  database. A term lasts until the later of the two times. The next renewal in the row removes the
+  extension.
+- A candidate reads the clock first, and then the extension. The elector ignores a renewal that is
+  answered after the end of the term, so the candidate sees each extension that counts.
+- Each term has its own extension, so a former leader cannot overwrite that of its successor.
+- otpy 0.6 knows only the row, and may take it as soon as a long transaction ends. The leader is
+  waiting for the lock at that time, so it learns of this at once.
+"""
+
+import hashlib
+import os
+import re
+import sqlite3
+import time
+from collections.abc import Generator
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from otpy._stores.sqlite import SqliteFile, SqliteMemory, is_locked
+from otpy._stores.tables import report_vanished
+from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
+from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken
+from otpy.terms.errors import StoreError
+
+POLL_INTERVAL = 0.25  # seconds between two attempts of a follower
+# The share of its timeout for which a renewal waits for the lock. By then the next one is due.
+LOCK_SHARE = DEADLINES_PER_TTL / RENEWALS_PER_TTL
+
+SCHEMA = """CREATE TABLE IF NOT EXISTS otpy_elections (
+    name TEXT PRIMARY KEY, candidate TEXT NOT NULL, token BIGINT NOT NULL, until BIGINT NOT NULL)"""
+EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'otpy_elections'"
+LATEST = "SELECT candidate, token, until FROM otpy_elections WHERE name = ?"
+HOLD = "INSERT OR REPLACE INTO otpy_elections VALUES (?, ?, ?, ?)"
+RELEASE = "UPDATE otpy_elections SET until = 0 WHERE name = ? AND token = ?"
+
+
+@dataclass(frozen=True, slots=True)
+class Latest:
+    """The latest term of an election. ``holder`` is None if that term is over."""
+
+    holder: str | None
+    token: int
+
+    def loss_of(self, token: int) -> Lost | None:
+        """Return why the term with this token is over, or None if it lasts."""
+        if self.holder is None:
+            return Lost("key_gone")
+        return None if token == self.token else Lost("other_holder")
+
+
+class Extensions:
+    """The renewals of one election that were made while its database was locked."""
+
+    def __init__(self, database: str, name: str) -> None:
+        digest = hashlib.sha256(name.encode()).hexdigest()[:16]
+        self._prefix = f"{os.path.realpath(database)}-otpy-{digest}"
+
+    def _path(self, token: int) -> Path:
+        return Path(f"{self._prefix}-{token}")
+
+    def until(self, token: int) -> int:
+        """Return the time until which a term has been extended, or 0."""
+        try:
+            return int(self._path(token).read_bytes())
+        except (FileNotFoundError, ValueError):  # a power cut may leave an empty file
+            return 0
+
+    def write(self, token: int, until: int) -> None:
+        """Extend a term."""
+        draft = Path(f"{self._path(token)}.new")
+        draft.write_bytes(b"%d" % until)
+        draft.chmod(0o644)  # the other candidates may run as other users
+        draft.replace(self._path(token))
+
+    def remove(self, token: int) -> None:
+        """Remove the extension of a term, if it has one."""
+        with suppress(OSError):
+            self._path(token).unlink()
+
+
+class SqliteStore(Store[int]):
+    """The requests of one candidate; its session is the token."""
+
+    is_sqlite = True
+
+    def __init__(
+        self, name: str, path: str, ttl: float, candidate: str, now: Now, in_test: bool
+    ) -> None:
+        self.name = name
+        self.ttl = _microseconds(ttl)
+        self.candidate = candidate
+        self.now = now
+        is_uri = re.match(r"file:|:memory:$", path)
+        self.file = SqliteMemory(path) if is_uri else SqliteFile(path)
+        self._extensions: Extensions | None = None if is_uri else Extensions(path, name)
+        # Tests replace their database, and one in memory ends with each connection.
+        self._keeps_table = not in_test and path != ":memory:"
+        self._has_seen_table = False
+
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
+        sent = self.now()
+        deadline = time.monotonic() + timeout
+        latest = self._read(timeout)
+        if latest.holder not in (None, self.candidate):
+            return Taken(POLL_INTERVAL, token=latest.token)
+        with self._transaction("BEGIN IMMEDIATE", deadline - time.monotonic()) as connection:
+            connection.execute(SCHEMA)
+            latest = self._latest(connection)
+            if latest.holder not in (None, self.candidate):
+                return Taken(POLL_INTERVAL, token=latest.token)
+            token = max(latest.token + 1, _microseconds(time.time()))
+            connection.execute(HOLD, (self.name, self.candidate, token, self._next_end()))
+        self._has_seen_table = True
+        self._remove_extension(latest.token)
+        return Acquired(sent, token, token)
+
+    def renew(self, session: int, timeout: float) -> float | Lost:
+        sent = self.now()
+        try:
+            # After BEGIN IMMEDIATE, the commit would wait for the application's readers while it
+            # has the write lock. SQLite fails each of them that goes on to write.
+            with self._transaction("BEGIN EXCLUSIVE", timeout * LOCK_SHARE) as connection:
+                if lost := self._latest(connection).loss_of(session):
+                    return lost
+                connection.execute(HOLD, (self.name, self.candidate, session, self._next_end()))
+        except StoreError as error:
+            if self._extensions is None or not is_locked(error.__cause__):
+                raise
+            return self._extend(self._extensions, session)
+        self._remove_extension(session)
+        return sent
+
+    def release(self, session: int, timeout: float) -> None:
+        self._remove_extension(session)
+        with self._transaction("BEGIN IMMEDIATE", timeout) as connection:
+            if self._latest(connection).token == session:
+                connection.execute(RELEASE, (self.name, session))
+
+    def holder(self, timeout: float) -> Holder | None:
+        latest = self._read(timeout)
+        return None if latest.holder is None else Holder(latest.holder, latest.token)
+
+    def _extend(self, extensions: Extensions, token: int) -> float | Lost:
+        """Renew a term without the write lock."""
+        with suppress(StoreError):  # a large transaction keeps readers out, too
+            if lost := self._read(0.0).loss_of(token):
+                return lost
+        sent = self.now()
+        with self._store_errors():
+            extensions.write(token, self._next_end())
+        return sent
+
+    def _remove_extension(self, token: int) -> None:
+        if self._extensions is not None:
+            self._extensions.remove(token)
+
+    def _next_end(self) -> int:
+        return _microseconds(time.time()) + self.ttl
+
+    def _read(self, timeout: float) -> Latest:
+        # In memory, a query does not wait for a lock, so the transaction has to take it first.
+        begin = "BEGIN IMMEDIATE" if isinstance(self.file, SqliteMemory) else "BEGIN"
+        with self._transaction(begin, timeout) as connection:
+            latest = self._latest(connection)
+        self._has_seen_table |= latest.token > 0
+        return latest
+
+    def _latest(self, connection: sqlite3.Connection) -> Latest:
+        now = _microseconds(time.time())
+        if not connection.execute(EXISTS).fetchall():
+            if self._has_seen_table and self._keeps_table:
+                report_vanished("otpy_elections")
+            return Latest(None, 0)
+        rows = connection.execute(LATEST, (self.name,)).fetchall()
+        candidate, token, until = rows[0] if rows else (None, 0, 0)
+        if 0 < until <= now and self._extensions is not None:
+            until = self._extensions.until(token)
+        return Latest(candidate if until > now else None, token)
+
+    @contextmanager
+    def _transaction(self, begin: str, timeout: float) -> Generator[sqlite3.Connection, None, None]:
+        deadline = time.monotonic() + timeout
+        self.file.request_timeout = max(0.0, timeout)
+        with self._store_errors(), closing(self.file):
+            connection = self.file._connected()  # this may wait for the lock, too
+            self.file.request_timeout = max(0.0, deadline - time.monotonic())
+            self.file._begin(connection, begin)
+            yield connection
+            connection.execute("COMMIT")
+
+    @contextmanager
+    def _store_errors(self) -> Generator[None, None, None]:
+        try:
+            yield
+        except sqlite3.Error as error:
+            raise self.file._error(error) from error
+        except OSError as error:
+            raise StoreError(f"{self.file.path}: {error}") from error
+
+
+def _microseconds(seconds: float) -> int:
+    return round(seconds * 1_000_000)
