@@ -102,8 +102,8 @@ def lose(store):
     with store.server._lock:
         key = store.server.keys[store.name]
         store.server.keys[store.name] = type(key)("another", key.token + 1, key.until + 3600)
-    for pid, (_, put) in list(store.server._watching.items()):
-        put(pid, election.memory.CHANGED)
+    for watcher in list(store.server._watching):
+        watcher.node.delivery.put_message(watcher.pid, election.memory.CHANGED)
 
 
 def elect_and_lose(job, child):
