@@ -113,7 +113,7 @@ class Replaceable(StoreElection, WithLock):
         return self._resolved().store(candidate, now)
 
     def watch(self, candidate: str, now: Now) -> Any:
-        return LazyWatch(lambda: self._resolved().watch(candidate, now))
+        return self._resolved().watch(candidate, now)
 
     def _lock_session(self) -> Any:
         resolved = self._resolved()
@@ -172,6 +172,9 @@ class Database(Replaceable, ServerElection):
     ttl: Seconds
     direct: Url | None = field(repr=False)  # it may have a password
     schema: str | None
+
+    def watch(self, candidate: str, now: Now) -> Watch:
+        return LazyWatch(lambda: self._resolved().watch(candidate, now))
 
     def _real(self) -> StoreElection:
         deadline = time.monotonic() + self.seconds / DEADLINES_PER_TTL

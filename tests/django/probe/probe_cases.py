@@ -30,6 +30,7 @@ from otpy import (
     agent,
     aio,
     cron,
+    election,
     gen_server,
     gen_statem,
     horde,
@@ -330,6 +331,17 @@ def test_a_test_that_may_not_use_the_database_does_not_get_the_real_one():
         DatabaseLedger().open()
     with pytest.raises(StoreRefused, match="Database access not allowed"):
         table_at(DatabaseStore(), "carts").load([])
+
+
+def test_an_election_at_a_url_never_gets_that_database(start_supervised, tmp_path, monkeypatch):
+    class Job(Leader, election=election.in_database("job", tmp_path / "real.db")):
+        pass
+
+    job = start_supervised(Job)
+    eventually(lambda: election.leader(Job) == job)
+    monkeypatch.setattr("otpy.django._framework.is_testing", lambda: False)
+    assert election.leader(Job) == job  # in a node that has outlived the tests
+    assert not (tmp_path / "real.db").exists()
 
 
 def test_an_unknown_database_or_engine_is_refused(node, monkeypatch):
