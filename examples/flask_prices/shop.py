@@ -2,17 +2,18 @@
 
     gunicorn --workers 2 'examples.flask_prices.shop:create_app()'
 
-The workers take turns at the migration, and only the first finds anything to do. With a database
-server, let it decide whose turn it is: ``Postgres("migration", url)`` also works among hosts.
+The workers take turns at the migration, and only the first finds anything to do. The database
+decides whose turn it is. With the URL of PostgreSQL or MySQL, that also works among hosts.
 """
 
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 from flask import Flask
 
-from otpy import CallExit, GenServer, Global, NoReply, Ok, election, gen_server, wsgi
+from otpy import CallExit, GenServer, NoReply, Ok, election, gen_server, wsgi
 
 Cents = dict[str, int]
 
@@ -48,7 +49,8 @@ class Prices(GenServer[Cents], name="prices", every=30, backoff=True):
 
 def children(file: str) -> list[Any]:
     """``Prices`` starts only when the migration has returned."""
-    return [election.once(Global("shop.migration"), migrate, file), (Prices, file)]
+    turns = election.in_database("migration", Path(file))
+    return [election.once(turns, migrate, file), (Prices, file)]
 
 
 def price(product: str) -> tuple[str, int]:

@@ -1,1 +1,1 @@
-"""Numbers that are never given twice: a lease, and a store that refuses who comes late."""
+"""Numbers that are never given twice, because the database refuses a former leader."""

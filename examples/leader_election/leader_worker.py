@@ -1,4 +1,8 @@
-"""A worker that runs once in the whole cluster, whichever nodes are up."""
+"""A worker that runs once in the whole cluster, whichever nodes are up.
+
+During a network split, each side has a worker, as with Elixir's ``:global``. If two workers would
+do damage, let your database elect one, as the example ``invoice_numbers`` does.
+"""
 
 from typing import Any
 
@@ -40,7 +44,7 @@ class LeaderWorker(GenServer[Opts]):
 
 
 def perform_leader_task() -> None:
-    """Do the work that only one node may do."""
+    """Do work that is needed only once, but does no harm if it is done twice."""
 
 
 children: list[tuple[type[LeaderWorker], Opts]] = [

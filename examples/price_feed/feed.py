@@ -13,15 +13,17 @@ from typing import Any
 
 from websockets.asyncio.client import connect
 
-from otpy import Postgres, Supervisor, Task, election, pubsub, supervisor
+from otpy import Supervisor, Task, election, pubsub, supervisor
 
 
 async def listen(url: str) -> None:
     """Broadcast each price with the term's token, by which receivers can tell a former leader."""
-    token = election.lease().token
+    lease = election.lease()
     async with connect(url) as feed:
         async for price in feed:
-            pubsub.broadcast("prices", "all", (token, price))
+            if not lease.valid():
+                return
+            pubsub.broadcast("prices", "all", (lease.token, price))
 
 
 def children(url: str, decided_by: election.Election) -> list[Any]:
@@ -31,8 +33,8 @@ def children(url: str, decided_by: election.Election) -> list[Any]:
 
 
 class Prices(Supervisor):
-    """The tree for production, in which PostgreSQL decides."""
+    """The tree for production, in which the database decides."""
 
     def init(self, arg: None) -> supervisor.Flags:
-        decided_by = Postgres("price feed", os.environ["DATABASE_URL"])
+        decided_by = election.in_database("price feed", os.environ["DATABASE_URL"])
         return supervisor.init(children(os.environ["FEED_URL"], decided_by))

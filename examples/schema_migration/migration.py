@@ -1,32 +1,22 @@
 """The nodes of a cluster start together; one migrates the database, the others wait for it.
 
 ``election.once`` lets one node migrate at a time, and holds back the later children. If that node
-dies, the next one goes on. With a database server, let it decide: ``Postgres("migration", url)``.
-That adds a lock which outlasts a short network cut. A ``Global`` name needs no server, but has a
-holder on each side of a network split. Every node runs the function in its turn, so each step is a
-transaction that checks whether the step was made, and records that it is.
+dies, the next one goes on. The database itself decides whose turn it is, so the nodes need not be
+connected, and a network split does not start a second migration. Every node runs the function in
+its turn, so each step is a transaction that checks whether the step was made, and records it.
+
+``election.in_database`` also takes the URL of PostgreSQL or MySQL, where it works among hosts.
 """
 
 import logging
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
-from otpy import (
-    ClusterReady,
-    GenServer,
-    Global,
-    InitResult,
-    Ok,
-    Pid,
-    election,
-    gen_server,
-    process,
-    supervisor,
-)
+from otpy import GenServer, InitResult, Ok, Pid, election, gen_server, process, supervisor
 
 LOG = logging.getLogger("migration")
-ELECTION = Global("schema migration")
 BUSY_TIMEOUT = 60.0  # seconds that the database may be busy
 STEPS = (
     "create table orders (id integer primary key, price integer, amount integer)",
@@ -72,18 +62,16 @@ class Orders(GenServer[sqlite3.Connection]):
         return int(cents)
 
 
-def children(file: str, min_nodes: int = 2) -> list[Any]:
-    """The same list on every node; ``min_nodes`` is a majority of three.
-
-    A global name is unique among the nodes that are connected, so the cluster comes first.
-    """
-    return [
-        (ClusterReady, {"min_nodes": min_nodes, "timeout": 30.0}),
-        election.once(ELECTION, migrate, file),
-        (Orders, file),
-    ]
+def turns(file: str) -> election.Election:
+    """Return the election that decides which node migrates."""
+    return election.in_database("schema migration", Path(file))
 
 
-def start_link(file: str, **options: int) -> Pid:
+def children(file: str) -> list[Any]:
+    """Return the children of every node."""
+    return [election.once(turns(file), migrate, file), (Orders, file)]
+
+
+def start_link(file: str) -> Pid:
     """Start the tree; it returns when the database is migrated, by whomever."""
-    return supervisor.start_link(children(file, **options), strategy="one_for_one")
+    return supervisor.start_link(children(file), strategy="one_for_one")

@@ -1,23 +1,24 @@
 """The migration: its steps, the election, and nodes that are killed or cut off in the middle."""
 
+import logging
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from examples.schema_migration.migration import (
-    ELECTION,
     STEPS,
     Orders,
     connect,
     migrate,
     start_link,
+    turns,
 )
 from otpy import (
-    ClusterReady,
     Node,
+    Pid,
     StartError,
     election,
     gen_server,
@@ -25,9 +26,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
-from otpy.testing import Cluster, ClusterSimulation
-
-ALONE = {"min_nodes": 1}
+from otpy.testing import Cluster, ClusterSimulation, eventually
 
 
 @pytest.fixture
@@ -48,7 +47,7 @@ def test_each_step_is_made_once_however_often_one_migrates(node: Node, file: str
     migrate(file, STEPS[:2])
     migrate(file)
     migrate(file)
-    start_link(file, **ALONE)
+    start_link(file)
     assert turnover() == 3600
 
 
@@ -59,7 +58,7 @@ def test_a_step_that_fails_leaves_nothing_behind_and_what_needs_it_does_not_star
         migrate(file, (STEPS[0], "update customers set name = ''"))
     with closing(connect(file)) as database:
         assert database.execute("pragma user_version").fetchone() == (1,)
-    start_link(file, **ALONE)
+    start_link(file)
     assert turnover() == 3600
 
 
@@ -68,11 +67,28 @@ def test_a_migration_that_raises_fails_the_start(node: Node, file: str) -> None:
         database.execute("drop table orders")
     process.flag(trap_exit=True)
     with pytest.raises(StartError, match="no such table"):
-        start_link(file, **ALONE)
+        start_link(file)
     assert process.whereis(Orders) is None
 
 
 # Three OS processes.
+
+
+def gate(file: str) -> Path:
+    """Return the file whose presence holds the migration up."""
+    return Path(f"{file}.gate")
+
+
+class Waiting(logging.Handler):
+    """Holds a step up inside its transaction, where the step is logged."""
+
+    def __init__(self, file: str) -> None:
+        super().__init__()
+        self.gate = gate(file)
+        self.addFilter(logging.Filter("migration"))
+
+    def emit(self, record: logging.LogRecord) -> None:
+        eventually(lambda: not self.gate.exists(), 60.0)
 
 
 def run(file: str) -> None:
@@ -82,6 +98,7 @@ def run(file: str) -> None:
 
 def begin(file: str) -> None:
     """Start the tree, and do not wait for it."""
+    logging.getLogger().addHandler(Waiting(file))
     process.spawn(run, file)
 
 
@@ -103,16 +120,6 @@ def waiting(c: Cluster) -> list[str]:
     return [name for name in c.nodes if "follows in" in c.logs(name)]
 
 
-@pytest.fixture
-def reading(file: str) -> Iterator[Callable[[], None]]:
-    """Somebody who reads, so that no change is committed until the function is called."""
-    reader = connect(file)
-    reader.execute("begin")
-    reader.execute("select * from orders").fetchall()
-    yield reader.close
-    reader.close()
-
-
 def test_one_node_migrates_and_all_start(cluster: Callable[..., Cluster], file: str) -> None:
     three = cluster(3)
     for name in three.nodes:
@@ -124,9 +131,12 @@ def test_one_node_migrates_and_all_start(cluster: Callable[..., Cluster], file: 
 
 def in_the_middle(three: Cluster, file: str) -> str:
     """Start all; who migrates, and has not committed, while the others wait."""
-    for name in three.nodes:
-        three.call(name, begin, file)
+    gate(file).touch()
+    first, *others = three.nodes
+    three.call(first, begin, file)
     [migrating] = three.wait_for(lambda: started(three, 2))
+    for name in others:
+        three.call(name, begin, file)
     three.wait_for(lambda: len(waiting(three)) == 2)
     assert migrating not in waiting(three)
     assert not any(three.call(name, runs) for name in three.nodes)
@@ -134,14 +144,14 @@ def in_the_middle(three: Cluster, file: str) -> str:
 
 
 def test_when_the_one_that_migrates_is_killed_another_makes_its_step_anew(
-    cluster: Callable[..., Cluster], file: str, reading: Callable[[], None]
+    cluster: Callable[..., Cluster], file: str
 ) -> None:
     three = cluster(3)
     killed = in_the_middle(three, file)
     others = [name for name in three.nodes if name != killed]
     three.kill(killed)
-    reading()
-    three.wait_for(lambda: up(three, others))
+    gate(file).unlink()
+    three.wait_for(lambda: up(three, others), 30.0)
     first, second = started(three, 2)
     assert {first, second} > {killed}
     assert len(started(three, 3)) == 1
@@ -152,25 +162,25 @@ def test_when_the_one_that_migrates_is_killed_another_makes_its_step_anew(
     assert len(started(three, 3)) == 1
 
 
-def test_what_one_finishes_that_was_cut_off_is_not_made_again_by_those_that_took_over(
-    cluster: Callable[..., Cluster], file: str, reading: Callable[[], None]
+def test_a_node_that_is_cut_off_from_the_others_keeps_its_turn(
+    cluster: Callable[..., Cluster], file: str
 ) -> None:
     three = cluster(3)
     alone = in_the_middle(three, file)
     others = [name for name in three.nodes if name != alone]
     three.partition({alone}, others)
-    three.wait_for(lambda: three.call(others[0], migrating_node) in others)
-    reading()
+    assert three.call(others[0], migrating_node, file) == alone
+    gate(file).unlink()
     three.wait_for(lambda: up(three, three.nodes))
     assert started(three, 2) == [alone]
     assert len(started(three, 3)) == 1
     assert {three.call(name, turnover) for name in three.nodes} == {3600}
 
 
-def migrating_node() -> str | None:
-    """Return the node that has its turn on this side."""
-    pid = gen_server.whereis(ELECTION)
-    return None if pid is None else pid.node
+def migrating_node(file: str) -> str | None:
+    """Return the node that has its turn."""
+    pid = election.leader(turns(file))
+    return pid.node if isinstance(pid, Pid) else None
 
 
 # A simulation.
@@ -186,8 +196,7 @@ def test_never_two_migrate_at_a_time_and_the_next_one_begins_when_one_dies(seed:
         log.append(("ends", self_pid().node))
 
     def start() -> None:
-        ready = (ClusterReady, {"min_nodes": 3, "timeout": 30.0})
-        supervisor.start_link([ready, election.once(ELECTION, work)], strategy="one_for_one")
+        supervisor.start_link([election.once(turns("orders"), work)])  # no file is opened
 
     sim = ClusterSimulation(seed, start=start)
     sim.wait(lambda: bool(log))

@@ -30,7 +30,8 @@ EXAMPLES = {
     "examples/checkout/test_checkout.py": "second",
     "examples/checkout/test_checkout_in_time.py": "second",
     "examples/headless_service/test_pods.py": "second",
-    "examples/invoice_numbers/test_invoice_numbers.py": "first",
+    "examples/invoice_numbers/test_invoice_numbers.py": "second",
+    "examples/invoice_numbers/test_with_token.py": "first",
     "examples/leader_election/test_leader_worker.py": "first",
     "examples/product_search/test_catalogue.py": "second",
     "examples/websocket_rooms/test_websocket_rooms.py": "second",
@@ -47,6 +48,7 @@ SERVER_PROGRAMS = {
 LARGE_PACKAGES = {  # the extra "test" has them, and "test-first-tier" does not
     *("celery", "dramatiq", "gevent", "huggingface_hub", "hypercorn", "ipykernel", "jedi"),
     *("jupyter_client", "onnxruntime", "pandas", "sentry_sdk", "sklearn", "tokenizers"),
+    *("aiosqlite", "asyncpg", "psycopg2"),
 }
 LEFT_OUT = {  # what each group of tests is, and the command that runs it
     "first": ("of the first tier", "tox"),

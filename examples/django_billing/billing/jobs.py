@@ -14,11 +14,14 @@ from django.conf import settings
 from django.db.models import F
 
 from billing.models import Invoice, Subscription
-from otpy import Leader, NoReply, gen_server
+from otpy import Leader, NoReply, election, gen_server
 from otpy.cron import Cron
 from otpy.django import DatabaseElection
 
 LOG = logging.getLogger(__name__)
+
+if settings.ENGINE != "mysql":  # MySQL has no fence
+    election.fence("default")  # a former leader cannot commit
 
 
 def write_invoices(slot):
@@ -38,6 +41,8 @@ class Mailer(Leader, election=DatabaseElection("mailer"), every=1.0, name="maile
 
     def handle_tick(self, sent):
         for invoice in Invoice.objects.filter(mails=0).select_related("subscription"):
+            if not election.lease().valid():  # no fence can take a mail back
+                break
             LOG.info("mail to %s about %s", invoice.subscription.customer, invoice.run)
             sent += Invoice.objects.filter(pk=invoice.pk).update(mails=F("mails") + 1)
         return NoReply(sent)
