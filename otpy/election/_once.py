@@ -60,8 +60,8 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
     **The lock.** A function that blocks cannot be stopped at once, so it may outlast its term. In
     PostgreSQL and MySQL, including Django's ``DatabaseElection``, the node therefore holds a
     database lock until the function's code has stopped, and the next node waits for that lock.
-    Meanwhile ``--exit-on-orphan`` does not apply. Other elections have no such lock, and the lock
-    has these limits:
+    Meanwhile ``--exit-on-orphan`` does not apply. Other elections, including those in SQLite, have
+    no such lock. The lock has these limits:
 
     - A node loses the lock when the database has not heard from the node for 60 seconds, for
       example because the host has died. TCP is slow to resume, so a network cut of more than 30
@@ -72,7 +72,7 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
       but if the node has lost its term, another node may be faster.
     - Behind a connection pooler, or if the database refuses the lock or the connection for it, the
       node logs a warning and runs the function without the lock. To bypass a pooler, give
-      ``Postgres`` the database's own URL as ``direct``.
+      ``in_database`` or ``Postgres`` the database's own URL as ``direct``.
 
     Raises ``BadArgument`` for an invalid argument.
     """
