@@ -5,5 +5,6 @@
 | ``setting.py`` | turns the setting into the name and the options of a node   |
 | ``table.py``   | the table ``otpy_nodes``, in PostgreSQL and MySQL           |
 | ``roster.py``  | what the rows mean: whom to admit, to dial and to report    |
-| ``listing.py`` | keeps the node's row, and has its start wait for the others |
+| ``listing.py`` | keeps the node's row, admits keys and reports problems      |
+| ``meeting.py`` | has a start wait for the nodes that are listed              |
 """

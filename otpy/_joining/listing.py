@@ -18,6 +18,7 @@ from functools import partial
 
 from msgspec.structs import asdict, replace
 
+from otpy._joining.meeting import Meeting
 from otpy._joining.roster import KEPT_TIME, Apart, Roster, Row, proof_of
 from otpy._joining.table import NodeTable, patiently
 from otpy.distribution._listing import KEY_REFUSED
@@ -40,9 +41,7 @@ LOG = logger("otpy.discovery")
 READ_PAUSE = 0.1  # seconds at least between two reads, however many unknown keys arrive
 QUESTION_INTERVAL = 0.5  # seconds before each question to the peers about an unknown key
 QUESTIONS = 3  # their number; the refusal must come before the handshake's timeout
-ACCEPT_TIME = 0.3  # seconds that a start gives the host of a script or a stale row to accept TCP
-STALE_TIME = 2.0  # the same for a stale row while no node is connected, as after an outage
-POLL_INTERVAL = 0.01  # seconds between two checks of a start that waits
+SCHEMAS_EVERY = 20  # writes of the row between two searches for tables in other schemas
 CLOSE_TIME = 3.0  # seconds at most that a stop waits for the deletion of the row
 MAX_NAMED = 3  # nodes that a message names
 UNKNOWN_KEY = "its key is not in the table otpy_nodes of this cluster"
@@ -53,8 +52,18 @@ OF_NETWORK = (NO_ANSWER, ONE_WAY, ON_LOOPBACK, KEPT_AWAY)  # the causes that the
 REMEDIES = (
     "Open these ports between the hosts in both directions, or correct an address with OTPY_HOST. "
     "Behind NAT, name the node app@OUTER_ADDRESS and give it the host 0.0.0.0 and a mapped port. "
-    "If your platform lets no copies connect, set OTPY_CLUSTER=none in place of the database"
+    "If your platform lets no copies connect, set OTPY_CLUSTER=none in place of the database, or "
+    'cluster="none" if your code passes cluster='
 )
+
+
+def _other_tables_text(schemas: list[str]) -> str:
+    more = f" and in {len(schemas) - 1} more" if len(schemas) > 1 else ""
+    return (
+        f"there is another table otpy_nodes in the schema {schemas[0]!r}{more}. The nodes of each "
+        "table form a cluster of their own, and each cluster runs its own jobs. If you want one "
+        "cluster, give all roles the same search_path, and drop the tables that are no longer used"
+    )
 
 
 class TableListing:
@@ -69,7 +78,9 @@ class TableListing:
         signing = None if cookie is None else signing_key(cookie)
         self._proof = partial(proof_of, cluster=table.cluster, signing_key=signing)
         self._unknown: dict[str, list[Answer]] = {}  # the handshakes that wait, by their key
-        self._is_meeting = False
+        self.is_starting = True
+        self._writes = 0
+        self._other_schemas: list[str] = []  # those that have a table otpy_nodes too
         self._wanted = threading.Event()  # set for a read before the next write
         self._ending = threading.Event()
         self.thread = threading.Thread(target=self._keep_row, name="otpy-listing", daemon=True)
@@ -85,9 +96,9 @@ class TableListing:
         self.roster = Roster(self._me, [], self._proof, 0.0)
 
     def get(self, name: str) -> Entry | None:
-        """Return the row of a node. Only a start tries stale ones."""
+        """Return the row of a node, unless it is stale."""
         row = self.roster.peers.get(name)
-        return row if row is not None and (row.is_fresh or self._is_meeting) else None
+        return row if row is not None and row.is_fresh else None
 
     def first(self, seconds: float) -> list[Entry]:
         """Return the running nodes, except for scripts that are out of reach."""
@@ -124,51 +135,19 @@ class TableListing:
         patiently(partial(self.table.delete, self.key), self._until)
         if not self.mesh.inspects:
             self.table.warn_if_exposed()
-        self._is_meeting = True
         patiently(self._renew, self._until)
-        earlier = [row.name for row in self.roster.peers.values() if not row.hidden]
+        meeting = None
+        if seconds > 0:
+            meeting = Meeting(self.mesh, lambda: self.roster, self._wanted.set)
         start_thread(self.thread)
         self.mesh.wire.soon(self._on_read)
         if not self.mesh.hidden and (strangers := self.roster.strangers()):
             LOG.warning("%s", self._apart_text(strangers))  # now, because no wait could help
-        if seconds > 0:
-            self._await(earlier, seconds)
-        self._is_meeting = False
-
-    def _await(self, names: list[str], seconds: float) -> None:
-        mesh, over, missing = self.mesh, threading.Event(), names
-
-        def check(waited: float) -> None:
-            nonlocal missing
-            missing = [name for name in missing if self._is_awaited(name, waited)]
-            if missing and not over.is_set():
-                mesh.wire.later(POLL_INTERVAL, partial(check, waited + POLL_INTERVAL))
-            else:
-                over.set()
-
-        for name in names:
-            mesh.reach(name, lambda _: None)
-        # The I/O thread counts its checks, so a node does not take its stall for a peer's silence.
-        mesh.wire.soon(partial(check, 0.0))
-        over.wait(seconds)
-        over.set()
+        missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]
-        if late and not mesh.hidden:
+        if late and not self.mesh.hidden:
             LOG.warning("the start goes on after %g s: %s", seconds, self._apart_text(late))
-
-    def _is_awaited(self, name: str, waited: float) -> bool:
-        mesh = self.mesh
-        row, connection = self.roster.peers.get(name), mesh.connections.get(name)
-        if row is None or connection is None or name in mesh.connected or connection.is_absent:
-            return False
-        if not (mesh.may_open(name) and mesh.auto.may(name)):
-            return False
-        # A node that refuses the key runs, and may not have the database back yet.
-        if not row.script and (row.is_fresh or KEY_REFUSED in connection.complaints):
-            return True
-        if connection.link is not None and connection.link.accepted:
-            return waited < mesh.timings.handshake_timeout
-        return waited < (ACCEPT_TIME if row.script or mesh.connected else STALE_TIME)
+        self.is_starting = False
 
     # The row, on the listing's thread.
 
@@ -208,6 +187,9 @@ class TableListing:
 
     def _renew(self) -> None:
         self.table.write(replace(self._me, script=not self.mesh.node.own(Role).is_service))
+        if self._writes % SCHEMAS_EVERY == 0:
+            self._check_schemas()
+        self._writes += 1
         rows = self._read()
         if self.mesh.inspects:
             return
@@ -216,8 +198,15 @@ class TableListing:
                 "the node cannot read the row that it has just written to otpy_nodes; the URL "
                 "must not lead to a proxy that sends reads to replicas"
             )
-        if not self._is_meeting and any(row.age > KEPT_TIME for row in rows):
+        if not self.is_starting and any(row.age > KEPT_TIME for row in rows):
             self.table.purge()
+
+    def _check_schemas(self) -> None:
+        """Warn once of each other table. Do not refuse it, because it may be another program's."""
+        new = [one for one in self.table.other_schemas() if one not in self._other_schemas]
+        self._other_schemas += new
+        if new and not self.mesh.inspects:
+            LOG.warning("%s: %s", self._me.name, _other_tables_text(new))
 
     def _read(self) -> list[Row]:
         rows = self.table.read()
@@ -271,9 +260,10 @@ class TableListing:
             return
         for key in self.roster.keys & self._unknown.keys():
             self._decide(key, None)
+        self._dial_running()
         if self.mesh.hidden:
             return
-        self._on_found([*self.roster.running()])
+        self.mesh.membership.set_scripts(self.roster.scripts())
         problem = self._problem("cluster_apart")
         if overdue := self._apart.overdue(
             self._unconnected(), self.roster.read_at, time.monotonic()
@@ -281,6 +271,15 @@ class TableListing:
             problem.report(self._apart_text(overdue))
         else:
             problem.clear(f"{self._me.name} misses no node of its cluster any more")
+
+    def _dial_running(self) -> None:
+        """Dial the fresh rows. The youngest go first, because a killed node's row only ages."""
+        rows = self.roster.running()
+        self.mesh.drop_unknown_from_queue()
+        self._on_found([*rows])
+        queue = self.mesh.handshakes
+        queued = [row.name for row in rows if queue.is_queued(row.name)]
+        queue.prefer(queued[: queue.limit])
 
     def _unconnected(self) -> list[Row]:
         """Return the running services that are not connected, unless that is on purpose."""
@@ -336,6 +335,13 @@ class TableListing:
             return (
                 f"no connection to {self._named(rows)}. The nodes must also be able to connect to "
                 f"this command at {self._me.place}; OTPY_HOST and OTPY_PORT change that address"
+            )
+        if self._other_schemas:
+            return (
+                f"no running node is listed in {self.table.dialer.where}, with OTPY_CLUSTER_NAME="
+                f"{self.table.cluster!r}. There is a table otpy_nodes in the schema "
+                f"{self._other_schemas[0]!r}, which this role does not use. If your nodes use that "
+                "table, connect with their role or their search_path"
             )
         return (
             f"no running node is listed in {self.table.dialer.where}, with OTPY_CLUSTER_NAME="

@@ -10,6 +10,7 @@ series of starts would add up. Time passes only with reads, since rows say nothi
 
 import hmac
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable
 
 from otpy.distribution._machines.dialing import MAX_NODES, Entry, tcp, wrong
@@ -65,7 +66,8 @@ class Roster:
         self.services: list[Row] = []  # all that run, whether they may be dialed or not
         self.obstacles: dict[str, str] = {}  # why a row may not be dialed, by its key
         places = {me.place}
-        for row in sorted(rows, key=lambda row: row.age)[:MAX_NODES]:
+        by_age = sorted(rows, key=lambda row: row.age)
+        for row in by_age[:MAX_NODES]:
             if row.key == me.key or wrong(row) or not KEY.fullmatch(row.key):
                 continue
             if row.is_fresh and not (row.script or row.hidden):
@@ -90,14 +92,37 @@ class Roster:
             else:
                 self.peers[row.name] = row
                 places.add(row.place)
+        # The names of the visible nodes, with those for whose rows the roster has no room.
+        self.listed = {
+            row.name for row in (*self.peers.values(), *by_age[MAX_NODES:]) if not row.hidden
+        }
 
     def strangers(self) -> list[Row]:
         """Return the running services that are not admitted."""
         return [row for row in self.services if row.key not in self.keys]
 
     def running(self) -> list[Row]:
-        """Return the rows to dial."""
-        return [row for row in self.peers.values() if row.is_fresh and not row.hidden]
+        """Return the rows to dial, with services and young rows first."""
+        rows = [row for row in self.peers.values() if row.is_fresh and not row.hidden]
+        return sorted(rows, key=lambda row: row.script)
+
+    def stale(self) -> list[Row]:
+        """Return the stale rows in the order in which a start tries them.
+
+        Services and young rows come first. The hosts take turns, because one lost host may have
+        left most of the rows.
+        """
+        rows = [row for row in self.peers.values() if not (row.is_fresh or row.hidden)]
+        counts = Counter[tuple[str, bool]]()
+        turns: dict[str, int] = {}
+        for row in rows:
+            turns[row.name] = counts[row.host, row.script]
+            counts[row.host, row.script] += 1
+        return sorted(rows, key=lambda row: (row.script, turns[row.name]))
+
+    def scripts(self) -> set[str]:
+        """Return the names of the visible nodes that are no services."""
+        return {row.name for row in self.peers.values() if row.script and not row.hidden}
 
 
 class Apart:

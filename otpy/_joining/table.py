@@ -42,6 +42,11 @@ READ: LiteralString = """SELECT name, host, port, hidden, public_key, script, pr
 ABS({age}) FROM otpy_nodes WHERE cluster = %(cluster)s"""
 DELETE: LiteralString = "DELETE FROM otpy_nodes WHERE public_key = %(key)s"
 PURGE: LiteralString = "DELETE FROM otpy_nodes WHERE ABS({age}) > %(seconds)s"
+# Every role may read these catalogs, even without any right on the schemas that they list.
+OTHER_SCHEMAS: LiteralString = """SELECT nspname FROM pg_class
+JOIN pg_namespace ON pg_namespace.oid = relnamespace
+WHERE relname = 'otpy_nodes' AND relkind IN ('r', 'p') AND relpersistence <> 't'
+AND pg_class.oid IS DISTINCT FROM to_regclass('otpy_nodes') ORDER BY nspname"""
 GRANT = "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_nodes TO your_role;"
 
 
@@ -117,6 +122,13 @@ class NodeTable(ABC):
     def warn_if_exposed(self) -> None:  # noqa: B027 - only PostgreSQL has such roles
         """Warn if the roles of a public API have rights on the table."""
 
+    def other_schemas(self) -> list[str]:
+        """Return the other schemas of the database that have such a table, as far as is known.
+
+        MySQL has none, because a schema is a database there, and the URL names it.
+        """
+        return []
+
     def close(self) -> None:
         """Close the connection."""
         self.dialer.close()
@@ -182,6 +194,13 @@ class PostgresTable(NodeTable):
 
     def warn_if_exposed(self) -> None:
         api_roles.warn_if_exposed(self._ask, "otpy_nodes")
+
+    def other_schemas(self) -> list[str]:
+        try:
+            return [schema for (schema,) in self._ask(OTHER_SCHEMAS)]
+        except StoreError as error:  # a server that hides its catalog can still be used
+            LOG.debug("the other schemas cannot be searched for otpy_nodes: %s", error)
+            return []
 
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
         results = self.database.ask(self.BEGIN + sql, values, TIMEOUT)

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy.cluster.options import NodeOptions
-from otpy.cluster.start import start_node, start_with
+from otpy.cluster.start import start_with
 from otpy.discovery import Dns, LocalDirectory
 from otpy.distribution._listing import cluster_options
 from otpy.distribution.cookie import cookie_of
@@ -83,7 +83,10 @@ def worker_node(
 
     def start(name: str, port: int = 0) -> Node:
         secret = cookie_of(os.environ) if cookie is None else cookie
-        return start_node(name, port=port, discovery=strategies, cookie=secret, **options)
+        chosen = all_in_seconds({"is_service": True, **options})
+        return start_with(
+            name, NodeOptions(port=port, discovery=strategies, cookie=secret, **chosen)
+        )
 
     def begin() -> Node:
         if (joined := joined_options(given)) is not None:

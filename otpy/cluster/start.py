@@ -159,12 +159,14 @@ def start_node(
       you pass it, or else ``FLY_PRIVATE_IP``, or else the address from which the node connects to
       the database. If that connection stays on this host, the node uses the address of the default
       route.
-    - The start waits up to 30 s for the database. It waits up to 15 s for other nodes, unless you
-      change ``sync_nodes_timeout``. If two nodes start at the same moment, at least one finds the
-      other.
+    - The start waits up to 30 s for the database. If two nodes start at the same moment, at least
+      one finds the other.
+    - With such a database, ``sync_nodes_timeout=2``, which is the default, means 15 s, even if you
+      pass it yourself. Any other value means what it says.
     - The other nodes treat this node as a script until it competes for a global name, or runs a
-      horde or a presence. They report no problem if they cannot reach a script. A starting node
-      waits for a script only if the script's host accepts the connection within 0.3 s.
+      horde or a presence. A node that cannot reach a script reports no problem, and keeps its
+      other connections. A starting node waits for a script only if the script's host accepts the
+      connection within 0.3 s.
     - With a SQLite URL, the node joins your nodes on this machine. "none" does the same, and also
       tells otpy that your program has copies on other hosts which it cannot reach.
 
@@ -189,7 +191,9 @@ def start_node(
       discovers a hidden node connects to it only once, while starting.
     - ``prevent_overlapping_partitions`` repairs a cluster in which two nodes cannot see each other.
       After half of ``net_ticktime``, the nodes that see both disconnect from the one that started
-      later, until the two see each other again. Use the same value on all nodes.
+      later, until the two see each other again. Use the same value on all services. No node is
+      disconnected because it cannot see a script, if the cluster has a database, or if the script
+      is connected to a web worker or to a node of ``otpy run``.
     - ``refused`` lets a test start a node on one side of a network split. List the nodes of the
       other side.
     - ``beam`` also connects the node to Erlang and Elixir nodes; see ``otpy.beam``.

@@ -37,6 +37,7 @@ class Listing(Finding, Protocol):
     mesh: "Mesh"
     secret: bytes
     key: str  # the public key, in hex
+    is_starting: bool  # true until ``meet`` returns
 
     def meet(self, seconds: float) -> None:
         """Publish the node, and wait for the others that are listed. Raises ``NodeError``."""

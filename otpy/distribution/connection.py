@@ -94,6 +94,16 @@ class Connection:
         return handshake.INSPECTS in self.understood
 
     @property
+    def is_mentioned(self) -> bool:
+        """True while the node is dialed even if the discovery does not find it."""
+        return self.mentioned_until > self.clock.now()
+
+    @property
+    def is_awaited(self) -> bool:
+        """True if the other node, a caller or a signal waits for the session."""
+        return self.in_id is not None or bool(self.callers or self.waiting)
+
+    @property
     def shown_address(self) -> str:
         """The address without the key that it has in a listing."""
         return self.address.partition("#")[0]
@@ -110,8 +120,7 @@ class Connection:
         if not self._may_open():
             return
         queue = self.mesh.handshakes
-        is_awaited = self.in_id is not None or self.callers or self.waiting
-        if is_awaited or queue.admits(self.name, not self.dialed):
+        if self.is_awaited or queue.admits(self.name, not self.dialed):
             self.open()
         elif self.name in queue.postponed:
             self.mesh.membership.changed()
@@ -143,6 +152,8 @@ class Connection:
                 mesh.inspects,
                 self.node.delivery.remote_limits.has_limits,
                 mesh.named.base_name,
+                serves=mesh.serves,
+                starts=mesh.listing is not None and mesh.listing.is_starting,
             )
         )
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
@@ -167,10 +178,15 @@ class Connection:
         self.mentioned_until = max(self.mentioned_until, until)
 
     def _make_room(self, link: Link) -> None:
-        """Let other handshakes begin if the host is silent, because this one costs nothing."""
+        """Let other handshakes begin if the host is silent, because this one takes no CPU time."""
         if self.link is link and not link.accepted:
-            self.mesh.handshakes.release(self.name)
+            if (oldest := self.mesh.handshakes.fell_silent(self.name)) is not None:
+                self.mesh.connections[oldest]._end_if_silent()
             self.mesh.dial_queued()
+
+    def _end_if_silent(self) -> None:
+        if self.link is not None and not (self.link.accepted or self.is_awaited):
+            self.end("no answer")
 
     def _expire(self, link: Link) -> None:
         if self.link is link and (self.session is None or not self.session.up):
@@ -198,9 +214,10 @@ class Connection:
 
     def has_departed(self) -> bool:
         """Return whether the node is out of reach, and nothing here dials it or waits for it."""
-        in_use = self.link or self.in_id or self.retrying or self.callers or self.waiting
-        is_expected = self.mentioned_until > self.clock.now() or self.mesh.is_blocked(self.name)
-        return self.dialed and not (in_use or is_expected)
+        if not self.dialed or self.link or self.retrying or self.is_awaited:
+            return False
+        is_expected = self.is_mentioned or self.mesh.is_blocked(self.name)
+        return not (is_expected or self.mesh.handshakes.is_queued(self.name))
 
     def _is_sought(self) -> bool:
         """Return whether there is a reason to dial the node again.
@@ -211,7 +228,7 @@ class Connection:
             return True  # the other node has dialed this one, and a session needs both links
         if not self.mesh.auto.may(self.name):
             return False
-        if self.mentioned_until > self.clock.now():
+        if self.is_mentioned:
             return True
         entry = self.mesh.discovery.get(self.name)
         if self.mesh.hidden or self.hidden or (entry is not None and entry.hidden):

@@ -67,6 +67,8 @@ UNDERSTOOD = (
     DIRECT,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
+SERVES = "serves"  # the word of a node that was started as a service, as by ``otpy run``
+STARTS = "starts"  # the word of a node that still looks for the others: ``_joining/meeting.py``
 Members = list[tuple[str, str]]
 Reachable = list[str]
 Known = list[int]
@@ -119,11 +121,18 @@ def hello(
     inspects: bool = False,
     has_limits: bool = False,
     base_name: str = "",
+    *,
+    serves: bool = False,
+    starts: bool = False,
 ) -> bytes:
     """The H frame that node ``me`` sends to ``wanted``."""
     understood: tuple[str, ...] = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
     if has_limits:
         understood += (HAS_LIMITS,)
+    if serves:
+        understood += (SERVES,)
+    if starts:
+        understood += (STARTS,)
     words = Hello(
         PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood, base_name
     )

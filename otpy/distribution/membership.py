@@ -4,7 +4,7 @@
 |-------|---------------------------|-----------------------------------|--------------------------|
 | M     | the connected nodes       | a session begins, and every 30 s  | connects to missing ones |
 | V     | the reachable nodes       | they change; empty when it drains | checks for overlapping   |
-|       |                           |                                   | partitions               |
+|       |                           | or is a script                    | partitions               |
 | Q, W  | question and answer       | ``node.view`` is called           | gathers them: ``Views``  |
 | K, Y  | a public key              | an unknown node wants to connect  | confirms it; admits it   |
 
@@ -27,6 +27,7 @@ from otpy.distribution._machines.digests import Digests, Report, digest_of
 from otpy.distribution._machines.overlapping_partitions import OverlappingPartitions, Reconnect
 from otpy.distribution.connection import Connection
 from otpy.distribution.transport import Transport
+from otpy.runtime._role import Role
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.view import Answers, NodeView
@@ -62,6 +63,7 @@ class Membership:
         self.early: dict[str, list[tuple[bytes, bytes]]] = {}  # frames that wait for a session
         self.report_due = self.questions_due = False
         self.leaving = False
+        self.was_script = False  # at the time of the latest report
 
     def start(self) -> None:
         """Begin to send M frames, and to check for overlapping partitions."""
@@ -201,6 +203,7 @@ class Membership:
             return members
         for name, address in members:
             self.mesh.seek(name, address)
+        self.mesh.handshakes.prefer([name for name, _ in members])
         return None
 
     # Overlapping partitions.
@@ -211,13 +214,31 @@ class Membership:
             self.report_due = True
             self.wire.later(GATHER_TIME, self._send_reachable)
 
+    def set_scripts(self, names: set[str]) -> None:
+        """Take the names of the nodes that the cluster's table lists as scripts."""
+        if names != self.overlaps.scripts:
+            self._rejoin(self.overlaps.on_scripts(names))
+
+    def _is_script(self) -> bool:
+        """Return whether the peers should ignore this node's missing connections.
+
+        Without a table, a whole cluster may be made with ``start_node``, and all its nodes are then
+        equal. So such a node counts as a script only beside one that was started as a service.
+        """
+        if self.mesh.serves or self.node.own(Role).is_service:
+            return False
+        if self.mesh.listing is not None:
+            return True
+        return any(handshake.SERVES in peer.understood for peer in self._visible())
+
     def _send_reachable(self) -> None:
         self.report_due = False
         reachable = sorted({*self.overlaps.reachable(), *self.mesh.handshakes.postponed})
         reports = self.digests.announce([self.node.name, *reachable])
-        self.announced = None if self.leaving else reachable
+        self.was_script = self._is_script()
+        self.announced = None if self.leaving or self.was_script else reachable
         short = whole = handshake.reachable(self.announced)
-        if self.digests.own is not None and not self.leaving:
+        if self.digests.own is not None and self.announced is not None:
             short = handshake.summary(self.digests.own)
         for connection in self._visible():
             frame = short if handshake.DIGESTS in connection.understood else whole
@@ -268,6 +289,8 @@ class Membership:
 
     def _check_overlaps(self, every: float) -> None:
         self.wire.later(every, lambda: self._check_overlaps(every))
+        if self.was_script and not self._is_script():
+            self.changed()
         heard = {
             connection.name: connection.session.heard
             for connection in self._visible()

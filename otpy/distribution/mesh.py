@@ -73,6 +73,7 @@ class Mesh:
         *,
         hidden: bool = False,
         inspects: bool = False,
+        serves: bool = False,
         prevent_overlapping_partitions: bool = PREVENT_OVERLAPPING_PARTITIONS,
         base_name: str | None = None,
         logs_outages: bool = False,
@@ -92,6 +93,7 @@ class Mesh:
         self.timings = timings
         self.hidden = hidden
         self.inspects = inspects  # true if it only inspects others; they log it at level debug
+        self.serves = serves  # true if it was started as a service, and not by ``start_node``
         self.connections: dict[str, Connection] = {}  # with all nodes that this one knows, by name
         self.connected: dict[str, Connection] = {}  # those whose session is up
         self.by_rid: dict[bytes, Connection] = {}  # by the id of the other node's link
@@ -317,6 +319,10 @@ class Mesh:
         connection.address = address
         return connection
 
+    def connection_to(self, entry: Entry) -> Connection:
+        """Return the connection with a node. Only a new one gets the address of the entry."""
+        return self.connections.get(entry.name) or self._connection(entry.name, entry.address)
+
     def _known(self, name: str) -> Connection | None:
         """The connection with a node that is known by now or found; None for an unknown node."""
         connection = self.connections.get(name)
@@ -382,6 +388,17 @@ class Mesh:
                 connection.open()
             if connection.link is None:
                 self.attempt_ended(name)
+
+    def drop_unknown_from_queue(self) -> None:
+        """Cancel the queued dials of the nodes that neither the discovery nor a peer names now."""
+        for name in self.handshakes.first | self.handshakes.again:
+            connection = self.connections[name]
+            if connection.is_mentioned or connection.is_awaited or self.discovery.get(name):
+                continue
+            if connection.dialed:
+                self.attempt_ended(name)
+            else:
+                self.forget(name)
 
     def attempt_ended(self, name: str) -> None:
         """Take a node out of the queue of handshakes, with or without a session."""

@@ -223,6 +223,7 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
             options.timings,
             hidden=options.hidden,
             inspects=options.inspects,
+            serves=options.is_service,
             prevent_overlapping_partitions=options.prevent_overlapping_partitions,
             base_name=options.base_name,
             # Only a test cuts a network in memory, and a listing has its own report.

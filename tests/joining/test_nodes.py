@@ -253,3 +253,26 @@ def test_a_role_without_a_right_fails_with_the_remedy_and_leaves_nothing_open(db
 def test_a_short_cookie_is_refused_beyond_loopback(db):
     with pytest.raises(NodeError, match="at least 20"):
         db.script("app@127.0.0.1", host="0.0.0.0", cookie="short")
+
+
+def role_with_schema(db, word):
+    """Create a role that owns a schema of the same name, and return its URL."""
+    db.sql(f"CREATE ROLE {word}{db.name} LOGIN; CREATE SCHEMA AUTHORIZATION {word}{db.name}")
+    return db.url_at(db.server.port, f"{word}{db.name}")
+
+
+def test_both_sides_warn_once_of_a_table_in_a_schema_that_they_may_not_use(
+    db, hasty, caplog, monkeypatch
+):
+    monkeypatch.setattr(listing, "SCHEMAS_EVERY", 1)
+    web, worker = [db.service(cluster=role_with_schema(db, word)) for word in ("web", "worker")]
+    eventually(lambda: worker.router.listing._writes > 3, WAIT)
+    for one, other in ((web, "worker"), (worker, "web")):
+        text = f"{one.name}: there is another table otpy_nodes in the schema '{other}{db.name}'."
+        eventually(lambda text=text: caplog.text.count(text) == 1, WAIT)
+
+
+def test_a_command_that_finds_no_node_names_the_other_schema(db):
+    db.service(cluster=role_with_schema(db, "web"))
+    with inspecting(cluster=db.url, host=LOOPBACK, timeout=WAIT) as cluster:
+        assert f"in the schema 'web{db.name}'" in cluster.node.router.listing.why_alone()

@@ -48,6 +48,14 @@ def test_a_signature_holds_only_for_its_own_row_cookie_and_cluster():
     assert not roster(*others, signing_key=b"key").keys
 
 
+def test_the_stale_rows_of_one_host_or_of_scripts_do_not_crowd_out_the_others():
+    script = row(2, script=True, age=20.0)
+    first, second = (row(n, host="10.0.0.3", port=n, age=30.0 + n) for n in (3, 4))
+    elsewhere = row(5, age=50.0)
+    found = roster(script, second, first, elsewhere, row(6), row(7, hidden=True, age=20.0))
+    assert found.stale() == [first, elsewhere, second, script]
+
+
 def test_a_damaged_row_is_skipped():
     found = roster(row(2, key="zz"), row(3, port=0), row(4, name="nobody"), row(5, host=""), row(6))
     assert found.services == found.running() == [row(6)]

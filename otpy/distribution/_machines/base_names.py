@@ -3,7 +3,8 @@
 DNS gives only addresses, so a node expects its own name at each of them. But the default name of
 ``otpy run`` has a process id, as in ``report-4711@10.0.0.5``, which no other node can know. The
 *base name* of such a node is its name without that id: ``report``. The base name of any other node
-is all that stands before its ``@``, so ``--name app-1`` and ``--name app-2`` stay apart.
+is all that stands before its ``@``, so ``--name app-1`` and ``--name app-2`` stay apart. A name to
+which ``--nodes`` has added a number counts as a default name.
 
 Rules. Two nodes are *namesakes* if they have the same base name, and at least one of them has a
 default name. A node accepts the name of a namesake in place of the one that it has expected.

@@ -11,9 +11,16 @@ again.
 
 A node whose first dial had to wait is *postponed* until that attempt ends. It counts as reachable,
 because otherwise the peers would take the wait for an overlapping partition.
+
+An attempt at a silent host frees its place, but still holds four files. So only the latest
+``MAX_SILENT`` of these attempts stay open.
 """
 
+from collections.abc import Sequence
+
 import msgspec
+
+MAX_SILENT = 32  # attempts; with the usual eight places, each host has over a second to answer
 
 
 class HandshakeQueue(msgspec.Struct):
@@ -24,6 +31,26 @@ class HandshakeQueue(msgspec.Struct):
     first: dict[str, None] = {}  # waiting, and never dialed before
     again: dict[str, None] = {}  # waiting for another attempt
     postponed: dict[str, None] = {}
+    silent: dict[str, None] = {}  # open without a place, the oldest first
+
+    def is_queued(self, name: str) -> bool:
+        """Return whether a node waits for a place."""
+        return name in self.first or name in self.again
+
+    def prefer(self, names: Sequence[str]) -> None:
+        """Move these nodes to the front of the queue, because they are likely to answer."""
+        self.first = {name: None for name in names if name in self.first} | self.first
+        self.again = {name: None for name in names if name in self.again} | self.again
+
+    def fell_silent(self, name: str) -> str | None:
+        """Free the place of a silent host. Return an attempt to give up, if there are too many."""
+        self.release(name)
+        self.silent[name] = None
+        if len(self.silent) <= MAX_SILENT:
+            return None
+        oldest = next(iter(self.silent))
+        del self.silent[oldest]
+        return oldest
 
     def admits(self, name: str, is_first: bool) -> bool:
         """Return whether a node may be dialed now; if not, queue it."""
@@ -42,7 +69,7 @@ class HandshakeQueue(msgspec.Struct):
 
     def release(self, name: str) -> None:
         """Free the place of a node, or take it out of the queue."""
-        for names in (self.under_way, self.first, self.again):
+        for names in (self.under_way, self.first, self.again, self.silent):
             names.pop(name, None)
 
     def ended(self, name: str) -> None:

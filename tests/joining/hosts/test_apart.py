@@ -50,6 +50,7 @@ def test_a_service_out_of_reach_fails_the_probe_but_a_script_does_not(network, d
     text = service.await_problem("cluster_apart")
     assert apart.name in text
     assert "OTPY_CLUSTER=none" in text
+    assert 'cluster="none"' in text
     assert script in database.names()
     assert script not in text + service.log
     status, reason = service.host.request("GET", "/problemz", OPS_PORT)

@@ -7,7 +7,7 @@ import time
 from types import SimpleNamespace
 
 from otpy import asgi, start_node, supervisor
-from otpy._joining import listing
+from otpy._joining import listing, meeting
 from otpy._joining.listing import TableListing
 from tests.joining.hosts.programs.service import Job
 
@@ -42,8 +42,9 @@ def read_before_the_commit():
 
 def stall_while_dialing():
     """Make each look at the clock find it later by more than a script gets to accept TCP."""
-    stalls = itertools.count(step=2 * listing.ACCEPT_TIME)
-    listing.time = SimpleNamespace(monotonic=lambda: time.monotonic() + next(stalls))
+    stalls = itertools.count(step=2 * meeting.ACCEPT_TIME)
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + next(stalls))
+    listing.time = meeting.time = clock
 
 
 def start(kind):
