@@ -27,8 +27,9 @@ class Dns:
     not exist, the last result stays valid. DNS need not be trusted, because a node that is dialed
     must have the cookie and the expected name.
 
-    The default name of ``otpy run`` has a process id, as in ``app-4711@10.0.0.5``. That id does not
-    count, so such nodes connect to each other, and to those that are called ``app``.
+    Without ``--name``, ``otpy run`` names a node after its module and its process id, as in
+    ``app-4711@10.0.0.5``. That id does not count, so such nodes connect to each other, and to those
+    that are called ``app``. The numbers that ``--nodes`` adds to a name do not count either.
 
     Needs dnspython: ``pip install 'otpy-actors[dns]'``. Raises ``NodeError`` without it, and
     ``BadArgument``.

@@ -121,6 +121,31 @@ def test_a_default_name_joins_nodes_of_05_with_other_process_ids(pod, old):
     assert f"{other.name} is up" not in new.text
 
 
+@real_programs
+@pytest.mark.linux
+@pytest.mark.parametrize("words", [(), pytest.param(("--name", "blue"), marks=pytest.mark.long)])
+def test_several_nodes_of_each_host_form_one_cluster_with_a_single_node(pod, words):
+    def host(number):
+        started = pod(number, "--nodes", "2", *words)
+        started.until(" runs app:children")
+        return started
+
+    first = host(2)
+    single = pod(3, *words)
+    unlisted = host(5)  # DNS does not have this address
+    for one, sessions in ((first, 8), (single, 4), (unlisted, 8)):
+        while one.text.count(" is up") < sessions:
+            one.until(" is up")
+        assert "refused" not in one.text
+    assert "working" not in single.text + unlisted.text
+
+
+@real_programs
+@pytest.mark.linux
+def test_the_nodes_of_a_host_meet_before_dns_lists_any_running_node(pod):
+    assert " is up" in pod(5, "--nodes", "2", "--min-nodes", "2").text
+
+
 def test_the_advice_for_an_unknown_address_has_no_process_id(monkeypatch):
     monkeypatch.setattr("socket.gethostbyname", lambda name: "127.0.1.1")
     options = parse(["jobs.report:children", "--discovery", "dns:app:9100"], {})

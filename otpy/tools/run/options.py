@@ -19,6 +19,7 @@ import secrets
 import socket
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -101,6 +102,9 @@ class Options(argparse.Namespace):
     log_level: str
     log_format: str
     nodes: int
+    first_name: str | None = None  # with several ``nodes``, the name of the first, without its host
+    first_port: int | None = None  # the port of that node
+    base_name: str | None = None  # what they would be called without their numbers
     pyproject: bool
     exit_on_orphan: bool
 
@@ -533,12 +537,22 @@ def for_node(options: Options, number: int) -> Options:
     """Return the options of one of several ``--nodes``: its own name and ports."""
     if options.nodes > 1:
         short, at, host = (options.name or "app").partition("@")
+        options.base_name = short if options.name else _module_name(options)
+        options.first_name = f"{short}-1"
+        options.first_port = options.port = _port_of(options)
         options.name = f"{short}-{number}{at}{host}"
         if options.port:
             options.port += number - 1
         if options.ops is not None and options.ops[1]:
             options.ops = (options.ops[0], options.ops[1] + number - 1)
     return options
+
+
+def _port_of(options: Options) -> int | None:
+    """Return ``--port``, or else the port at which the other hosts look for this one by DNS."""
+    if options.port is not None:
+        return options.port
+    return next((one.port for one in options.discovery or [] if isinstance(one, Dns)), None)
 
 
 def level_of(options: Options) -> int:
@@ -566,38 +580,48 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
             return name, replace(chosen, cluster=None)  # it refuses all that needs a cluster
         if chosen.cookie is None:  # it is declared that the node may run alone
             chosen = replace(chosen, cookie=secrets.token_hex(32), discovery=[])
-    return options.name or _module_name(options), replace(chosen, **setting, is_service=True)
+    return options.name or _module_name(options), replace(chosen, **setting)
 
 
 def _node_options(options: Options, beam: OtherNodes | None, **completed: Any) -> NodeOptions:
     interval = options.switch_interval or _switch_interval()
-    return NodeOptions.among(
-        vars(options) | completed | {"beam": beam, "switch_interval": interval}
-    )
+    given = vars(options) | completed | {"beam": beam, "switch_interval": interval}
+    return replace(NodeOptions.among(given), is_service=True)
 
 
 def _discovering(options: Options, beam: OtherNodes | None) -> tuple[str, NodeOptions]:
     """Do what ``node_arguments`` does, for a node with a cookie and a discovery."""
     found = options.discovery or []
-    port = options.port
-    for one in found:
-        if port is None and isinstance(one, Dns):
-            port = one.port  # the others look for this node there
     name = name_of(options, local=all(isinstance(one, LocalDirectory) for one in found))
+    has_dns = any(isinstance(one, Dns) for one in found)
+    if has_dns and options.first_name is not None:
+        found = _seeking_first_nodes(options, name.partition("@")[2])
     if options.directory is not None:
         others = [one for one in found if not isinstance(one, LocalDirectory)]
         found = [LocalDirectory(options.directory), *others]
     alone = not found and options.nodes == 1 and options.min_nodes <= 1 and _runs_alone()
     completed = {
         "cookie": cookie_of(os.environ) or (_own_cookie() if alone else _shared_cookie(options)),
-        "port": port or 0,
+        "port": _port_of(options) or 0,
         "directory": None,
         "discovery": [] if alone else found or None,
     }
     chosen = _node_options(options, beam, **completed)
-    if options.name is None and any(isinstance(one, Dns) for one in found):
-        chosen = replace(chosen, base_name=_module_name(options))
+    if has_dns:
+        base_name = _module_name(options) if options.name is None else options.base_name
+        chosen = replace(chosen, base_name=base_name)
     return name, chosen
+
+
+def _seeking_first_nodes(options: Options, host: str) -> list[Any]:
+    """Return the strategies of one of several ``--nodes``, of which DNS leads only to the first."""
+    strategies = [copy(one) for one in options.discovery or []]
+    for one in strategies:
+        if isinstance(one, Dns):
+            one.basename = options.first_name
+    if options.first_port:  # DNS may not list this host yet
+        strategies.append(Static([f"{options.first_name}@{host}:{options.first_port}"]))
+    return strategies
 
 
 def _switch_interval() -> float | None:
