@@ -31,6 +31,7 @@ from otpy.terms.texts import text_of, type_name
 
 LOG = logger("otpy.wsgi")
 IN_NO_CLUSTER = "this worker is in no cluster, which cron and elections in a database do not need"
+NOT_JOINED = "this worker has not joined its cluster, and runs no children"
 START_WAIT, SHUTDOWN = 3.0, 25.0  # default seconds; gunicorn kills a silent worker after 30
 PAUSES = Doubling(0.5, 10.0)  # seconds between two attempts
 BOOT_TIME = 15.0  # seconds for which views that use processes wait for the first start of the tree
@@ -83,7 +84,7 @@ class Host:
             return Node().start()
         self.start()
         self._opened.wait(self._wait_until + grace - time.monotonic())
-        return self._node or self._stand_in("its node is still opening")
+        return self._node or self._stand_in("its node is still opening", NOT_JOINED)
 
     def tree_runs(self) -> bool:
         """Return whether all children have started, and the tree has not ended since."""
@@ -114,9 +115,7 @@ class Host:
         try:
             return self.plan.node() if self.plan.node else self._stand_in("its node is set to None")
         except NoDatabase as error:  # a deploy with a wrong password must not look healthy
-            self._stand_in(
-                text_of(error), "this worker has not joined its cluster, and runs no children"
-            )
+            self._stand_in(text_of(error), NOT_JOINED)
             self._opened.set()
             return None
         except BaseException as error:  # noqa: BLE001 - nothing may end the worker

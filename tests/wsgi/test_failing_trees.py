@@ -207,6 +207,7 @@ def test_the_tree_moves_into_the_cluster_when_the_node_opens(boot, answers, in_c
     host = boot([Prices], open_node, 0 if hangs else WAIT)
     local = host.node(grace=0)
     assert ("still opening" if hangs else "no home") in problems(host)["worker_node"]
+    assert ("runs no children" in problems(host)["worker_node"]) is hangs
     answers.set()
     eventually(lambda: host.node().router, WAIT)
     recovers(host)
