@@ -33,6 +33,7 @@ from otpy.peer._fork_server import DUMP_SIGNAL, INTERRUPT_SIGNAL, do_nothing
 from otpy.peer._sent_sockets import send_socket, take_socket
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 from otpy.runtime import _current
+from otpy.runtime._ending import origins
 from otpy.runtime._watch.frames import frames_of_task, user_places
 from otpy.runtime._watch.interrupt import frames_of
 from otpy.runtime.framework import JOINED, in_scope
@@ -68,6 +69,10 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     _output.redirect(child.notify, streams, plan["levels"])
     if plan["forwards"]:
         _forwarding.install(child)
+        if plan["is_in_term"]:
+            origins.with_terms = child.with_terms
+        for module, function, argument in plan["repeated"]:
+            getattr(importlib.import_module(module), function)(argument)
     try:
         threading.Thread(target=child.accept, name="otpy-guests", daemon=True).start()
     except RuntimeError as error:
@@ -215,6 +220,12 @@ class Child(Side):
 
     def ask(self, what: str, fields: Sequence[Any], value: Packed) -> Any:
         return self.talk().value(what, fields, value)
+
+    def with_terms(self, function: Callable[..., Any], *args: Any) -> Any:
+        """Do what ``origins.with_terms`` does, in the parent, which has the terms."""
+        if self._is_fork or _current.current_or_none() is not None:  # or it has a node of its own
+            return function(origins.current_terms(), *args)
+        return self.ask("with_terms", (), pack((function, args)))
 
     def self_pid(self) -> Pid:
         """Return the pid of the process that the calling code belongs to."""

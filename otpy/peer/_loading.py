@@ -19,6 +19,7 @@ from otpy.peer import _output, _surroundings
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result
 from otpy.peer._pickling import loaded
 from otpy.peer._wire import Packed, pack
+from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import ProcessExit
 from otpy.terms.reasons import Crash
 
@@ -74,7 +75,7 @@ class Modules:
             raise _missing(f"{module}:{name}") from None
 
     def _set_up_django(self, talk: Conversation) -> None:
-        if self._django is not None and _surroundings.has_django_settings():
+        if self._django is not None and has_django_settings():
             databases, self._django = self._django, None
             _surroundings.set_up_django(talk, databases)
 

@@ -30,16 +30,18 @@ from typing import Any, NamedTuple
 
 from otpy._system import processes
 from otpy._system.shared_memory import unnamed_file
+from otpy.behaviours.isolation import REPEATED_IN_TERMS
 from otpy.peer import _forwarding, _loading, _output, _surroundings
-from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Side
+from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result, Side
 from otpy.peer._fork_client import Ending, Forked, ForkServer
 from otpy.peer._fork_server import DUMP_SIGNAL, DUMP_TIMEOUT, INTERRUPT_SIGNAL, LAST_SIGNAL
 from otpy.peer._sent_sockets import send_socket, take_socket
-from otpy.peer._wire import NOTHING, Frame, Packed, Wire
+from otpy.peer._wire import NOTHING, Frame, Packed, Wire, pack
 from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import ALL
+from otpy.runtime._ending.origins import outwards, terms_of
 from otpy.runtime._ending.phases import LingeringWork
-from otpy.runtime._ending.term import has_lost_term, may_work, outwards
+from otpy.runtime._ending.term import has_lost_term, may_work
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
@@ -161,6 +163,7 @@ class Program(Side):
             raise _loading.Unguarded("an OS process is started")
         self.handlers |= {"module": _loading.locate, **_forwarding.HANDLERS}
         self.handlers["django"] = _surroundings.django_settings
+        self.handlers["with_terms"] = _with_terms
         self.node = owner.node
         self.shutdown = EXIT_TIMEOUT
         self.is_at_exit = False
@@ -197,6 +200,8 @@ class Program(Side):
 
     def _start(self, owner: ThreadProcess, forwards: bool, workers: int | None) -> None:
         programs = self.node.own(Programs)
+        terms = terms_of(owner)
+        is_elected = any(term.is_elected for term in terms)
         with ExitStack() as theirs, ExitStack() as ours:
             main, control = _socket_pair(ours, theirs), _socket_pair(ours, theirs)
             self._faults = unnamed_file()
@@ -207,6 +212,8 @@ class Program(Side):
                 "levels": _output.levels(),
                 "max_memory": self.max_memory,
                 "forwards": forwards,
+                "is_in_term": bool(terms),
+                "repeated": list(REPEATED_IN_TERMS) if is_elected else [],
                 "subjects": sys.modules.keys() & LARGE_SUBJECTS,
             }
             self._forked: Forked = programs.fork(owner, fds, plan)
@@ -567,6 +574,15 @@ class Program(Side):
         LOG.error("\n".join(lines), extra=with_report(report | {"reason": crash}))
         note_crash(owner, crash, None, None)
         _end(owner, crash)
+
+
+def _with_terms(talk: Conversation, value: Packed) -> Result:
+    """Answer ``origins.with_terms``. All code of a child works for the terms of its owner."""
+    program = talk.side
+    assert isinstance(program, Program)
+    function, args = program.open(talk, value)
+    owner = program.owner
+    return (), pack(function([] if owner is None else terms_of(owner), *args), "result")
 
 
 def _socket_pair(ours: ExitStack, theirs: ExitStack) -> tuple[socket.socket, socket.socket]:

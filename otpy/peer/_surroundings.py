@@ -110,12 +110,6 @@ def django_settings(_talk: Conversation, _value: Packed) -> Result:
     return (), pack((hasattr(state, "saved_data"), settings.DEBUG, changed))
 
 
-def has_django_settings() -> bool:
-    """Return whether this process has a settings module, or has called ``settings.configure``."""
-    settings = getattr(sys.modules.get("django.conf"), "settings", None)
-    return "DJANGO_SETTINGS_MODULE" in os.environ or getattr(settings, "configured", False)
-
-
 def set_up_django(talk: Conversation, databases: dict[str, str]) -> None:
     """Set Django up in a child as it is in the parent."""
     import_module("django.db").connections.close_all()  # an import may have opened the real ones

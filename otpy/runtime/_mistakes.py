@@ -2,12 +2,13 @@
 
 from typing import TYPE_CHECKING, Any
 
-from otpy.runtime.logger import logger
+from otpy.runtime.logger import Logger, logger
 from otpy.terms.names import At, Global, Via
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
+LOG = logger("otpy.gen_server")
 MAX_WARNINGS = 100  # different ones on a node, because a program may make up names without end
 
 
@@ -15,12 +16,12 @@ class Warned(set[str]):
     """The warnings that a node has logged."""
 
 
-def warn_once(node: "Node", text: str) -> None:
+def warn_once(node: "Node", text: str, log: Logger = LOG) -> None:
     """Log a warning, unless the node has done so before."""
     warned = node.own(Warned)
     if text not in warned and len(warned) < MAX_WARNINGS:
         warned.add(text)
-        logger("otpy.gen_server").warning("%s", text)
+        log.warning("%s", text)
 
 
 def name_hint(node: "Node", name: Any) -> str:

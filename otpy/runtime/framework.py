@@ -6,6 +6,8 @@ program. Without one this costs a comparison when a process begins or ends, and 
 ``otpy/django`` has the entry for Django.
 """
 
+import os
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -64,6 +66,12 @@ class Joined:
 
 
 JOINED = Joined()
+
+
+def has_django_settings() -> bool:
+    """Return whether this process has a settings module, or has called ``settings.configure``."""
+    settings = getattr(sys.modules.get("django.conf"), "settings", None)
+    return "DJANGO_SETTINGS_MODULE" in os.environ or getattr(settings, "configured", False)
 
 
 def closing(node: "Node", work: Callable[[], T]) -> T:

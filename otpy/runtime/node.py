@@ -163,6 +163,7 @@ class Node:
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
         self.listings: dict[str, Listing] = {}  # the listings of named things, by kind
+        self.has_elections = False  # until then, new processes skip ``_ending/origins.py``
         self.router: Router | None = None
         self.owner: Owner | None = None
         self.connections = Connections(self)

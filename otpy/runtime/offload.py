@@ -1,6 +1,5 @@
 """Waiting for work done outside the process: on a pool, an event loop or the I/O thread."""
 
-import contextvars
 import queue
 import threading
 from collections.abc import Callable, Coroutine
@@ -9,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from otpy._system.futexes import grow_futex_table
 from otpy.runtime._current import current_for_blocking
+from otpy.runtime._ending.origins import context_for_helper
 from otpy.runtime.arguments import check_function
 from otpy.runtime.framework import closing
 from otpy.runtime.process_state import NO_REPLY, REPLY, Interrupted, Process
@@ -109,7 +109,7 @@ def blocking(fn: CalledBack[Callable[..., T]], *args: Any, **kwargs: Any) -> T:
     me = current_for_blocking("process.blocking")
     if me.kind == "thread":
         return fn(*args, **kwargs)
-    context = contextvars.copy_context()
+    context = context_for_helper()
 
     def work() -> T:
         with me.node.deadlocks.working_for(me):
@@ -133,7 +133,7 @@ def await_coroutine(coro: Coroutine[Any, Any, T]) -> T:
     import asyncio
 
     def begin(done: Done[T]) -> None:
-        future = asyncio.run_coroutine_threadsafe(coro, loop)
+        future = context_for_helper().run(asyncio.run_coroutine_threadsafe, coro, loop)
         future.add_done_callback(lambda finished: done(finished.result))
 
     return offload(me, begin, code=True)
@@ -229,7 +229,7 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
 
 def as_own_process(node: "Node", fn: Callable[[], T]) -> Starter[T]:
     """Return a starter for ``offload``: a pool thread runs ``fn`` as a process of its own."""
-    context = contextvars.copy_context()
+    context = context_for_helper()
 
     def work() -> T:
         # A job of a simulated node is a process already.

@@ -401,6 +401,7 @@ class Process:
         "sched",
         "server",
         "start_exits",
+        "started_in",
         "suspended_calls",
         "taken",
         "term",
@@ -432,6 +433,7 @@ class Process:
         self.offload_tag = 0  # the tag of the offloaded call that runs user code now
         self.trap_exit = False
         self.term: Term | None = None  # the innermost one that it holds or is a member of
+        self.started_in: tuple[Term, ...] = ()  # further terms: see ``_ending/origins.py``
         self.mailbox: deque[Any] = deque()
         self.held: deque[Any] | None = None  # while it holds its messages: see ``mailbox.py``
         self.limit: Limit | None = None

@@ -10,6 +10,7 @@ from types import MethodType
 from typing import Any
 
 from otpy.runtime._current import is_cancelled
+from otpy.runtime._ending.origins import terms_of
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
@@ -268,6 +269,15 @@ def details(report: dict[str, Any]) -> list[str]:
     ]
 
 
+def lost_terms(proc: Process) -> list[str]:
+    """Return a line for each election that a process had lost, which may explain its crash."""
+    return [
+        f"Its term in {shown(term.name)} was over, so another process may lead by now"
+        for term in terms_of(proc)
+        if term.is_elected and term.is_lost()
+    ]
+
+
 def report_crash(proc: Process, error: BaseException) -> None:
     """Report an exception that a process's code raised and did not catch."""
     with Reporting(proc.pid):
@@ -281,6 +291,7 @@ def report_crash(proc: Process, error: BaseException) -> None:
             lines = [
                 f"Process {called(proc)} raised an exception in {report['initial_call']}: "
                 f"{exception_line(report['error'], error)}",
+                *lost_terms(proc),
                 f"    Ancestors: {shown(list(proc.ancestors))}",
             ]
             if LOG.isEnabledFor(logging.DEBUG):

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from otpy.runtime._current import current
+from otpy.runtime._ending.origins import pass_on_terms
 from otpy.runtime.arguments import check_flag, check_function, checked_node
 from otpy.runtime.limits import LimitOptions, Overflow, limit_of, limit_options
 from otpy.runtime.process_state import BehaviourLoop, Monitor, Process, SpawnRequest
@@ -140,6 +141,8 @@ def launch(
                     me.term.admit(me, proc)
             if ref is not None:
                 Monitor(pid, None).enter(me, ref)
+        if link and node.has_elections:
+            pass_on_terms(proc)
         if node.state != "running":  # the stop may have missed the new process
             node.check()
         if TRACING.tracer is None:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 import greenlet
 
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
+from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
@@ -321,6 +322,8 @@ class TaskProcess(LockedProcess):
         context = contextvars.copy_context()
         # Set before the task's first step, which a simulated loop assigns to this process.
         context.run(TASK_PROCESS.set, self)
+        if self.node.has_elections:
+            context.run(ORIGIN.set, Origin(self))
         name = f"otpy {self.pid!r}"
         context.run(lambda: self.loop.create_task(self._run(), name=name))
 

@@ -11,6 +11,7 @@ import pykka
 from otpy._system.clocks import own_cpu_clock
 from otpy._system.futexes import grow_futex_table
 from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
+from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._ending.phases import LingeringWork
 from otpy.runtime._watch.thread_states import own_thread_state
 from otpy.runtime.framework import JOINED, closing, on_thread
@@ -369,6 +370,8 @@ class ThreadProcess(Parking):
     def run(self) -> None:
         """Run the process on its thread, from start to end."""
         THREAD.proc = self
+        if self.node.has_elections:
+            ORIGIN.set(Origin(self))
         error: BaseException | None = None
         try:
             if not self.alive:
@@ -385,6 +388,8 @@ class ThreadProcess(Parking):
         reason = outcome(self, error)
         error = None  # its traceback refers to this frame, and so to everything the process had
         THREAD.proc = None
+        if self.node.has_elections:
+            ORIGIN.set(None)  # from Python 3.14 on, the thread's object keeps its context
         self.end(reason)
         self.forget_body()
         self.node.orphans.drop(self.pid)

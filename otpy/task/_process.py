@@ -13,6 +13,7 @@ from otpy.behaviours import isolation
 from otpy.behaviours._callback_module import FunctionClass, ProcessOptions
 from otpy.behaviours.child_spec import ChildSpec, of_class
 from otpy.runtime._current import TASK_PROCESS, current
+from otpy.runtime._ending.origins import ORIGIN, pass_on_terms
 from otpy.runtime.arguments import check_function
 from otpy.runtime.limits import LimitOptions
 from otpy.runtime.logger import logger
@@ -136,7 +137,7 @@ def own(task: Task[Any], me: Process) -> None:
 def take_variables(context: Context | None) -> None:
     """Give the current process the context variables of the one that has started it."""
     for variable, value in (context or Context()).items():
-        if variable is not TASK_PROCESS:
+        if variable is not TASK_PROCESS and variable is not ORIGIN:
             variable.set(value)
 
 
@@ -385,6 +386,8 @@ def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
             process.link(pid)
             if me.term is not None:
                 me.term.adopt(me, pid)
+            if me.node.has_elections and (proc := me.node.procs.get(pid)) is not None:
+                pass_on_terms(proc)
         ref = process.monitor(pid, alias="demonitor")
         with me.owned:
             if me.aliases is not None and ref in me.aliases:

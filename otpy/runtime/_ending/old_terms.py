@@ -20,8 +20,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
-from otpy.runtime._ending.term import Term, outwards
+from otpy.runtime._ending.term import Term
 from otpy.runtime._watch.frames import frames_now, frames_of_job, user_places
 from otpy.runtime._watch.interrupt import frames_of
 from otpy.runtime.logger import logger

@@ -14,7 +14,7 @@ have that time to finish. An older task may be a deadline, which must not fire a
 """
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from logging import WARNING
 from math import inf
@@ -22,6 +22,7 @@ from typing import Any
 from weakref import WeakSet
 
 from otpy.runtime._current import THREAD
+from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._watch.stalls import note_task
 from otpy.runtime.logger import logger
@@ -62,6 +63,7 @@ class Term:
         "unfinished",
         "was_lost",
     )
+    is_elected = False  # True for the term of a ``Leader``, or of a child with ``election=``
 
     def __init__(self, holder: Process, name: Any, is_leased: bool = False) -> None:
         self.holder = holder
@@ -89,6 +91,10 @@ class Term:
 
     def is_lost(self) -> bool:
         """Return whether it has ended in such a way that a successor does not wait."""
+        return False
+
+    def is_left_by(self, proc: Process) -> bool:
+        """Return whether ``proc`` is the holder, and lives on as a follower."""
         return False
 
     def lease_end(self) -> float:
@@ -239,13 +245,6 @@ class Term:
                 holder.submit(UnlinkSignal(pid, holder.pid, 0))
         for pid, owner in elsewhere.items():
             holder.node.delivery.signal(ExitSignal(owner.pid, pid, SHUTDOWN, False))
-
-
-def outwards(term: Term | None) -> Iterator[Term]:
-    """Yield a term and those around it."""
-    while term is not None:
-        yield term
-        term = term.outer
 
 
 def may_work(proc: Process) -> bool:
