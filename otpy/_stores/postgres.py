@@ -11,7 +11,13 @@ if TYPE_CHECKING:
 
 SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
 CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
-NO_RIGHT, NO_TABLE = "42501", "42P01"  # SQLSTATEs
+
+# SQLSTATEs.
+NO_RIGHT = "42501"
+NO_TABLE = "42P01"
+NO_SCHEMA = "3F000"  # or no right to use it
+# Classes of errors that pass: of the connection, a transaction, resources, a lock, an operator.
+PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 
 READ_COMMITTED: Final = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 # A pooler may give each transaction to another server, so each one begins with these statements.
@@ -27,6 +33,25 @@ NO_PRIMARY = "the session is read-only, so the server may be a standby"
 def is_postgres_url(text: str) -> bool:
     """Return whether a string is a URL of PostgreSQL, in any of the forms that otpy takes."""
     return re.match(SCHEME, trimmed(text)) is not None
+
+
+def quoted(identifier: str) -> str:
+    """Return a name, such as that of a schema, as SQL."""
+    return '"{}"'.format(identifier.replace('"', '""'))
+
+
+def sqlstate(error: BaseException) -> str | None:
+    """Return the SQLSTATE of a driver's error, or of the driver's error that has caused it."""
+    for one in (error, error.__cause__):
+        if state := getattr(one, "sqlstate", None) or getattr(one, "pgcode", None):
+            return str(state)
+    return None
+
+
+def is_lasting(error: BaseException) -> bool:
+    """Return whether the server has refused a statement, and would do so again."""
+    state = sqlstate(error)
+    return state is not None and not state.startswith(PASSING)
 
 
 def database_of(url: object) -> "Database":

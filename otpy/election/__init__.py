@@ -25,6 +25,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from otpy.election._elector import LeaderChanged
+from otpy.election._fence.api import fence
 from otpy.election._in_database import in_database
 from otpy.election._once import once
 from otpy.election.behaviour import Election, Leader, call, leader, lease, resign
@@ -38,6 +39,7 @@ from otpy.election.postgres import Postgres
 from otpy.election.redis import Redis
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
+from otpy.terms.errors import LeaseLost
 
 # Elections in the folder of another subject, which is imported when they are first used.
 _ELSEWHERE = {"BeamGlobal": "otpy.beam._election"}
@@ -61,6 +63,7 @@ __all__ = [
     "Leader",
     "LeaderChanged",
     "Lease",
+    "LeaseLost",
     "Memory",
     "MemoryServer",
     "MySQL",
@@ -69,6 +72,7 @@ __all__ = [
     "Redis",
     "StoreElection",
     "call",
+    "fence",
     "in_database",
     "leader",
     "lease",

@@ -31,7 +31,17 @@ from otpy.behaviours._supervision.children import stop_trees
 from otpy.behaviours._supervision.stop_limits import await_ends
 from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
-from otpy.election.store import Acquired, Holder, Lost, Now, StoreElection, Taken, Undecided
+from otpy.election.store import (
+    Acquired,
+    Blocked,
+    Fence,
+    Holder,
+    Lost,
+    Now,
+    StoreElection,
+    Taken,
+    Undecided,
+)
 from otpy.global_ import _end_holders
 from otpy.global_._base_lease import NO_TOKEN, Lease, NoToken
 from otpy.global_._machines.lease import MARGIN_SHARE
@@ -66,21 +76,56 @@ LONGEST_MARGIN = 0.5  # seconds; an OS process gets no more after a lost term
 class ElectedTerm(_term.Term):
     """The term of a leader, with the processes that it starts meanwhile."""
 
-    __slots__ = ("elector", "has_resigned", "lease")
+    __slots__ = (
+        "elector",
+        "fence",
+        "has_resigned",
+        "has_surrendered",
+        "is_leadership",
+        "lease",
+        "record",
+    )
+    is_elected = True
 
-    def __init__(self, holder: Process, name: Any, elector: Pid, lease: Lease) -> None:
-        super().__init__(holder, name, is_leased=lease.until < FOREVER)
+    def __init__(self, holder: Process, name: Any, won: "Leads", is_leadership: bool) -> None:
+        super().__init__(holder, name, is_leased=won.lease.until < FOREVER)
         if isinstance(self.outer, ElectedTerm) and self.outer.holder is holder:
             self.outer = self.outer.outer  # the skipped one was its previous term
-        self.elector = elector
-        self.lease = lease
+        self.elector = won.elector
+        self.lease = won.lease
+        self.record = won.term
+        self.fence: Fence = won.fence
+        self.is_leadership = is_leadership  # False for a turn of ``election.once``
         self.has_resigned = False
+        self.has_surrendered = False  # True once ``surrendered`` has returned
 
     def is_valid(self) -> bool:
         return not self.is_over and self.lease.valid()
 
     def is_lost(self) -> bool:
         return not (self.has_resigned or self.lease._lasts())
+
+    def is_left_by(self, proc: Process) -> bool:
+        return self.has_surrendered and proc is self.holder
+
+    def is_exclusive(self) -> bool:
+        """Return whether the store still keeps others out, as it does during a resignation."""
+        if self.is_released:
+            return False
+        if self.lease._lasts():
+            return True
+        elector = self._running_elector()
+        if elector is None or self.record.why != "resigned":
+            return False
+        return elector.leads and elector.now() < elector.kept_until
+
+    def is_renewed_since(self, when: float) -> bool:
+        """Return whether the store has granted a renewal that was sent after ``when``."""
+        elector = self._running_elector()
+        return elector is not None and self.record.until >= when + elector.candidate.lasts
+
+    def _running_elector(self) -> "Elector | None":
+        return self.holder.node.own(Elections).electors.get(self.holder.pid)
 
     def lease_end(self) -> float:
         return self.lease.until if self.is_leased else FOREVER
@@ -130,6 +175,7 @@ class Leads(FromElector, OwnItem):
     lease: Lease
     term: Term = field(repr=False)
     is_takeover: bool = False  # True if it knows of an earlier term, its own or another's
+    fence: Fence = field(default=None, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,13 +246,13 @@ class Elections:
 
     def __init__(self) -> None:
         self.electors: dict[Pid, Elector] = {}
-        self._known = False
 
     def add(self, elector: "Elector") -> None:
         """Add an elector, and with the first one let the node know of them."""
         node = elector.node
         with node.lock:
-            first, self._known = not self._known, True
+            first = not node.has_elections
+            node.has_elections = True
         self.electors[elector.leader] = elector
         if first:
             node.listings["election"] = partial(_list_elections, self)
@@ -287,6 +333,7 @@ class Elector:
         # A URL that was given in place of the name must not get into events and metrics.
         self.label = redacted(str(name_text(self.name)))
         self.problem = Problem(self.node, LOG, "election_store", self.label, owner=leader)
+        self.blocked = Problem(self.node, LOG, "former_leader", self.label, owner=leader)
         self.seen: tuple[Any, ...] | None = None  # the holder that an observer was notified of
         self.unheard = FOREVER  # since when an ``AreYouHere`` waits for its answer
         self.since = self.now()  # when its latest term began
@@ -454,11 +501,12 @@ class Elector:
         self.silent = self.may_hold = False
         self.problem.clear(f"{self.node.name}: the store of {shown(self.name)} answers again")
         self.first(Follows(self.pid))  # the start is over before ``elected`` runs
+        self.report_former_leader(result)
         match what, result:
             case "acquire", Acquired():
                 held: Acquired[Any] = cast("Any", result)
                 self.notify_candidate(
-                    candidate.acquired(held.sent, held.token, held.session, now), held.lease
+                    candidate.acquired(held.sent, held.token, held.session, now), held
                 )
             case "acquire", Taken():
                 if not self.follows:
@@ -521,19 +569,34 @@ class Elector:
             self.silent = True
             self.start_watcher()  # it may wait for the same server, which would take far longer
 
+    def report_former_leader(self, answer: object) -> None:
+        """State why the transaction of a former leader holds this candidate up, if it does."""
+        if isinstance(answer, Blocked):
+            text = (
+                f"{self.node.name} cannot lead {shown(self.name)} yet, because a transaction of a "
+                f"former leader is still open: {answer.cause}"
+            )
+            self.blocked.report(text, logging.ERROR)
+        elif self.blocked.is_open:
+            self.blocked.clear(
+                f"{self.node.name} no longer waits for a former leader of {shown(self.name)}"
+            )
+
     def first(self, message: FromElector) -> None:
         """Send the candidate the result of the first request, once."""
         if not self.answered:
             self.answered = True
             process.send(self.leader, message)
 
-    def notify_candidate(self, effects: list[Effect], lease: Lease | None = None) -> None:
+    def notify_candidate(self, effects: list[Effect], held: Acquired[Any] | None = None) -> None:
         """Notify the candidate that its term has begun or is over."""
         for effect in effects:
             match effect:
                 case Elected(term):
-                    given = lease or Lease(self.name, term, self.now)
-                    process.send(self.leader, Leads(self.pid, given, term, self.has_seen_term))
+                    assert held is not None
+                    lease = held.lease or Lease(self.name, term, self.now)
+                    won = Leads(self.pid, lease, term, self.has_seen_term, held.fence)
+                    process.send(self.leader, won)
                     self.has_seen_term = True
                     self.unheard, self.since = FOREVER, self.now()
                     left = None if term.until == math.inf else term.until - self.now()

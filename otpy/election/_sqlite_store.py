@@ -89,8 +89,6 @@ class Extensions:
 class SqliteStore(Store[int]):
     """The requests of one candidate; its session is the token."""
 
-    is_sqlite = True
-
     def __init__(
         self, name: str, path: str, ttl: float, candidate: str, now: Now, in_test: bool
     ) -> None:
@@ -120,7 +118,7 @@ class SqliteStore(Store[int]):
             connection.execute(HOLD, (self.name, self.candidate, token, self._next_end()))
         self._has_seen_table = True
         self._remove_extension(latest.token)
-        return Acquired(sent, token, token)
+        return Acquired(sent, token, token, fence="sqlite")
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         sent = self.now()

@@ -1,9 +1,10 @@
 """The elections that replace those of ``in_database`` in simulations and in a framework's tests."""
 
+from dataclasses import replace
 from typing import Any
 
 from otpy.election.memory import Memory, MemoryServer, MemoryStore
-from otpy.election.store import Now
+from otpy.election.store import Acquired, Now, Taken
 from otpy.runtime._current import current_or_none
 from otpy.runtime.framework import JOINED
 
@@ -13,7 +14,9 @@ _SERVER_OF_TESTS = MemoryServer()  # like the test database, it is shared by all
 class StandInStore(MemoryStore):
     """A store in memory, under which a fence only checks the lease."""
 
-    is_sqlite = True
+    def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
+        answer = super().acquire(session, timeout)
+        return replace(answer, fence="stand_in") if isinstance(answer, Acquired) else answer
 
 
 class StandIn(Memory):

@@ -49,7 +49,7 @@ from otpy.gen_server import GenServer
 from otpy.global_._base_lease import Lease
 from otpy.process import Dest
 from otpy.runtime._current import check_may_wait, current, current_for_blocking
-from otpy.runtime._ending.term import outwards
+from otpy.runtime._ending.origins import ORIGIN, Origin, outwards
 from otpy.runtime.arguments import check_flag, check_seconds
 from otpy.runtime.mailbox import hold, put_back, queued
 from otpy.runtime.marks import handles_message
@@ -239,7 +239,9 @@ class LeaderLoop(Loop):
         if self.claim is not None:
             self.claim.leads()
         self.holds_since = self.proc.node.clock.now()
-        self.proc.term = ElectedTerm(self.proc, self.options.election.name, item.elector, lease)
+        name = self.options.election.name
+        self.proc.term = ElectedTerm(self.proc, name, item, is_leadership=self.claim is not None)
+        ORIGIN.set(Origin(self.proc, self.proc.term))
         if self.as_child is not None:
             self.as_child.begins_to_lead(item.is_takeover)
         self.begin_ticks()
@@ -333,7 +335,10 @@ class LeaderLoop(Loop):
         if isinstance(result, Stop):
             self.stop(result.reason, item)
         proc, term = self.proc, self.proc.term
-        if not (isinstance(term, ElectedTerm) and term.holder is proc):
+        if isinstance(term, ElectedTerm) and term.holder is proc:
+            term.has_surrendered = True
+            ORIGIN.set(Origin(proc))
+        else:
             term = None  # it has never led, and may work in the term of another process
         done = partial(proc.node.delivery.put_message, item.elector, Surrendered())
         if term is None or not term.close():

@@ -9,6 +9,7 @@ These rules make it safe:
   numbers of the sequence and give them again, but on a new timeline.
 - Take-overs and renewals are on the server's disk before they are answered, whatever
   ``synchronous_commit`` is: a row that a crash sets back would let two lead.
+- Before a term begins, its candidate ends the fenced transactions of earlier ones (``_fence``).
 
 The table's comment names its format. A table without that comment has format 1.
 
@@ -22,13 +23,25 @@ import json
 import re
 import time
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, LiteralString
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
 from otpy._stores.databases import refuse_sqlite
-from otpy._stores.postgres import NO_RIGHT, database_of, is_postgres_url
+from otpy._stores.postgres import (
+    NO_RIGHT,
+    NO_SCHEMA,
+    NO_TABLE,
+    database_of,
+    is_lasting,
+    is_postgres_url,
+    quoted,
+    sqlstate,
+)
 from otpy._stores.tables import report_vanished
+from otpy.election._fence.mark import Mark
+from otpy.election._fence.sweep import StillOpen, sweep
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import PostgresLockSession
 from otpy.election._machine import DEADLINES_PER_TTL
@@ -36,6 +49,7 @@ from otpy.election.store import (
     LONGEST_NAME,
     TTL,
     Acquired,
+    Blocked,
     Holder,
     Lost,
     Now,
@@ -61,6 +75,7 @@ LONGEST_TIMEOUT = 2**31 - 1  # milliseconds that the server accepts
 
 LONGEST_SCHEMA = 63  # bytes; the server cuts a longer name
 POOLER_PROBES = 3  # pairs of requests that show whether a pooler shares its connections
+BLOCKED_INTERVAL = 1.0  # seconds between two attempts while a former leader's transaction is open
 
 FORMAT = 1
 FORMAT_COMMENT = r"otpy elections (\d+)"
@@ -110,6 +125,11 @@ HOLDER: Final = """
 SELECT candidate, token, extract(epoch FROM until - clock_timestamp())::float8
 FROM otpy_elections WHERE name = %(name)s AND until > clock_timestamp();
 """
+# The database, schema and OID of the table, by which the application's connections find the row.
+PLACE: Final = """current_database()::text, (
+    SELECT nspname::text FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+    WHERE pg_class.oid = 'otpy_elections'::regclass
+), 'otpy_elections'::regclass::oid"""
 TIMELINE: Final = "('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint"
 
 
@@ -122,7 +142,7 @@ UPDATE otpy_elections SET
     token = greatest(token + 1, ({timeline} << 40) + nextval('otpy_election_tokens')),
     until = clock_timestamp() + %(ttl)s * interval '1 second'
 WHERE name = %(name)s AND (until <= clock_timestamp() OR candidate = %(candidate)s)
-RETURNING token;
+RETURNING token, {PLACE};
 {HOLDER}"""
 
 
@@ -139,12 +159,8 @@ WHERE name = %(name)s AND token = %(token)s AND until > 'epoch'
 """
 NOTIFY: Final = "RETURNING pg_notify('otpy_elections', json_build_array(name, candidate)::text);"
 
-# SQLSTATEs.
-NO_TABLE = "42P01"
-NO_SCHEMA = "3F000"  # or no right to use it
-CREATED_MEANWHILE = ("23505", "42710", "42P06", "42P07")  # "IF NOT EXISTS" does not prevent them
-# Classes of errors that pass: of the connection, a transaction, resources, a lock, an operator.
-PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
+# The SQLSTATEs of a race to create something, which "IF NOT EXISTS" does not prevent.
+CREATED_MEANWHILE = ("23505", "42710", "42P06", "42P07")
 
 
 @dataclass(frozen=True, repr=False, init=False)
@@ -267,11 +283,13 @@ class Table:
         self._is_inspected = False
         self.has_existed = False  # whether this candidate has used the table
 
-    def ask(self, statements: LiteralString, until: float, token: int | None = None) -> Rows:
+    def ask(
+        self, statements: LiteralString, until: float, token: int | None = None, **more: Any
+    ) -> Rows:
         """Return the rows of each statement that has some. Raises as ``Database.ask``."""
         timeout = until - time.monotonic()
         milliseconds = max(1, int(min(timeout * 1000, LONGEST_TIMEOUT)))
-        values = {**self._values, "token": token, "milliseconds": milliseconds}
+        values = {**self._values, **more, "token": token, "milliseconds": milliseconds}
         begin = BEGIN if self.schema is None else BEGIN + IN_SCHEMA
         try:
             return self.database.ask(begin + statements, values, timeout)
@@ -307,8 +325,8 @@ class Table:
             return
         try:
             if self.schema is not None and not found.has_schema:
-                quoted = _quoted(self.schema).replace("%", "%%")
-                create: Any = f"CREATE SCHEMA IF NOT EXISTS {quoted};"
+                schema = quoted(self.schema).replace("%", "%%")
+                create: Any = f"CREATE SCHEMA IF NOT EXISTS {schema};"
                 self.ask(create, until)
             if found.warning or found.is_chosen or not self._create_the_only_one(until):
                 # A server without these roles need not allow PL/pgSQL.
@@ -326,7 +344,7 @@ class Table:
     def refusal(self, error: StoreError, statements: str) -> StoreRefused:
         """Return the error for a missing right, with the statements that an owner must run."""
         if self.schema is not None:
-            schema = _quoted(self.schema)
+            schema = quoted(self.schema)
             statements = (
                 f"\nCREATE SCHEMA IF NOT EXISTS {schema};\nGRANT USAGE ON SCHEMA {schema} TO ...;"
                 f"\nSET search_path = {schema};{statements}"
@@ -338,7 +356,7 @@ class Table:
         try:
             self.ask(CREATE_THE_ONLY_ONE, until)
         except StoreError as error:
-            if sqlstate(error) in CREATED_MEANWHILE or not _is_lasting(error):
+            if sqlstate(error) in CREATED_MEANWHILE or not is_lasting(error):
                 raise
             return False
         return True
@@ -370,6 +388,7 @@ class PostgresStore(Store[int]):
     def __init__(self, election: Postgres, candidate: str, now: Now) -> None:
         self.table = Table(election, election.url, candidate)
         self.name, self.now = election.name, now
+        self.candidate = candidate
         self.take: LiteralString = TAKE
         self.notify: LiteralString = NOTIFY
 
@@ -388,8 +407,7 @@ class PostgresStore(Store[int]):
                 continue
             self.table.has_existed = True
             if taken:
-                ((token,),) = taken
-                return Acquired(sent, token, token)
+                return self._begin_term(Mark(self.name, self.candidate, *taken[0]), sent, until)
             return Taken(max(0.0, holder[0][2]), token=holder[0][1]) if holder else Taken(0.0)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
@@ -404,7 +422,7 @@ class PostgresStore(Store[int]):
         try:
             self.table.rows(RELEASE + self.notify, until, session)
         except StoreError as error:
-            if not (self.notify and _is_lasting(error)):
+            if not (self.notify and is_lasting(error)):
                 raise
             self.table.rows(RELEASE, until, session)
             self.notify = ""
@@ -419,11 +437,26 @@ class PostgresStore(Store[int]):
     def server_count(self) -> int:
         return self.table.database.route.servers
 
+    def _begin_term(self, mark: Mark, sent: float, until: float) -> Acquired[int] | Taken[int]:
+        """End the transactions of earlier leaders, now that this candidate has the row."""
+        ask = partial(self.table.ask, until=until, token=mark.token)
+        halfway = (time.monotonic() + until) / 2  # the rest of the time is for giving the row back
+        try:
+            swept = sweep(ask, mark, halfway)
+        except StillOpen as cause:
+            # Another candidate may have more rights. It gets no notice, because two candidates
+            # without these rights would wake each other all the time.
+            ask(RELEASE)
+            return Blocked(BLOCKED_INTERVAL, cause=str(cause))
+        if swept is None:
+            return Taken(0.0)
+        return Acquired(sent, mark.token, mark.token, fence=swept)
+
     def _prepare(self, error: StoreError, until: float) -> None:
         """Remove what keeps the key from being taken, or raise ``error``."""
         if sqlstate(error) == NO_TABLE:
             self.table.create(until)
-        elif _is_lasting(error) and self.take is TAKE and not self._has_timeline(until):
+        elif is_lasting(error) and self.take is TAKE and not self._has_timeline(until):
             LOG.warning("%s: after a failover of PostgreSQL, a token may be given again", error)
             self.take = TAKE_WITHOUT_TIMELINE
         elif sqlstate(error) == NO_RIGHT:
@@ -436,7 +469,7 @@ class PostgresStore(Store[int]):
         try:
             self.table.ask(f"SELECT {TIMELINE};", until)
         except StoreError as error:
-            if not _is_lasting(error):
+            if not is_lasting(error):
                 raise
             return False
         return True
@@ -474,7 +507,7 @@ class PostgresWatch(Watch):
             else:
                 self.database.ask("LISTEN otpy_elections;", {}, timeout)
         except StoreError as error:
-            if not _is_lasting(error):
+            if not is_lasting(error):
                 raise
             self._warn(str(error))
         self.listening = self.database.connection
@@ -522,22 +555,7 @@ def checked_schema(what: str, schema: object) -> str:
     return name
 
 
-def _quoted(identifier: str) -> str:
-    return '"{}"'.format(identifier.replace('"', '""'))
-
-
 def _backend(database: "Database", timeout: float) -> int:
     """Return the process of the server that runs a statement."""
     pid: int = database.ask("SELECT pg_backend_pid();", {}, timeout)[0][0][0]
     return pid
-
-
-def _is_lasting(error: StoreError) -> bool:
-    """Return whether the server has refused a statement, and would do so again."""
-    state = sqlstate(error)
-    return state is not None and not state.startswith(PASSING)
-
-
-def sqlstate(error: StoreError) -> str | None:
-    """Return the SQLSTATE of an error that the server has given."""
-    return getattr(error.__cause__, "sqlstate", None)

@@ -20,10 +20,11 @@ Rules for a ``Store``:
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, field, fields
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
+from otpy.election._fence.mark import Mark
 from otpy.global_._base_lease import Lease
 from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument
@@ -35,6 +36,8 @@ from otpy.terms.values import is_seconds, is_tuple
 
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
+# Where a term is recorded, as far as ``election.fence`` needs to know. A test may use a stand-in.
+Fence = Mark | Literal["sqlite", "stand_in"] | None
 TTL = 5.0  # seconds
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node knows
@@ -45,13 +48,15 @@ class Acquired(Generic[S]):
     """The candidate is the holder: the store has shown it as such after the key was taken.
 
     ``sent`` is the time just before the request from which the store counts the ttl. ``token`` is
-    None where the store has none, and ``lease`` a lease that the store itself keeps.
+    None where the store has none, and ``lease`` a lease that the store itself keeps. Only
+    otpy's own stores set ``fence``.
     """
 
     sent: float
     token: int | None
     session: S
     lease: Lease | None = None
+    fence: Fence = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +75,13 @@ class Taken(Generic[S]):
 @dataclass(frozen=True, slots=True)
 class Undecided(Taken[S]):
     """The candidate must wait as after ``Taken``, although no holder is known."""
+
+
+@dataclass(frozen=True, slots=True)
+class Blocked(Taken[S]):
+    """The candidate must wait as after ``Taken``, for the transaction of a former leader."""
+
+    cause: str = ""
 
 
 @dataclass(frozen=True, slots=True)

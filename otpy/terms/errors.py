@@ -19,6 +19,7 @@ Exception
     ├── NameTaken             the name has a holder, or the process a name (also ValueError)
     │   └── AlreadyRegistered the key of a registry is taken; .pid has it
     ├── QuorumError           the members of a lease's quorum cannot change now; .reason
+    ├── LeaseLost             the fence refused the transaction of a former leader
     ├── StoreError            an outside store, such as etcd, gave no usable answer
     │   └── StoreRefused      the store refused the user, a right or an option
     ├── NotAName              not usable as a name (also ValueError)
@@ -371,6 +372,17 @@ class QuorumError(OtpyError):
     def __init__(self, reason: str, message: str) -> None:
         super().__init__(message)
         self.reason = reason
+
+
+class LeaseLost(OtpyError):
+    """``election.fence`` has refused a transaction, because the leader's term is over.
+
+    You need not catch this error. The supervisor restarts your process, and the next leader does
+    the work. Trying again in the same term fails in the same way.
+
+    The transaction is not committed. The one exception is a connection that breaks during the
+    commit: the commit may then have succeeded, but only before the next leader began.
+    """
 
 
 class StoreError(OtpyError):

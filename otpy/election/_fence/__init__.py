@@ -1,0 +1,21 @@
+"""The fence: once a new leader has begun, PostgreSQL commits nothing of an earlier one.
+
+Two rules make that true:
+
+1. A transaction of a term first takes a shared advisory lock, the *mark* of its election, and only
+   then checks the lease. It checks in the database, because the node's clock may have stood still,
+   and then on the node, because the transaction's snapshot may be older than the mark.
+2. A candidate first takes the election's row, and then ends all connections that hold the mark.
+   Its term begins when this *sweep* finds none.
+
+So an old transaction has committed before the new term, or the sweep has rolled it back, or it
+fails its check. Marks do not conflict, and they end with their transaction, so they pass a pooler.
+
+| file | has |
+|---|---|
+| ``mark.py``, ``sweep.py`` | the SQL of the two rules |
+| ``leases.py`` | what the node knows about the terms of the calling code |
+| ``guard.py`` | the steps around each statement and commit, for all libraries |
+| ``for_*.py`` | the hooks into SQLAlchemy, Django and plain connections |
+| ``api.py`` | ``election.fence`` |
+"""

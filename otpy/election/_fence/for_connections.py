@@ -1,0 +1,74 @@
+"""The fence for one transaction on a plain connection of psycopg, psycopg2 or sqlite3."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from otpy.election._fence.guard import IDLE, Guard, Transaction, send_unprepared
+from otpy.runtime.tasks import awaited_result
+from otpy.terms.errors import BadArgument, OtpyError
+
+# Relies on internals of psycopg: a connection's ``_tpc``. Without that attribute, a two-phase
+# transaction is not refused, and a successor waits for it once it is prepared. Check with
+# tests/election/fence/test_connections.py.
+
+T = TypeVar("T")
+ABORT = "DO $$ BEGIN RAISE 'otpy: the fence has refused this transaction'; END $$"
+
+
+class ConnectionGuard(Guard):
+    """The fence for a connection whose statements otpy does not see."""
+
+    def __init__(self, connection: Any, is_sqlite: bool = False) -> None:
+        super().__init__(Transaction(), is_sqlite)
+        self.connection = connection
+
+    def fence(self) -> None:
+        """In a term, mark the present transaction, or the one that begins with the mark."""
+        try:
+            if marks := self.check_leases():
+                self._check_transaction()
+                self.mark(marks)
+        except OtpyError:
+            self.roll_back()
+            raise
+        except Exception as error:
+            if self.connection.closed and (lost := self.explain_disconnect(error)):
+                raise lost from error
+            raise
+
+    def _check_transaction(self) -> None:
+        if getattr(self.connection, "_tpc", None):
+            self.refuse_two_phases()
+        if self.is_idle() and self.has_autocommit():
+            raise BadArgument(
+                "election.fence(connection) covers one transaction, but this connection has "
+                "autocommit. Call the function inside `with connection.transaction():`"
+            )
+
+    def is_idle(self) -> bool:
+        return bool(self.connection.info.transaction_status == IDLE)
+
+    def has_autocommit(self) -> bool:
+        return bool(self.connection.autocommit)
+
+    def send(self, statement: str) -> None:
+        send_unprepared(self.connection, statement)
+
+    def roll_back(self) -> None:
+        """Leave the transaction aborted, so that a caller who ignores the error cannot go on."""
+        if not self.is_sqlite:
+            with suppress(Exception):  # the statement is meant to fail
+                self.send(ABORT)
+
+
+class AsyncConnectionGuard(ConnectionGuard):
+    """The fence for psycopg's ``AsyncConnection``. Its methods run under ``run_sync``."""
+
+    def send(self, statement: str) -> None:
+        awaited_result(self.connection.execute(statement, prepare=False))
+
+    def wait_for(self, function: Callable[..., T], *args: Any) -> T:
+        result: T = awaited_result(asyncio.to_thread(super().wait_for, function, *args))
+        return result

@@ -1,0 +1,111 @@
+"""The sweep: before its term begins, a candidate ends the transactions of earlier leaders.
+
+The candidate first lists the marked transactions, and then confirms that it still holds the row. So
+the list has nothing of a later term. It ends a connection only while that is still in the listed
+transaction, so a request that arrives late, as after a freeze, harms nobody.
+"""
+
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any, Final
+
+from otpy._stores.postgres import is_lasting
+from otpy.election._fence.mark import Mark
+from otpy.terms._doubling import Doubling
+from otpy.terms.errors import StoreError
+
+Ask = Callable[..., list[list[Any]]]  # takes statements, and their values as keywords
+PAUSES = Doubling(0.002, 0.1)  # seconds between two checks whether the connections have ended
+
+MARKED: Final = """
+FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ShareLock' AND objsubid = 1
+AND (classid::bigint << 32 | objid::bigint) = %(lock)s
+AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+"""
+LIST: Final = f"""
+SELECT virtualtransaction, pid {MARKED};
+SELECT token FROM otpy_elections
+WHERE name = %(name)s AND token = %(token)s AND candidate = %(candidate)s;
+"""
+END: Final = f"""
+SELECT pg_terminate_backend(pid) {MARKED}
+AND virtualtransaction = ANY(%(transactions)s::text[]) AND pid = ANY(%(pids)s::int[]);
+"""
+# A connection belongs to the role that has logged in, even if it has assumed another one since.
+END_AS_LOGIN_ROLE: Final = f"SET LOCAL ROLE NONE; {END}"
+IS_UNMARKED: Final = "SELECT pg_try_advisory_xact_lock(%(lock)s);"
+RIGHT_TO_LIST = "GRANT SELECT ON pg_locks, pg_database TO the role of the election"
+
+
+class StillOpen(Exception):
+    """A transaction of an earlier leader is still open. The message has the cause and remedy."""
+
+
+def sweep(ask: Ask, mark: Mark, until: float) -> Mark | None:
+    """End the transactions of earlier terms, and return the mark for the new term.
+
+    Return None if another candidate has taken the row meanwhile. Raises ``StoreError``, and
+    ``StillOpen`` if a transaction cannot be ended, or has not ended at ``until``.
+    """
+    pause = 0.0
+    while True:
+        try:
+            marked, is_holder = ask(LIST, lock=mark.lock)
+        except StoreError as error:
+            if not is_lasting(error):
+                raise
+            return _check_without_list(ask, mark)
+        if not is_holder:
+            return None
+        if not marked:
+            return mark
+        pids = [pid for _, pid in marked]
+        if None in pids:
+            raise StillOpen(
+                "it is prepared for a two-phase commit. Find it in pg_prepared_xacts, and end it "
+                "with ROLLBACK PREPARED"
+            )
+        if pause and time.monotonic() >= until:
+            raise StillOpen(
+                f"the server's process {pids[0]} has been told to end, but has not done so yet. "
+                "Look for it in pg_stat_activity"
+            )
+        _end(ask, mark, [transaction for transaction, _ in marked], pids)
+        pause = PAUSES.after(pause)
+        time.sleep(pause)
+
+
+def _end(ask: Ask, mark: Mark, transactions: list[str], pids: list[int]) -> None:
+    refusal = ""
+    for statements in (END, END_AS_LOGIN_ROLE):
+        try:
+            ask(statements, lock=mark.lock, transactions=transactions, pids=pids)
+        except StoreError as error:
+            if not is_lasting(error):
+                raise
+            refusal = str(error).partition("\n")[0]
+        else:
+            return
+    raise StillOpen(
+        f"this candidate may not end its connection ({refusal}). To end it now, have an "
+        f"administrator run SELECT pg_terminate_backend({pids[0]}). To prevent this, let the "
+        "election log in with the same role as your application, or GRANT pg_signal_backend TO "
+        "the role of the election, which also needs EXECUTE on pg_terminate_backend. Only a "
+        "superuser can end a superuser's connection"
+    )
+
+
+def _check_without_list(ask: Ask, mark: Mark) -> Mark:
+    """Let a role that may not read ``pg_locks`` lead, unless something is known to be marked."""
+    try:
+        (((is_unmarked,),),) = ask(IS_UNMARKED, lock=mark.lock)
+    except StoreError as error:
+        if not is_lasting(error):
+            raise
+        return replace(mark, is_swept=False)
+    if not is_unmarked:
+        raise StillOpen(
+            f"this candidate may not look for its connection. An administrator must {RIGHT_TO_LIST}"
+        )
+    return mark
