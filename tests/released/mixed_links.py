@@ -1,4 +1,4 @@
-"""What ``test_busy_links_beside_05.py`` has its nodes do."""
+"""What ``test_busy_links.py`` has its nodes do."""
 
 import mixed_keys
 

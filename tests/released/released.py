@@ -59,11 +59,18 @@ def long_unless_latest(*values: str):
 
 
 each_compatible_release = pytest.mark.parametrize("release", [*map(long_unless_latest, COMPATIBLE)])
+# All releases as parameters. Those between 0.3 and the latest are long, to keep CI short.
+ALL_RELEASES = [*map(pytest.param, RELEASES[:3]), *map(long_unless_latest, RELEASES[3:])]
 
 
 def releases_since(release: str) -> tuple[str, ...]:
     """This release and all later ones."""
     return RELEASES[RELEASES.index(release) :]
+
+
+def each_release_since(release: str):
+    """Run a test with this ``release`` and each later one. All but the latest are ``long``."""
+    return pytest.mark.parametrize("release", [*map(long_unless_latest, releases_since(release))])
 
 
 def module_names(files: Iterable[Path]) -> set[str]:

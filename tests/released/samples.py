@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.released import FIFTH, FOURTH, THIRD, releases_since
+from tests.released.released import FIFTH, FOURTH, SIXTH, THIRD, releases_since
 
 FORMATS = Path(__file__).parents[1] / "formats"
 
@@ -70,6 +70,8 @@ def check_keys(member, store, sample):
         assert notes == ["of the script", "of the module"]
         (comment,) = re.findall(rb"created by otpy at \d+", sample.read_bytes())
         assert member.ask("stored_orders:creation_of_table", store) == comment.decode()
+    if is_since(SIXTH, sample):
+        member.ask("stored_parcels:read_keys", store)
 
 
 def succeed_leader(member, kind, where, end_term):

@@ -125,8 +125,10 @@ def names() -> Iterator[str]:
 
 def listed(module: ModuleType) -> list[str]:
     """The public names of a module that are no modules themselves."""
-    if hasattr(module, "__all__") or module is otpy:
-        found = getattr(module, "__all__", dir(module))
+    if module is otpy:
+        found = dir(module)  # ``otpy.run`` is public, although ``import *`` leaves it out
+    elif hasattr(module, "__all__"):
+        found = module.__all__
     else:
         values = vars(module).items()
         found = [

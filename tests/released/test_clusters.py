@@ -8,18 +8,16 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FIRST, FOURTH, LATEST, RELEASES, SECOND, THIRD
+from tests.released.released import ALL_RELEASES, FIRST, FOURTH, LATEST, SECOND, THIRD
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]
 )
-MARKS = {FOURTH: [pytest.mark.long]}  # the releases before it and after it run in each CI
 VERSIONS = [
-    pytest.param(*pair, marks=MARKS.get(one, []))
-    for one in RELEASES
-    for pair in permutations((one, "current"))
+    pytest.param(*pair, marks=one.marks)
+    for one in ALL_RELEASES
+    for pair in permutations((*one.values, "current"))
 ]
-PAIRS = [pytest.param(one, marks=MARKS.get(one, [])) for one in RELEASES]
 EACH_RELEASE_BOTH_WAYS = pytest.mark.parametrize(("near", "far"), VERSIONS)
 Pair = dict[str, Member]
 TAKE_OVER = 5.0  # seconds that a name may be without a holder when its node stops
@@ -37,7 +35,7 @@ def led(members: list[Member], name: str) -> str:
     return eventually(leader, 30.0) or ""
 
 
-@pytest.fixture(scope="module", params=PAIRS)
+@pytest.fixture(scope="module", params=ALL_RELEASES)
 def pair(request: pytest.FixtureRequest, start_members: Callable[[], Start]) -> Pair:
     """A node of each version, which see each other."""
     a, b = start_members()({"lease_time": 1.0, "durable": True}, a=request.param, b="current")

@@ -13,7 +13,15 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import FIRST, RELEASES, SECOND, THIRD, unpack_for_tests
+from tests.released.released import (
+    FIRST,
+    RELEASES,
+    SECOND,
+    SIXTH,
+    THIRD,
+    releases_since,
+    unpack_for_tests,
+)
 
 # It checks the release's own tests and examples, not otpy.
 OWN_TESTS = "test_core_ids.py::test_every_core_behaviour_has_a_test_or_is_a_departure"
@@ -67,7 +75,9 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
         shutil.copy(Path(__file__).with_name("codec_hook.py"), released / "conftest.py")
     current = Path(otpy.__file__).parents[1]
     kept = {key: value for key, value in os.environ.items() if not key.startswith("PYTEST_")}
-    tests = [*LEFT_OUT.get(release, [OWN_TESTS]), *CRASH_WORDING]
+    tests = [*LEFT_OUT.get(release, [OWN_TESTS])]
+    if release not in releases_since(SIXTH):
+        tests += CRASH_WORDING
     left_out = [f"--deselect=tests/conformance/{test}" for test in tests]
     names = os.environ.get("OTPY_RELEASED_FILES", "").split() or [""]
     files = [f"tests/conformance/{name}" for name in names]

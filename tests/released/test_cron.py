@@ -14,7 +14,7 @@ from otpy.cron import Cron
 from otpy.testing import eventually
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
 from tests.released.members import home_of
-from tests.released.released import SECOND, THIRD, long_unless_latest, releases_since
+from tests.released.released import SECOND, THIRD, each_release_since
 
 pytestmark = pytest.mark.second_tier
 
@@ -101,7 +101,7 @@ def refusals(node):
 
 @pytest.mark.usefixtures("node")
 @pytest.mark.parametrize("ledger", ["sqlite", "postgres", "redis"], indirect=True)
-@pytest.mark.parametrize("release", [*map(long_unless_latest, releases_since(THIRD))])
+@each_release_since(THIRD)
 def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
     release,
     ledger,  # noqa: F811

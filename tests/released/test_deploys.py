@@ -2,8 +2,8 @@
 
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
-node may meet a value that it cannot read. The shop includes ``mixed_auctions``, and also
-``mixed_orders`` unless the release is 0.4.
+node may meet a value that it cannot read. The shop includes ``mixed_auctions``, from 0.5 on also
+``mixed_orders``, and from 0.6 on ``mixed_shelves``.
 """
 
 import re
@@ -13,8 +13,11 @@ from itertools import pairwise
 
 import pytest
 
+from tests.election.fixtures import servers
 from tests.released.members import Member, Start, Version, ask_all
-from tests.released.released import FOURTH, each_compatible_release
+from tests.released.released import FIFTH, SIXTH, each_compatible_release, releases_since
+
+__all__ = ["servers"]
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -32,9 +35,15 @@ def check_terms(terms: list[list]) -> None:
 class Deploy:
     """The nodes of the shop, and what their clients were answered."""
 
-    def __init__(self, start: Start, release: Version, shorts: str, with_raft: str) -> None:
+    def __init__(
+        self, start: Start, release: Version, shorts: str, with_raft: str, **node_options: str
+    ) -> None:
         self.start = start
-        self.has_orders = release != FOURTH
+        self.has_orders = release in releases_since(FIFTH)
+        self.has_shelves = release in releases_since(SIXTH)
+        self.node_options = {"imports": "mixed_auctions", **node_options}
+        if self.has_orders:
+            self.node_options["imports"] = "mixed_shelves" if self.has_shelves else "mixed_orders"
         self.names = [f"{short}@127.0.0.1" for short in shorts]
         self.with_raft = [f"{short}@127.0.0.1" for short in with_raft]
         self.has_auctioneer = shorts == with_raft
@@ -45,8 +54,7 @@ class Deploy:
 
     def join(self, **versions: Version) -> None:
         first = not self.all_lives
-        options = {"imports": "mixed_orders" if self.has_orders else "mixed_auctions"}
-        new = dict(zip(versions, self.start(options, **versions), strict=True))
+        new = dict(zip(versions, self.start(self.node_options, **versions), strict=True))
         self.running |= new
         members = list(self.running.values())
         ask_all(members, "sees", [member.name for member in members])
@@ -60,6 +68,8 @@ class Deploy:
         ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
         if self.has_orders:
             ask_all([*new.values()], "mixed_orders:open_orders", str(folder))
+        if self.has_shelves:
+            ask_all([*new.values()], "mixed_shelves:open_shelves", str(folder))
         if self.has_auctioneer:
             ask_all([*new.values()], "mixed_auctions:start_auctioneer")
         for short, member in new.items():
@@ -125,11 +135,18 @@ class Deploy:
             check_terms(answered["terms"])
         if self.has_auctioneer:
             check_terms(answered["auctioneers"])
+        members = [*self.running.values()]
         if self.has_orders:
             assert answered["orders"]
-            members = [*self.running.values()]
             ask_all(members, "mixed_orders:open_warehouse")
             ask_all(members, "mixed_orders:check_orders", answered["orders"], self.all_lives)
+        if self.has_shelves:
+            assert answered["goods"]
+            folder = str(members[0].folder)
+            for member in members:
+                member.ask("mixed_shelves:check_shelves", folder, answered["goods"])
+            members[0].ask("mixed_shelves:delete_shelves", folder)
+            ask_all(members, "mixed_shelves:await_deletions")
         for member in self.running.values():
             member.ask("mixed_keys:check_answers", answered["keys"])
             member.ask("mixed_auctions:check_lots", answered["bids"])
@@ -147,13 +164,16 @@ class Deploy:
 )
 @each_compatible_release
 def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
-    start_members: Callable[[], Start], release: Version, stages: str
+    start_members: Callable[[], Start], servers: Callable, release: Version, stages: str
 ) -> None:
     first, *later = (
         {letter.lower(): "current" if letter.isupper() else release for letter in stage}
         for stage in stages.split()
     )
-    deploy = Deploy(start_members(), release, "abc", with_raft="abc")
+    options = {}
+    if release in releases_since(SIXTH):  # the other tests of this file use the local directory
+        options = {"cluster": servers("postgres").url(), "cluster_name": f"{release} {stages}"}
+    deploy = Deploy(start_members(), release, "abc", with_raft="abc", **options)
     deploy.join(**first)
     for stage in later:
         for short, version in stage.items():

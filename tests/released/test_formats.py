@@ -16,15 +16,17 @@ from typing import Any
 
 import pytest
 
-from otpy import Cron, Node, global_, self_pid, start_node
+from otpy import Cron, Node, NodeNameTaken, global_, self_pid, start_node
 from otpy import node as nodes
+from otpy._system.users import user_id
 from otpy.distribution._machines.dialing import Entry
+from otpy.distribution._unlisted import UnlistedNodes
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
 from tests.released import mixed_keys
 from tests.released.members import Start, ask_all
-from tests.released.released import FIFTH, FOURTH
+from tests.released.released import FIFTH, FOURTH, SIXTH
 from tests.released.samples import (
     FORMATS,
     check_keys,
@@ -143,6 +145,33 @@ def test_a_stored_entry_of_the_directory_names_its_node_while_it_is_locked(
     ]
     lock.leave()
     assert Directory(folder).all() == []
+
+
+@pytest.fixture
+def directories(sample: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """The sample as this user's directories of nodes, locked as if those nodes were running."""
+    monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    for folder in sample.iterdir():
+        copied(folder, tmp_path / folder.name.replace("UID", str(user_id())))
+    with ExitStack() as stack:
+        for lock in map(FileLock, tmp_path.rglob("*.json")):
+            assert lock.take()
+            stack.callback(lock.leave)
+        yield tmp_path
+
+
+@each_sample("directories", since=SIXTH)
+def test_a_node_of_a_named_cluster_looks_in_the_stored_directory(directories: Path) -> None:
+    options = {"cookie": COOKIE, "cluster": "sqlite:///shop.db", "cluster_name": "shop"}
+    with pytest.raises(NodeNameTaken):
+        start_node("named@127.0.0.1", **options).stop()
+    with pytest.raises(NodeNameTaken):
+        start_node("below@127.0.0.1", directory=directories / "given", **options).stop()
+
+
+@each_sample("directories", since=SIXTH)
+def test_commands_find_the_stored_entry_of_a_node_with_another_discovery(directories: Path) -> None:
+    assert "unlisted@127.0.0.1" in [entry.name for entry in UnlistedNodes(()).found()]
 
 
 @each_sample("raft.zip", "otpy-raft-2-members")

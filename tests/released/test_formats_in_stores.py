@@ -4,13 +4,18 @@ Each test of an election first prolongs the term of the stored leader, which has
 """
 
 import json
+from contextlib import closing
 from functools import partial
 
 import pytest
 
+from otpy._joining.roster import proof_of
+from otpy._joining.setting import TABLES, kind_of
+from otpy.distribution.cookie import signing_key
 from otpy.testing import eventually
 from tests.election.fixtures import servers
-from tests.released.released import FIFTH, FOURTH
+from tests.released.members import COOKIE
+from tests.released.released import FIFTH, FOURTH, SIXTH
 from tests.released.samples import check_keys, check_ledger, each_sample, is_since, succeed_leader
 
 __all__ = ["servers"]
@@ -18,11 +23,21 @@ __all__ = ["servers"]
 EACH_RECORD = each_sample("elections.json", "otpy-elections.json")
 
 
+def check_nodes(url, sample):
+    """Check that the row of the release's node is read, and that its signature is valid."""
+    if is_since(SIXTH, sample):
+        with closing(TABLES[kind_of(url)](url, "shop", creates=False)) as table:
+            (row,) = table.read()
+        assert (row.name, row.hidden, row.script) == ("listed@127.0.0.1", False, True)
+        assert row.proof == proof_of(row, "shop", signing_key(COOKIE))
+
+
 @each_sample("postgres.sql", "otpy-postgres-1.sql")
 def test_tables_of_postgres_keep_the_keys_the_ledger_and_the_election(servers, reader, sample):
     server = servers("postgres")
     server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     server.sql(sample.read_text())
+    check_nodes(server.url(), sample)
     check_keys(reader, server.url(), sample)
     reader.ask("stored_shop:start_cron", server.url())
     check_ledger(reader, ["log"], sample)
@@ -38,6 +53,7 @@ def test_tables_of_mysql_keep_the_keys_the_ledger_and_the_election(servers, read
     sql, url = partial(server.sql, database=database), server.url_of("root", database)
     for statement in sample.read_text().split(";\n")[:-1]:
         sql(statement)
+    check_nodes(url, sample)
     check_keys(reader, url, sample)
     reader.ask("stored_shop:start_cron", url)
     check_ledger(reader, ["log"], sample)

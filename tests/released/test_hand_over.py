@@ -3,10 +3,10 @@
 import pytest
 
 from tests.released.members import ask_all
-from tests.released.released import FIRST, RELEASES, SECOND, each_compatible_release
+from tests.released.released import ALL_RELEASES, FIRST, SECOND, each_compatible_release
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=ALL_RELEASES)
 def pair(request, start_members):
     members = start_members()({"imports": "mixed_calls"}, old=request.param, new="current")
     ask_all(members, "sees", [member.name for member in members])

@@ -9,7 +9,7 @@ import pytest
 from otpy.inspection.cluster import Cluster, inspecting
 from tests.released.inspected import NEW, OLD, folder_of
 from tests.released.members import Start
-from tests.released.released import FIRST, RELEASES
+from tests.released.released import ALL_RELEASES, FIRST
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +85,7 @@ def test_cli_02_its_global_names_are_listed(looked: Cluster) -> None:
         assert [one["name"] for one in items] == wanted
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize("release", ALL_RELEASES[1:])
 def test_cli_02_a_later_release_answers_every_question(
     release: str,
     start_members: Callable[[], Start],

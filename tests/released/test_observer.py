@@ -11,14 +11,17 @@ from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from tests.released.inspected import NEW, OLD, folder_of
 from tests.released.members import Start
-from tests.released.released import RELEASES
+from tests.released.released import ALL_RELEASES, SIXTH, releases_since
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def poller(
-    request: pytest.FixtureRequest, start_members: Callable[[], Start]
-) -> Iterator[ClusterPoller]:
-    old, new = start_members()(a=request.param, b="current")
+@pytest.fixture(scope="module", params=ALL_RELEASES)
+def release(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def poller(release: str, start_members: Callable[[], Start]) -> Iterator[ClusterPoller]:
+    old, new = start_members()(a=release, b="current")
     old.ask("sees", [new.name])
     new.ask("sees", [old.name])
     old.ask("lead", "warmer")
@@ -34,7 +37,10 @@ def test_each_page_has_both_nodes(poller: ClusterPoller, name: str) -> None:
         json.dumps(shown, allow_nan=False)
 
 
-def test_a_node_that_cannot_hide_its_own_processes_is_listed(poller: ClusterPoller) -> None:
+def test_a_node_that_cannot_hide_its_own_processes_is_listed(
+    poller: ClusterPoller, release: str
+) -> None:
     page = pages.show(poller, "processes", {"internal": "hide"}, True)["page"]
     assert OLD in {row["node"] for row in page["items"]}
-    assert (page["cannot_hide"], page["failed"]) == ([OLD], [])
+    assert page["cannot_hide"] == ([] if release in releases_since(SIXTH) else [OLD])
+    assert page["failed"] == []

@@ -10,7 +10,7 @@ from tests.released.members import ask_all
 from tests.released.released import FIFTH
 
 pytestmark = [
-    pytest.mark.second_tier,
+    pytest.mark.long,
     pytest.mark.skipif(bool(postgres.MISSING), reason=str(postgres.MISSING)),
 ]
 

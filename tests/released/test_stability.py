@@ -2,12 +2,15 @@
 
 import re
 import zipfile
+from binascii import unhexlify
 
 from tests.released.released import LATEST, RELEASES, REPOSITORY, git, needing_history
 from tests.released.samples import FORMATS
 from tests.released.signatures import RECORD
 
+HEXADECIMAL = re.compile(rb"(?i)(?:\\x|0x|x')((?:[0-9a-f]{2})+)")
 TABLES_OF_KEYS = "*/store.db */postgres.sql */mysql.sql"
+TABLES_OF_NODES = "otpy-nodes-*-1.sql */postgres.sql */mysql.sql"
 SAVED_TASKS = f"otpy-saved-tasks-1.sql {TABLES_OF_KEYS}"
 # Each row of the page, with the patterns of its samples. "*/" is the folder of a release.
 SAMPLES = {
@@ -15,6 +18,8 @@ SAMPLES = {
     "leases in `state_dir` | 1 | 0.1": "otpy-lease-1 */leases",
     "the checksum of a lease | 1 | 0.3": "otpy-lease-checksum-1 */leases",
     "the directory of nodes | none | 0.2": "otpy-nodes */nodes",
+    "the directories of named clusters | none | 0.6": "*/directories",
+    "the directory of nodes that use another discovery | none | 0.6": "*/directories",
     "values with named fields | 2 | 0.3": "otpy-values-2 */values",
     "attributes, exceptions and converted types in values | 2 | 0.4": (
         "otpy-values-2-attributes */values-attributes"
@@ -47,15 +52,20 @@ SAMPLES = {
     "the table `otpy_keys` | 1 | 0.4": f"otpy-keys-*-1.sql {TABLES_OF_KEYS}",
     "saved tasks, saved requests and receipts in a key's row | `saved tasks 1` | 0.5": SAVED_TASKS,
     "a saved task's frames, trace, and proof that it was not handled | `saved tasks 1` | 0.6": (
-        "otpy-saved-tasks-1-traces.sql"
+        f"otpy-saved-tasks-1-traces.sql {TABLES_OF_KEYS}"
     ),
+    "the derived ids of saved tasks | `otpy task id 1` | 0.6": TABLES_OF_KEYS,
+    "the prefix of a delayed task's linked trace | none | 0.6": TABLES_OF_KEYS,
+    "the prefix of the error of a task whose function has returned | none | 0.6": TABLES_OF_KEYS,
     "the archive of receipts in `otpy_keys` | `otpy receipt 1` | 0.5": SAVED_TASKS,
     "the digests of request ids, and the fingerprints of requests | none | 0.5": SAVED_TASKS,
     "the suffix `-troubled` of rows with failed or stuck tasks | none | 0.5": TABLES_OF_KEYS,
     "the marks of scripts in the column `tag` | none | 0.5": TABLES_OF_KEYS,
     "the comment of the table `otpy_keys` | none | 0.5": TABLES_OF_KEYS,
     "SQLite's index `otpy_keys_tag` | none | 0.5": "*/store.db",
-    "the table `otpy_nodes`, and the signatures of its rows | 1 | 0.6": "otpy-nodes-*-1.sql",
+    "keys and values in the table of a `horde.Row` | none | 0.6": TABLES_OF_KEYS,
+    "the table `otpy_nodes` | 1 | 0.6": TABLES_OF_NODES,
+    "the signatures of the rows in `otpy_nodes` | `otpy nodes key 1` | 0.6": TABLES_OF_NODES,
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",
@@ -71,6 +81,8 @@ def contents():
         if path.suffix == ".zip":
             with zipfile.ZipFile(path) as archive:
                 yield from ((path / name, archive.read(name)) for name in archive.namelist())
+        elif path.suffix == ".sql":  # a dump spells binary columns in hexadecimal
+            yield path, HEXADECIMAL.sub(lambda found: unhexlify(found[1]), path.read_bytes())
         elif path.is_file():
             yield path, path.read_bytes()
 

@@ -1,4 +1,4 @@
-"""``otpy tasks`` works between this version and 0.5, and ``--fail`` never turns into a retry."""
+"""``otpy tasks`` works between the versions, and ``--fail`` never turns into a retry."""
 
 import subprocess
 import sys
@@ -7,15 +7,16 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
-from tests.released.released import FIFTH, unpack_for_tests
+from tests.released.members import home_of
+from tests.released.released import FIFTH, SIXTH, each_release_since
 from tests.tools.mailing import Mailing
 
 pytestmark = pytest.mark.second_tier
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    return str(unpack_for_tests(tmp_path_factory.mktemp("release"), "otpy", commit=FIFTH))
+@pytest.fixture
+def home(release, tmp_path_factory):
+    return str(home_of(release, tmp_path_factory))
 
 
 @pytest.fixture
@@ -24,8 +25,19 @@ def shop(tmp_path):
         yield shop
 
 
-def test_our_command_with_a_node_of_05(shop, release):
-    shop.start("a", fresh=True, PYTHONPATH=release)
+@each_release_since(SIXTH)
+def test_our_command_shows_and_fails_the_task_of_a_released_node(shop, home):
+    shop.start("a", fresh=True, PYTHONPATH=home)
+    (planned,) = shop.do("mail(['ann'], 1, 9000)")
+    assert "token=***" in shop.look("tasks", "--show", planned)
+    shop.look("tasks", "--fail", planned)
+    shop.do("until(failed=1)")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", [FIFTH])
+def test_our_command_with_a_node_of_05(shop, home):
+    shop.start("a", fresh=True, PYTHONPATH=home)
     (planned,) = shop.do("mail(['ann'], 1, 9000)")
     shop.do("mail(['ann'], 2)")
     shop.do("until(failed=2, pending=1)")
@@ -43,13 +55,14 @@ def test_our_command_with_a_node_of_05(shop, release):
     assert shop.do("statuses()") == {"pending": 1}
 
 
-def test_the_command_of_05_with_our_node(shop, release):
+@each_release_since(FIFTH)
+def test_the_released_command_with_our_node(shop, home):
     shop.start("a")
     ids = shop.do("mail(['ann'], 2, 9000)")
     shop.do("repair()")
     for words in zip(("--retry", "--discard"), ids, strict=True):
         command = [sys.executable, "-m", "otpy", "tasks", *words]
-        environment = shop.environment | {"PYTHONPATH": release}
-        subprocess.run(command, cwd=release, env=environment, check=True)
+        environment = shop.environment | {"PYTHONPATH": home}
+        subprocess.run(command, cwd=home, env=environment, check=True)
     shop.do("until()")
     assert shop.do("SENT.total()") == 1

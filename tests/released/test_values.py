@@ -6,10 +6,10 @@ import pytest
 
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import FIRST, FOURTH, RELEASES, SECOND, THIRD, releases_since
+from tests.released.released import ALL_RELEASES, FIRST, FOURTH, SECOND, THIRD, releases_since
 
 
-@pytest.fixture(scope="module", params=RELEASES)
+@pytest.fixture(scope="module", params=ALL_RELEASES)
 def pair(request, start_members):
     members = start_members()(old=request.param, new="current")
     ask_all(members, "sees", [member.name for member in members])

@@ -1,10 +1,10 @@
-"""Watches between real programs: on each database, without a cluster, and beside otpy 0.5."""
+"""Watches between real programs: on each database, without a cluster, and beside a release."""
 
 import pytest
 
 from tests.horde.key_tables import database_servers, db, only
 from tests.released.members import ask_all
-from tests.released.released import FIFTH
+from tests.released.released import FIFTH, each_release_since
 
 __all__ = ["database_servers", "db"]
 pytestmark = pytest.mark.second_tier
@@ -58,8 +58,9 @@ def test_watches_survive_a_deploy_and_a_kill_and_see_another_program(db, cluster
 
 
 @only("sqlite")
-def test_watches_follow_their_keys_from_05_and_back(db, cluster):
-    old, new, web = cluster(a=FIFTH, b="current", web="current")
+@each_release_since(FIFTH)
+def test_watches_follow_their_keys_from_a_release_and_back(db, cluster, release):
+    old, new, web = cluster(a=release, b="current", web="current")
     host(db, old)
     web.ask("mixed_watches:watch")
     change(web, web, 1)

@@ -3,11 +3,12 @@
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
 release do the writing, with the programs whose names begin with ``stored_``.
 
-It needs otpy 0.5 or later. Its earlier forms wrote the samples of 0.3 and 0.4, and those of 0.2,
+It needs otpy 0.6 or later. Its earlier forms wrote the samples of 0.3 to 0.5, and those of 0.2,
 which are directly in ``tests/formats``.
 """
 
 import json
+import os
 import re
 import shutil
 import sqlite3
@@ -16,11 +17,14 @@ import sys
 import tempfile
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
+from otpy import start_node
+from otpy.discovery import Static
 from otpy.distribution.cookie import default_cookie
 from otpy.testing import eventually
 from tests.election.servers import consul, etcd, kubernetes, mariadb, postgres, redis
-from tests.released.members import CURRENT, HERE, Member, ask_all
+from tests.released.members import COOKIE, CURRENT, HERE, Member, ask_all
 
 NAME = "warmer"  # of the elections
 
@@ -46,9 +50,11 @@ def fill_ledger(member: Member, ledger: str, place: str = "log") -> None:
 
 
 def fill_keys(member: Member, store: str) -> None:
-    """Leave keys with alarms, keys with tasks and receipts, and the keys of a script."""
+    """Leave keys with alarms, tasks, receipts and rows, and the keys of a script."""
+    member.ask("stored_parcels:hide_folders")
     member.ask("stored_auctions:write_keys", store)
     member.ask("stored_orders:write_keys", store)
+    member.ask("stored_parcels:write_keys", store)
     subprocess.run([sys.executable, "stored_script.py", store], cwd=HERE, check=True)
 
 
@@ -58,12 +64,13 @@ def elect(member: Member, kind: str, where: str) -> None:
 
 
 def fill_store(temporary: Path, kind: str, url: str) -> None:
-    """Leave cron's ledger, an election and, in SQL, keys, as a node does that is killed."""
+    """Leave cron's ledger, an election and, in SQL, keys and a node's row, as after a kill."""
     member = start(temporary)
     if kind == "redis":
         member.ask("stored_shop:write_history", url)  # so that each index has rows
     else:
         fill_keys(member, url)
+        start(temporary, "listed", cluster=url, cluster_name="shop").kill()
     fill_ledger(member, url)
     elect(member, kind, url)
     member.kill()
@@ -140,7 +147,7 @@ def default_ledger(target: Path, temporary: Path) -> None:
 
 
 def postgres_tables(target: Path, temporary: Path) -> None:
-    """A dump of a database with cron's ledger, an election and keys."""
+    """A dump of a database with cron's ledger, an election, keys and the table of nodes."""
     with closing(postgres.Server()) as server:
         fill_store(temporary, "postgres", server.url())
         dump = [Path(postgres.INITDB).with_name("pg_dump"), "--inserts", "--no-owner", server.url()]
@@ -226,6 +233,20 @@ def directory_of_nodes(target: Path, temporary: Path) -> None:
     member.stop()
 
 
+def other_directories(target: Path, temporary: Path) -> None:
+    """The directories of a named cluster, also below ``directory=``, and of unlisted nodes."""
+    named = {"cookie": COOKIE, "cluster": "sqlite:///shop.db", "cluster_name": "shop"}
+    with (
+        patch.dict(os.environ, XDG_RUNTIME_DIR=str(temporary)),
+        start_node("named@127.0.0.1", **named),
+        start_node("below@127.0.0.1", directory=temporary / "given", **named),
+        start_node("unlisted@127.0.0.1", cookie=COOKIE, discovery=[Static({})]),
+    ):
+        for folder in temporary.iterdir():
+            name = folder.name.replace(f"otpy-nodes-{os.getuid()}", "otpy-nodes-UID")
+            shutil.copytree(folder, target / name)
+
+
 def leases(target: Path, temporary: Path) -> None:
     """The ``state_dir`` of a node that has granted a name three times, and the last token."""
     member = start(temporary, durable=True, lease_time=1.0)
@@ -274,6 +295,7 @@ def values(target: Path, temporary: Path) -> None:
 WRITERS = {
     "cookie": cookie,
     "cron": default_ledger,
+    "directories": other_directories,
     "django.db": django_election,
     "elections.json": election_records,
     "keys.db": saved_keys,

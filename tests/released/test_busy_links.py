@@ -1,15 +1,16 @@
-"""Under load, two current nodes move to Unix sockets, and keep ZeroMQ for a node of otpy 0.5."""
+"""Under load, nodes since otpy 0.6 move to Unix sockets, and keep ZeroMQ for a node of 0.5."""
 
 import pytest
 
 from otpy.testing import eventually
 from tests.released.members import ask_all
-from tests.released.released import FIFTH
+from tests.released.released import FIFTH, each_release_since
 
 
 @pytest.mark.linux
-def test_messages_and_keys_keep_their_order_on_both_kinds_of_link(start_members):
-    members = start_members()({"imports": "mixed_links"}, a=FIFTH, b="current", c="current")
+@each_release_since(FIFTH)
+def test_messages_and_keys_keep_their_order_when_links_move(start_members, release):
+    members = start_members()({"imports": "mixed_links"}, a=release, b="current", c="current")
     old, b, c = members
     ask_all(members, "sees", [one.name for one in members])
     ask_all(members, "mixed_links:start_server")
@@ -22,7 +23,8 @@ def test_messages_and_keys_keep_their_order_on_both_kinds_of_link(start_members)
         turns.append([answer for of_node in answers for answer in of_node])
         return ask_all([b, c], "mixed_links:offers")
 
-    expected = [{c.name: True}, {b.name: True}]
+    moving = [b, c] if release == FIFTH else members
+    expected = [{peer.name: True for peer in moving if peer is not one} for one in (b, c)]
     eventually(lambda: offers_after_load() == expected, 90.0)
     assert offers_after_load() == expected
     ask_all(members, "mixed_links:check_order", len(turns))

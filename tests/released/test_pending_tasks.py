@@ -1,4 +1,4 @@
-"""Pending tasks of every kind survive a deploy from otpy 0.5, and the way back.
+"""Pending tasks of every kind survive a deploy from a release, and the way back.
 
 A *batch* is a set of keys whose tasks cannot end until the test releases it. The tests read the
 table themselves, because a request would wake a key that the nodes have forgotten.
@@ -14,10 +14,11 @@ from otpy.horde._storage.table import PARTS
 from otpy.testing import eventually
 from tests.election.servers import postgres
 from tests.released.members import ask_all
-from tests.released.released import FIFTH
+from tests.released.released import FIFTH, each_release_since
 
 pytest.importorskip("opentelemetry.trace")
 pytestmark = [
+    each_release_since(FIFTH),
     pytest.mark.second_tier,
     pytest.mark.skipif(bool(postgres.MISSING), reason=str(postgres.MISSING)),
 ]
@@ -87,8 +88,8 @@ class Shop:
 
 
 @pytest.fixture
-def shop(start_members):
-    members = start_members()({"imports": "mixed_queues"}, a=FIFTH, b="current")
+def shop(start_members, release):
+    members = start_members()({"imports": "mixed_queues"}, a=release, b="current")
     ask_all(members, "sees", [one.name for one in members])
     with closing(postgres.Server()) as server:
         yield Shop(server, members)
@@ -96,7 +97,7 @@ def shop(start_members):
             member.kill()
 
 
-def test_pending_tasks_survive_a_deploy_from_05_and_back(shop):
+def test_pending_tasks_survive_a_deploy_from_a_release_and_back(shop):
     shop.open(shop.old)
     shop.begin("forth")
     shop.open(shop.new)
