@@ -6,13 +6,20 @@ from typing import Any
 from django.db import DEFAULT_DB_ALIAS
 
 from otpy.django._databases import address_of
+from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
 from otpy.election import MySQL, Postgres
 from otpy.election._lock import LockSession, WithLock
 from otpy.election._sqlite import SqliteElection
+from otpy.election._stand_ins import stand_in
 from otpy.election.store import TTL, Now, ServerElection, Store, StoreElection, Watch
+from otpy.runtime._current import current_or_none
 from otpy.terms.errors import StoreRefused
 from otpy.terms.values import Seconds
+
+
+class InMemory(dict[str, bool]):
+    """Whether a node holds each election in memory. A leader may outlast a test, so this stays."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -25,7 +32,7 @@ class DatabaseElection(ServerElection, WithLock):
 
     ``using`` is an alias from ``DATABASES``. The election works like ``Postgres`` or ``MySQL``, and
     reads the address from your settings each time it connects. With SQLite, as in development, only
-    the programs on one host take part.
+    the programs on one host take part, and a ``TestCase`` holds the election in memory.
     """
 
     using: str = DEFAULT_DB_ALIAS
@@ -47,5 +54,15 @@ class DatabaseElection(ServerElection, WithLock):
     def _resolved(self) -> StoreElection:
         address = address_of(self.using)
         if address.vendor == "sqlite":
-            return SqliteElection(self.name, str(address.name), self.seconds, is_testing())
+            in_file = SqliteElection(self.name, str(address.name), self.seconds, is_testing())
+            return self._in_rolled_back_test() or in_file
         return (MySQL if address.vendor == "mysql" else Postgres)(self.name, address, self.seconds)
+
+    def _in_rolled_back_test(self) -> StoreElection | None:
+        """Return an election in memory for a ``TestCase``, whose transaction may lock SQLite."""
+        if not is_testing() or (me := current_or_none()) is None:
+            return None
+        name = f"{self.using}.{self.name}"
+        is_rolled_back = database_of_test(self.using, "elections") is not None
+        is_in_memory = me.node.own(InMemory).setdefault(name, is_rolled_back)
+        return stand_in(name, self.seconds) if is_in_memory else None

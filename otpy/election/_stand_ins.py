@@ -1,4 +1,4 @@
-"""The elections that replace those of ``in_database`` in simulations and in a framework's tests."""
+"""The elections that replace those in a database in simulations and in a framework's tests."""
 
 from dataclasses import replace
 from typing import Any

@@ -10,9 +10,9 @@ ROOT = Path(__file__).parents[2]
 PROBE = Path(__file__).with_name("probe")
 
 
-def run_cases(project, kind, *words, **env):
+def run_cases(project, kind, *words, cases="probe_cases.py", **env):
     billing = project(kind, PYTHONPATH=f"{PROBE}{os.pathsep}{ROOT}", **env)
-    return billing.pytest("--ds", "probe_settings", *words, PROBE / "probe_cases.py")
+    return billing.pytest("--ds", "probe_settings", *words, PROBE / cases)
 
 
 @pytest.mark.parametrize(
@@ -21,6 +21,11 @@ def run_cases(project, kind, *words, **env):
 def test_the_cases_pass(project, kind):
     output = run_cases(project, kind)
     assert "warning" not in output, output
+
+
+@pytest.mark.parametrize("kind", ["postgres", "sqlite", pytest.param("mariadb", marks=LONG)])
+def test_the_cases_of_the_fence_pass(project, kind):
+    run_cases(project, kind, cases="probe_fence.py", IN_MEMORY=1)
 
 
 def test_keys_are_stored_in_a_test_database_in_memory(project):

@@ -45,8 +45,9 @@ class DjangoGuard(Guard):
     """The fence for one thread's connection."""
 
     def __init__(self, database: Any) -> None:
-        transaction = vars(database).setdefault(KEY, Transaction())
-        super().__init__(transaction, database.vendor == "sqlite")
+        if not hasattr(database, KEY):
+            setattr(database, KEY, Transaction())
+        super().__init__(getattr(database, KEY), database.vendor == "sqlite")
         self.database = database
         self.driver = database.connection
 
@@ -123,6 +124,6 @@ def _ending_transaction(method: Method) -> Method:
         try:
             method(database)
         finally:
-            vars(database).pop(KEY, None)
+            setattr(database, KEY, Transaction())
 
     return end

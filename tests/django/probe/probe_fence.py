@@ -1,0 +1,200 @@
+"""The fence on Django's connections. ``test_inside.py`` runs these cases with pytest-django."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from django.db import connection, transaction
+from django.test import TestCase
+
+from billing.models import Subscription
+from otpy import BadArgument, election, gen_server, process, task
+from otpy.django import DatabaseElection
+from otpy.election import LeaseLost
+from otpy.election._fence.for_django import FENCED
+from otpy.runtime._current import current
+from otpy.runtime.framework import scoped
+from otpy.testing import eventually
+from tests.election.fence.shop import Job, inside, leads
+
+commits = pytest.mark.django_db(transaction=True)
+
+
+def only_on(*vendors):
+    return pytest.mark.skipif(connection.vendor not in vendors, reason="for another database")
+
+
+@pytest.fixture
+def elect(start_supervised, request):
+    """Return a function that starts a leader, whose predecessor still believes in its lease."""
+    election.fence("default")
+    leaders = []
+
+    class Billing(Job, election=DatabaseElection(request.node.name, ttl=300)):
+        pass
+
+    def elect():
+        if leaders:
+            sql("UPDATE otpy_elections SET until = 'epoch'")
+        leaders.append(start_supervised(Billing, id=len(leaders), restart="temporary"))
+        eventually(lambda: leads(leaders[-1]), 60)
+        return leaders[-1]
+
+    return elect
+
+
+def sql(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+def marks():
+    return sql("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'")
+
+
+def subscribe(customer="ada"):
+    Subscription.objects.create(customer=customer)
+
+
+def subscribe_async(customer):
+    async def work():
+        await scoped(current().node, lambda: Subscription.objects.acreate(customer=customer))
+
+    process.await_coroutine(work())
+
+
+@transaction.atomic
+def copy(customer):
+    statement = "COPY billing_subscription (customer, in_trial) FROM STDIN"
+    with connection.cursor() as cursor, cursor.copy(statement) as rows:
+        rows.write_row((customer, True))
+
+
+def customers():
+    return sorted(one.customer for one in Subscription.objects.iterator())
+
+
+@commits
+@only_on("postgresql")
+@pytest.mark.parametrize("write", [subscribe, transaction.atomic(subscribe), subscribe_async, copy])
+def test_only_the_former_leader_is_refused(elect, write):
+    old = elect()
+    inside(old, write, "first")
+    new = elect()
+    with pytest.raises(LeaseLost):
+        inside(old, write, "late")
+    inside(new, write, "next")
+    subscribe("web")
+    assert inside(new, customers) == ["first", "next", "web"]
+
+
+@commits
+@only_on("postgresql")
+@pytest.mark.parametrize("goes_on", [customers, lambda: None], ids=["statement", "commit"])
+def test_the_successor_ends_an_open_transaction(elect, goes_on):
+    committed = []
+
+    @transaction.atomic
+    def freeze():
+        subscribe()
+        transaction.on_commit(lambda: committed.append(True))
+        process.receive(str)
+        goes_on()
+
+    def outlast_the_term():
+        with pytest.raises(LeaseLost):
+            inside(old, freeze)
+
+    old = elect()
+    frozen = task.async_(outlast_the_term)
+    eventually(marks, 60)
+    inside(elect(), subscribe)  # the same unique key, so it would wait for the old transaction
+    process.send(old, "wake up")
+    task.await_(frozen, 60)
+    assert inside(old, transaction.atomic(customers)) == ["ada"]
+    assert not committed
+
+
+@commits
+@only_on("postgresql")
+def test_a_transaction_that_begins_with_copy_does_not_count_as_marked(elect):
+    @transaction.atomic
+    def copy_first():
+        with connection.cursor() as cursor, cursor.copy("COPY (SELECT 1) TO STDOUT") as rows:
+            list(rows)
+        return marks()
+
+    assert inside(elect(), lambda: [transaction.atomic(marks)(), copy_first()]) == [1, 1]
+
+
+@commits
+@only_on("postgresql")
+def test_the_fence_reaches_a_connection_that_another_thread_has_opened(elect):
+    def fence_late():
+        FENCED.clear()
+        before = marks()
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(election.fence, ["default", "default"]))
+        return before, marks()
+
+    assert inside(elect(), fence_late) == (0, 1)
+
+
+@commits
+@only_on("postgresql")
+def test_vacuum_and_set_transaction_work(elect):
+    @transaction.atomic
+    def serializable():
+        sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+        return marks(), sql("SHOW transaction_isolation")
+
+    leader = elect()
+    inside(leader, sql, "VACUUM billing_subscription")
+    assert inside(leader, serializable) == (1, "serializable")
+
+
+@commits
+@only_on("postgresql")
+def test_isolated_code_is_fenced(elect):
+    assert inside(elect(), lambda: task.await_(task.async_(marks, isolated=True), 60)) == 1
+
+
+@commits
+@only_on("sqlite")
+def test_sqlite_checks_the_lease(elect, caplog):
+    @transaction.atomic
+    def outlast_the_lease():
+        subscribe("late")
+        current().term.record.until = 0.0  # as after a freeze
+
+    leader = elect()
+    inside(leader, subscribe)
+    with pytest.raises(LeaseLost):
+        inside(leader, outlast_the_lease)
+    assert customers() == ["ada"]
+    assert "election.fence" not in caplog.text
+
+
+@only_on("postgresql", "sqlite")
+class TestThatIsRolledBack(TestCase):
+    @pytest.fixture(autouse=True)
+    def keep(self, elect):
+        self.elect = elect
+
+    def test_the_test_and_its_leader_use_the_database(self):
+        leader = self.elect()
+        assert inside(leader, customers) == []
+        gen_server.stop(leader)
+        subscribe()
+        assert customers() == ["ada"]
+
+
+@only_on("mysql")
+def test_mysql_is_refused():
+    with pytest.raises(BadArgument, match="token"):
+        election.fence("default")
+
+
+def test_an_unknown_alias_is_refused():
+    with pytest.raises(BadArgument, match="expected an alias of DATABASES: 'default'"):
+        election.fence("defualt")
