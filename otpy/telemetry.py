@@ -440,6 +440,10 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "The database or other store of an election does not answer, or refuses this node's "
         "requests",
     ),
+    "former_leader": (
+        "the election",
+        "A candidate cannot lead, because it cannot end a fenced transaction of a former leader",
+    ),
     "start_waits": ("the election", "`election.once` has waited 10 s for its turn"),
     "table_vanished": (
         "the table",

@@ -43,7 +43,7 @@ def check_election(election: object) -> None:
         raise BadChildSpec(
             ("invalid_election", shown(election)),
             f'election={shown(election)}; expected an election such as Global("name") or '
-            'Postgres("name", url)',
+            'election.in_database("name", url)',
         )
 
 
@@ -130,9 +130,10 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
         state.starts = 0  # a new term is no restart
         ok, value = _children.start(state, self.extra)
         if not ok:
-            _children.report(state, "start_error", value, "failed to start", self.extra)
-        if not ok and lease.valid():  # the end of the term may be the cause, which is no crash
-            self.loop.end_with(("failed_to_start_child", state.id, _children.failure_reason(value)))
+            reason = _children.failure_reason(value)
+            _children.report(state, "start_error", reason, "failed to start", self.extra)
+            if lease.valid():  # else the end of the term may be the cause, which is no crash
+                self.loop.end_with(("failed_to_start_child", state.id, reason))
         state.pid = value[0] if ok else None
         if _children.child_info(state).standby == current().pid:  # it would wait forever
             return Stop(("election_refused", SAME_NAME))

@@ -421,7 +421,7 @@ class Leader(GenServer[S], Generic[S]):
     A callback that is running when the term ends is never interrupted, so check ``lease.valid()``
     in long loops. If the callback still runs after ``orphan_grace`` seconds, the node reports a
     problem. In a graceful stop, the next leader is elected once ``surrendered`` and ``terminate``
-    have returned.
+    have returned. To keep a late callback from committing to PostgreSQL, use ``election.fence``.
 
     **Processes that the leader starts.** A ``Task`` or any other process that the leader starts
     with a link during a term ends with that term. Processes that were started in ``init`` live on.

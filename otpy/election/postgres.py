@@ -197,8 +197,7 @@ class Postgres(StoreElection, WithLock):
     repeated; otpy warns you of that.
 
     If the data is lost, tokens begin again with smaller numbers, and a process that has led before
-    logs a warning. Reset the highest token that you have recorded, or your fence refuses the new
-    leaders.
+    logs a warning. Reset the highest token that you have recorded, if you check tokens yourself.
     """
 
     url: Url = field(default="", repr=False)  # it may have a password

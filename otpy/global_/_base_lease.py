@@ -36,8 +36,8 @@ class Lease:
     """The right to lead for one term, in any kind of election.
 
     You get a lease as an argument of ``Leader.elected``, or from ``election.lease``. Check
-    ``valid()`` before each step of a long job, and send ``token`` with your writes. Neither of them
-    waits.
+    ``valid()`` before each step of a long job, and send ``token`` with the writes that
+    ``election.fence`` does not cover. Neither of them waits.
     """
 
     __slots__ = ("_assigned_token", "_now", "_term", "name")

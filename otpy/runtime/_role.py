@@ -31,7 +31,7 @@ def note_global_name(node: "Node", name: Any) -> None:
         LOG.warning(
             "%s: with OTPY_CLUSTER=none the name Global(%r) is known only on this host, so its "
             "process runs on every host. To run it once, hold an election in your database, as in "
-            'election=Postgres("NAME", url)',
+            'election=election.in_database("NAME", url)',
             node.name,
             name,
         )

@@ -2,6 +2,8 @@
 
 import re
 import signal
+import subprocess
+import sys
 import threading
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -11,7 +13,8 @@ from websockets.sync.server import serve
 
 from tests.docs.terminal import Terminal
 
-PAGE = (Path(__file__).parents[2] / "docs" / "one-job.md").read_text()
+ROOT = Path(__file__).parents[2]
+PAGE = (ROOT / "docs" / "one-job.md").read_text()
 
 
 @pytest.fixture
@@ -20,36 +23,72 @@ def database():
     if postgres.MISSING is not None:
         pytest.skip(postgres.MISSING)
     with closing(postgres.Server()) as server:
-        server.sql(re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)[0])
-        server.sql("CREATE TABLE orders AS SELECT false AS billed")
         yield server
 
 
-def test_billing_is_handed_over_and_stops_at_a_greater_token(database, tmp_path, own_cluster):
-    (tmp_path / "billing.py").write_text(re.findall(r"# billing.py\n(.*?)```", PAGE, re.DOTALL)[0])
-    env = {**own_cluster, "DATABASE_URL": database.url()}
+def save(folder):
+    for name, text in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", PAGE, re.DOTALL):
+        (folder / name).write_text(text)
+
+
+def url_of(database):
+    return database.url().replace("postgresql", "postgresql+psycopg")
+
+
+@pytest.mark.parametrize("page", ["README.md", "one-job.md"])
+def test_billing_runs_on_sqlite(page, tmp_path, own_cluster):
+    save(tmp_path)
+    if page == "README.md":
+        program = re.search(r"```python fence\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)[1]
+        work = "db.connection().exec_driver_sql('SELECT 1'); print('billed', flush=True)"
+        (tmp_path / "billing.py").write_text(program.replace("...", work))
+    env = {**own_cluster, "DATABASE_URL": "sqlite:///shop.db"}
     with ExitStack() as started:
-
-        def start(name):
-            terminal = Terminal(tmp_path, "billing:children", name, env)
-            started.callback(terminal.end)
-            terminal.prints("runs billing:children")
-            return terminal
-
-        a = start("a")
+        a = Terminal(tmp_path, "billing:children", "a", env)
+        started.callback(a.end)
         a.prints("billed")
-        assert database.sql("SELECT billed FROM orders") == [(True,)]
-        b = start("b")
-        database.sql("UPDATE orders SET billed = false; UPDATE fence SET token = token * 2")
-        a.process.send_signal(signal.SIGTERM)
-        b.prints("a newer leader has taken over")
-        assert database.sql("SELECT billed FROM orders") == [(False,)]
+        assert "election.fence" not in a.log.read_text()
+
+
+@pytest.mark.parametrize(
+    ("line", "outcome"),
+    [
+        ("election.fence(engine)", "1 passed"),
+        pytest.param("", "len([1, 1])", marks=pytest.mark.long),
+    ],
+)
+def test_the_test_of_a_freeze_passes_only_with_the_fence(
+    line, outcome, database, tmp_path, own_cluster
+):
+    save(tmp_path)
+    billing = tmp_path / "billing.py"
+    billing.write_text(billing.read_text().replace("election.fence(engine)", line))
+    env = {**own_cluster, "DATABASE_URL": url_of(database), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-potpy.testing.plugin", "test_billing.py"]
+    done = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True)
+    assert outcome in done.stdout, done.stdout
+
+
+def test_the_token_stops_a_leader_at_a_greater_one(database, tmp_path, own_cluster):
+    save(tmp_path)
+    database.sql(re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)[0])
+    billing = tmp_path / "billing.py"
+    program = billing.read_text().replace("election.fence(engine)", "from tokens import *")
+    program = program.replace("last =", "check_token(db); last =")
+    billing.write_text(program.replace("every=60", "every=0.1"))
+    env = {**own_cluster, "DATABASE_URL": url_of(database)}
+    with ExitStack() as started:
+        a = Terminal(tmp_path, "billing:children", "a", env)
+        started.callback(a.end)
+        a.prints("billed")
+        database.sql("UPDATE fence SET token = token * 2")
+        a.prints("a newer leader has taken over")
 
 
 def test_one_node_listens_to_the_feed_and_closes_it_before_the_next(
     database, tmp_path, own_cluster
 ):
-    (tmp_path / "feed.py").write_text(re.findall(r"# feed.py\n(.*?)```", PAGE, re.DOTALL)[0])
+    save(tmp_path)
     connections = []
 
     def greet(connection):

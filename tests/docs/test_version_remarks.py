@@ -28,6 +28,7 @@ REMARK = re.compile(
 SWITCHING = re.compile(
     r"^## Switching an existing cluster\n.*?(?=^## |\Z)", re.DOTALL | re.MULTILINE
 )
+LIMIT_OF_THE_FENCE = "A successor that runs otpy 0.6"  # it has to stand beside the promise
 
 
 def remarks(text):
@@ -43,4 +44,5 @@ def test_a_version_is_told_from_a_duration():
 
 @pytest.mark.parametrize("page", [ROOT / "README.md", *GUIDES], ids=lambda page: page.name)
 def test_a_guide_has_no_remark_on_other_versions(page):
-    assert remarks(SWITCHING.sub("", page.read_text())) == []
+    text = page.read_text().replace(LIMIT_OF_THE_FENCE, "")
+    assert remarks(SWITCHING.sub("", text)) == []
