@@ -8,7 +8,6 @@ import pytest
 
 from otpy import asgi, global_, start_node
 from otpy.testing import eventually
-from otpy.tools.run.options import node_arguments, parse
 from tests.joining.databases import LOOPBACK, WAIT
 from tests.released.released import SIXTH, unpack_for_tests
 
@@ -76,11 +75,6 @@ def test_a_script_takes_part_only_once_it_has_become_a_service(db, options, monk
     with shell.attached() as me:
         global_.register_name("job", me)
     eventually(lambda: old.router.membership.is_excluded(new.name), WAIT)
-
-
-def test_otpy_run_starts_a_service_also_without_a_database(monkeypatch):
-    monkeypatch.setenv("OTPY_COOKIE", COOKIE)
-    assert node_arguments(parse(["app:children"], {}))[1].is_service
 
 
 @pytest.fixture(scope="module")

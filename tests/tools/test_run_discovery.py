@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from otpy import BadArgument
+from otpy import BadArgument, start_node
 from otpy.testing import eventually
 from otpy.tools.run.options import node_arguments, parse
 from tests.helpers.ports import free_port
@@ -151,6 +151,14 @@ def test_the_advice_for_an_unknown_address_has_no_process_id(monkeypatch):
     options = parse(["jobs.report:children", "--discovery", "dns:app:9100"], {})
     with pytest.raises(BadArgument, match=r"give --name report@ADDRESS, or --host ADDRESS$"):
         node_arguments(options)
+
+
+@real_programs
+def test_a_node_without_names_counts_as_a_script_beside_otpy_run(run, tmp_path):
+    cookie, folder = "the cookie of a service and a script", tmp_path / "nodes"
+    run("shop:plain", "--directory", str(folder), OTPY_COOKIE=cookie).until(" runs shop:plain")
+    with start_node("script@127.0.0.1", cookie=cookie, directory=folder) as script:
+        eventually(lambda: script.router.membership.was_script, 30)
 
 
 def nodes_of(shop, *words):

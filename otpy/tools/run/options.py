@@ -585,8 +585,9 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
 
 def _node_options(options: Options, beam: OtherNodes | None, **completed: Any) -> NodeOptions:
     interval = options.switch_interval or _switch_interval()
-    given = vars(options) | completed | {"beam": beam, "switch_interval": interval}
-    return replace(NodeOptions.among(given), is_service=True)
+    return NodeOptions.among(
+        vars(options) | completed | {"beam": beam, "switch_interval": interval}
+    )
 
 
 def _discovering(options: Options, beam: OtherNodes | None) -> tuple[str, NodeOptions]:

@@ -16,6 +16,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from otpy import application, process
 from otpy._host import LEAST_STEP_TIME, Host
 from otpy._system.forks import require_fork
@@ -206,7 +208,7 @@ class Program(Host):
             if node_options.cookie is None and node_options.cluster is None:
                 node = local_node("it has no cookie; set OTPY_COOKIE", node_options)
             else:
-                node = open_node(name, node_options)
+                node = open_node(name, replace(node_options, is_service=True))
             self.causes.node = self.node = node
             offer_default_node(node)
             self.health.begin(node)
