@@ -1,0 +1,166 @@
+"""The round trips that the fence adds, as counted on the network between driver and server."""
+
+import select
+import socket
+import socketserver
+import threading
+from contextlib import nullcontext, suppress
+from functools import partial
+from itertools import product
+from operator import sub
+
+import pytest
+from sqlalchemy import text
+
+from otpy import election, gen_server
+from otpy.testing import eventually
+from tests.election.fence.shop import INSERT, TTL, Job, inside, leads
+
+DRIVERS = ["psycopg", "psycopg2", "psycopg_async", "asyncpg"]
+STATEMENTS = (1, 5)  # the lengths of the transactions
+WARM_UP = 8  # statements after which a driver has connected, and has prepared what it wants to
+
+
+class Relay(socketserver.ThreadingTCPServer):
+    """Forwards connections to a port, and counts how often an answer follows a request."""
+
+    daemon_threads = True
+
+    def __init__(self, target):
+        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+        self.target = target
+        self.port = self.server_address[1]
+        self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
+        self.round_trips = 0
+
+    def finish_request(self, client, _address):
+        has_asked = False
+        with socket.create_connection(("127.0.0.1", self.target)) as server, suppress(OSError):
+            while True:
+                (source, *_), _, _ = select.select([client, server], [], [])
+                if not (data := source.recv(1 << 16)):
+                    return
+                if has_asked and source is server:
+                    self.round_trips += 1
+                has_asked = source is client
+                (server if has_asked else client).sendall(data)
+
+    def count(self, write):
+        """Return the round trips of ``write(statements)`` for each of ``STATEMENTS``."""
+        write(WARM_UP)
+        counts = []
+        for statements in STATEMENTS:
+            before = self.round_trips
+            write(statements)
+            counts.append(self.round_trips - before)
+            assert counts[-1] >= statements
+        return counts
+
+    def added(self, write, fence):
+        """Return how many more round trips ``write`` takes after a call of ``fence``."""
+        plain = self.count(write)
+        fence()
+        return [*map(sub, self.count(write), plain)]
+
+
+@pytest.fixture
+def relay(postgres):
+    with Relay(postgres.port) as made:
+        serving = threading.Thread(target=made.serve_forever, args=(0.01,))
+        serving.start()
+        yield made
+        made.shutdown()
+        serving.join()
+
+
+def expected(is_in_term, has_autocommit=False):
+    if not is_in_term:
+        return [0 for _ in STATEMENTS]
+    return [3 * statements if has_autocommit else 1 for statements in STATEMENTS]
+
+
+def leader_or_follower(shop, is_in_term):
+    leader = shop.leader()
+    return leader if is_in_term else shop.candidate()
+
+
+in_and_outside_terms = pytest.mark.parametrize("is_in_term", [True, False], ids=["term", "no_term"])
+
+
+@in_and_outside_terms
+@pytest.mark.parametrize("isolation", ["READ COMMITTED", "AUTOCOMMIT"])
+@pytest.mark.parametrize("driver", DRIVERS)
+def test_the_round_trips_of_an_engine(relay, shop, driver, isolation, is_in_term):
+    engine = shop.engine(driver, relay.url, is_fenced=False, isolation_level=isolation)
+
+    def write(statements):
+        with engine.begin() as connection:
+            for _ in range(statements):
+                connection.execute(text(INSERT))
+
+    job = leader_or_follower(shop, is_in_term)
+    added = relay.added(partial(inside, job, write), partial(election.fence, engine))
+    assert added == expected(is_in_term, isolation == "AUTOCOMMIT")
+
+
+@in_and_outside_terms
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_the_round_trips_of_a_plain_connection(relay, shop, driver, is_in_term):
+    connection = shop.closing(pytest.importorskip(driver).connect(relay.url))
+    fenced = threading.Event()
+
+    def write(statements):
+        if fenced.is_set():
+            election.fence(connection)
+        with connection.cursor() as cursor:
+            for _ in range(statements):
+                cursor.execute(INSERT)
+        connection.commit()
+
+    job = leader_or_follower(shop, is_in_term)
+    assert relay.added(partial(inside, job, write), fenced.set) == expected(is_in_term)
+
+
+def start_django(port, url):
+    """Set Django up on a node, and return a leader and a follower. Their election is direct."""
+    import django
+    from django.conf import settings
+
+    database = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "PORT": port}
+    database |= {"NAME": "postgres", "USER": "postgres", "CONN_MAX_AGE": None}
+    databases = {"default": database, "plain": dict(database)}
+    settings.configure(DATABASES=databases, INSTALLED_APPS=["otpy.django"])
+    django.setup()
+    election.fence("default")
+
+    class Billing(Job, election=election.in_database("django", url, TTL)):
+        pass
+
+    leader = gen_server.start(Billing, None)
+    eventually(lambda: leads(leader), 30)
+    return leader, gen_server.start(Billing, None)
+
+
+def write_with_django(job, alias, has_autocommit, statements):
+    from django.db import connections, transaction
+
+    def write():
+        block = nullcontext() if has_autocommit else transaction.atomic(alias)
+        with block, connections[alias].cursor() as cursor:
+            for _ in range(statements):
+                cursor.execute(INSERT)
+
+    inside(job, write)
+
+
+def test_the_round_trips_of_django(relay, shop, cluster):
+    pytest.importorskip("django")
+    nodes = cluster(1)  # Django's settings belong to a whole OS process
+    call = partial(nodes.call, "a")
+    leader, follower = call(start_django, relay.port, shop.server.url())
+    for job, has_autocommit in product((leader, follower), (False, True)):
+        plain, fenced = (
+            relay.count(partial(call, write_with_django, job, alias, has_autocommit))
+            for alias in ("plain", "default")
+        )
+        assert [*map(sub, fenced, plain)] == expected(job == leader, has_autocommit)

@@ -1,0 +1,54 @@
+"""A leader that numbers invoices: with ``Postgres`` in 0.6, and with the fence since."""
+
+import threading
+
+from sqlalchemy import create_engine, text
+
+from otpy import Leader, Postgres, election, supervisor
+
+WAIT = 30  # seconds
+LAST = text("SELECT coalesce(max(number), 0) FROM invoice")
+INSERT = text("INSERT INTO invoice VALUES (:number, :token, :host)")
+
+moments = []  # where the leader is to hold its next transaction open
+is_held = threading.Event()
+may_go_on = threading.Event()
+
+
+def reach(moment):
+    if moment in moments:
+        is_held.set()
+        may_go_on.wait()
+
+
+def start(url, host, ttl):
+    """Start a candidate, and return whether it has a fence."""
+    engine = create_engine(url.replace("postgresql", "postgresql+psycopg"))
+    if has_fence := hasattr(election, "fence"):
+        election.fence(engine)
+    billing = (election.in_database if has_fence else Postgres)("billing", url, ttl=ttl)
+
+    class Billing(Leader, election=billing, every=0.02):
+        def handle_tick(self, state):
+            row = {"token": election.lease().token, "host": host}
+            with engine.begin() as connection:
+                number = connection.scalar(LAST) + 1
+                reach("before the write")
+                connection.execute(INSERT, {"number": number, **row})
+                reach("before the commit")
+
+    supervisor.start_link([Billing], strategy="one_for_one", name="billing")
+    return has_fence
+
+
+def stop():
+    supervisor.stop("billing")
+
+
+def hold(moment):
+    moments.append(moment)
+    assert is_held.wait(WAIT)
+
+
+def let_go():
+    may_go_on.set()
