@@ -373,8 +373,8 @@ def greet_with_more() -> None:
     for name, known in (("hello", 8), ("ack", 3)):
         greeting = getattr(handshake, name)
 
-        def longer(*args: Any, greeting: Any = greeting, known: int = known) -> bytes:
-            frame: bytes = greeting(*args)
+        def longer(*args: Any, greeting: Any = greeting, known: int = known, **more: Any) -> bytes:
+            frame: bytes = greeting(*args, **more)
             fields = msgspec.msgpack.decode(frame[1:])
             # The last field of a hello, a list of words, is younger than the first release.
             fields += [[]] * (known - len(fields)) + ["a later field"]
