@@ -50,7 +50,8 @@ class Settings:
         """Start the node of a command or a shell, in the cluster of the workers."""
         if (options := self.joined()) is not None:
             return start_joined(self.node["name"], replace(options, is_service=False))
-        given: dict[str, Any] = {**self.node, "port": 0}  # the port belongs to a worker
+        # The port of the settings belongs to a worker.
+        given: dict[str, Any] = {**self.node, "port": 0, "is_service": False}
         return worker_node(**given)()
 
     def joined(self) -> NodeOptions | None:

@@ -2,6 +2,7 @@
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from math import inf
 
 import pytest
 
@@ -84,22 +85,23 @@ def test_a_closed_port_makes_room_for_the_next_stale_row(db):
 
 
 def test_after_an_outage_two_new_nodes_wait_until_an_old_one_renews_its_row(db, monkeypatch):
-    monkeypatch.setattr(meeting, "RENEWAL_TIME", WAIT)
-    monkeypatch.setattr(meeting, "STALE_TIME", meeting.ACCEPT_TIME)
     db.timings = NEVER
     old = db.service()
     add_dead_rows(db, 20)
     let_rows_age(db)
-    waits, may_find_more = {}, meeting.Meeting._may_find_more
+    waits, may_find_more = set(), meeting.Meeting._may_find_more
 
     def noting(self):
-        waits[self] = self._waited
+        if self._joined_at == inf and self._waited > meeting.STALE_TIME + 1:
+            waits.add(self)
+            self._waited -= 1  # so that a busy machine cannot use up the time of the start
+            self._read_at -= 1
         return may_find_more(self)
 
     monkeypatch.setattr(meeting.Meeting, "_may_find_more", noting)
     with ThreadPoolExecutor() as threads:
         starts = [threads.submit(nodes_at_start, db) for _ in range(2)]
-        eventually(lambda: sum(waited > 1.0 for waited in list(waits.values())) == 2, WAIT)
+        eventually(lambda: len(waits) == 2, WAIT)
         db.sql(f"UPDATE otpy_nodes SET seen_at = now() WHERE name = '{old.name}'")
         assert all(old.name in start.result() for start in starts)
 
