@@ -16,6 +16,7 @@ CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db db
 NO_RIGHT = "42501"
 NO_TABLE = "42P01"
 NO_SCHEMA = "3F000"  # or no right to use it
+TERMINATED = "57P01"  # by ``pg_terminate_backend``, or by a stop of the server
 # Classes of errors that pass: of the connection, a transaction, resources, a lock, an operator.
 PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 

@@ -146,7 +146,7 @@ def _log_termination(
     proc = loop.proc
     why, last = status["reason"], status["message"]
     client = _client(item)
-    lines = [*_first_lines(loop, why, error, item), *lost_terms(proc)]
+    lines = [*_first_lines(loop, why, error, item), *lost_terms(proc, error)]
     if item is not None:
         by = f" (from {client!r})" if client is not None else ""
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")

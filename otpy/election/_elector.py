@@ -25,10 +25,12 @@ from functools import partial
 from typing import Any, ClassVar, cast
 
 from otpy import process, timer
+from otpy._stores.postgres import TERMINATED, sqlstate
 from otpy.behaviours._loop import OwnItem
 from otpy.behaviours._singleton.claims import Claim
 from otpy.behaviours._supervision.children import stop_trees
 from otpy.behaviours._supervision.stop_limits import await_ends
+from otpy.election._fence.mark import Mark
 from otpy.election._machine import FOREVER, Candidate, Effect, Elected, Ended, Term, Why
 from otpy.election._requests import GRACE, Answer, CheckHolder, Request, serve, watch
 from otpy.election.store import (
@@ -107,6 +109,15 @@ class ElectedTerm(_term.Term):
 
     def is_left_by(self, proc: Process) -> bool:
         return self.has_surrendered and proc is self.holder
+
+    def explain_crash(self, error: BaseException | None) -> str | None:
+        was_over = f"Its term in {shown(self.name)} was over"
+        if self.is_lost():
+            return f"{was_over}, so another process may lead by now"
+        # The node's clock may have stood still, so that the sweep is the first sign of a successor.
+        if isinstance(self.fence, Mark) and error is not None and sqlstate(error) == TERMINATED:
+            return f"{was_over}, unless a restart or an administrator has ended this connection"
+        return None
 
     def is_exclusive(self) -> bool:
         """Return whether the store still keeps others out, as it does during a resignation."""

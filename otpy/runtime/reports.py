@@ -269,13 +269,9 @@ def details(report: dict[str, Any]) -> list[str]:
     ]
 
 
-def lost_terms(proc: Process) -> list[str]:
-    """Return a line for each election that a process had lost, which may explain its crash."""
-    return [
-        f"Its term in {shown(term.name)} was over, so another process may lead by now"
-        for term in terms_of(proc)
-        if term.is_elected and term.is_lost()
-    ]
+def lost_terms(proc: Process, error: BaseException | None) -> list[str]:
+    """Return a line for each term whose end may explain the crash of a process."""
+    return [line for term in terms_of(proc) if (line := term.explain_crash(error))]
 
 
 def report_crash(proc: Process, error: BaseException) -> None:
@@ -291,7 +287,7 @@ def report_crash(proc: Process, error: BaseException) -> None:
             lines = [
                 f"Process {called(proc)} raised an exception in {report['initial_call']}: "
                 f"{exception_line(report['error'], error)}",
-                *lost_terms(proc),
+                *lost_terms(proc, error),
                 f"    Ancestors: {shown(list(proc.ancestors))}",
             ]
             if LOG.isEnabledFor(logging.DEBUG):

@@ -377,8 +377,8 @@ class QuorumError(OtpyError):
 class LeaseLost(OtpyError):
     """``election.fence`` has refused a transaction, because the leader's term is over.
 
-    You need not catch this error. The supervisor restarts your process, and the next leader does
-    the work. Trying again in the same term fails in the same way.
+    Let this error end your process. The supervisor restarts it, and the next leader does the work.
+    Trying again in the same term fails in the same way.
 
     The transaction is not committed. The one exception is a connection that breaks during the
     commit: the commit may then have succeeded, but only before the next leader began.

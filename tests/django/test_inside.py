@@ -28,6 +28,14 @@ def test_the_cases_of_the_fence_pass(project, kind):
     run_cases(project, kind, cases="probe_fence.py", IN_MEMORY=1)
 
 
+def test_a_fence_in_the_settings_is_refused_before_it_reads_them(project, tmp_path):
+    early = "from billing.settings import *; import otpy; otpy.election.fence('default')"
+    (tmp_path / "early.py").write_text(early)
+    billing = project("sqlite", PYTHONPATH=tmp_path)
+    output = billing.run("manage.py", "check", "--settings", "early", check=False)
+    assert "Call it in the module that defines your leader" in output
+
+
 def test_keys_are_stored_in_a_test_database_in_memory(project):
     run_cases(project, "sqlite", "-k", "stored_keys", IN_MEMORY=1)
 

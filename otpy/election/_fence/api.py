@@ -3,6 +3,7 @@
 import sys
 from typing import Any
 
+from otpy.election._elector import LOG
 from otpy.election._fence.guard import unsupported
 from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import BadArgument, WouldBlockLoop
@@ -29,7 +30,7 @@ def fence(database: object) -> None:
 
     - An engine of SQLAlchemy, blocking or async, with the driver psycopg, psycopg2 or asyncpg. One
       call covers all its connections, even the open ones, and a second call does nothing.
-    - An alias from Django's ``DATABASES``. One call is enough here, too.
+    - An alias from Django's ``DATABASES``. One call is enough here, too, but not in your settings.
     - A connection of psycopg, psycopg2 or sqlite3. The call covers one transaction, so make it
       first in each, and outside any savepoint. If the next leader ends the transaction later on,
       you get the driver's error. For an ``AsyncConnection``, await ``aio.election.fence``.
@@ -85,6 +86,11 @@ def fence(database: object) -> None:
     ):
         from otpy.election._fence.for_connections import ConnectionGuard
 
+        if sys._getframe(1).f_code.co_name == "<module>":
+            LOG.warning(
+                "election.fence(connection) covers only the present transaction, so it protects "
+                "no leader from the top level of a module. Call it first in each transaction"
+            )
         ConnectionGuard(database, _is_instance(database, "sqlite3.Connection")).fence()
     elif _is_instance(database, "psycopg.AsyncConnection"):
         raise WouldBlockLoop(

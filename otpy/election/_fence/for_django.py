@@ -4,12 +4,15 @@ It wraps methods of Django's classes for cursors and connections. ``execute_wrap
 because it reaches neither commits nor the connections that other threads have opened already.
 """
 
+import os
+import sys
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from functools import cache, partial, wraps
 from typing import Any
 
 from django import db
+from django.conf import settings
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 
@@ -25,6 +28,12 @@ FENCED: set[str] = set()  # aliases; like ``DATABASES``, they belong to the whol
 
 def check_alias(alias: str) -> None:
     """Raise ``BadArgument`` unless the alias names a database that can be fenced."""
+    if not settings.configured and os.environ.get("DJANGO_SETTINGS_MODULE") in sys.modules:
+        # Django would keep the databases that the unfinished settings have now.
+        raise BadArgument(
+            "election.fence cannot be called while Django loads its settings. Call it in the "
+            "module that defines your leader, or in AppConfig.ready"
+        )
     if alias not in db.connections:
         known = ", ".join(map(repr, db.connections))
         raise BadArgument(

@@ -97,6 +97,10 @@ class Term:
         """Return whether ``proc`` is the holder, and lives on as a follower."""
         return False
 
+    def explain_crash(self, error: BaseException | None) -> str | None:
+        """Return a line for the crash report of a process that works in this term, or None."""
+        return None
+
     def lease_end(self) -> float:
         """Return when its lease expires, by the clock of leases; ``-inf`` once it is given up."""
         return inf

@@ -1,5 +1,6 @@
 """The fence on Django's connections. ``test_inside.py`` runs these cases with pytest-django."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,7 +15,7 @@ from otpy.election._fence.for_django import FENCED
 from otpy.runtime._current import current
 from otpy.runtime.framework import scoped
 from otpy.testing import eventually
-from tests.election.fence.shop import Job, inside, leads
+from tests.election.fence.shop import Job, inside, leads, turn_off_watches
 
 commits = pytest.mark.django_db(transaction=True)
 
@@ -24,9 +25,10 @@ def only_on(*vendors):
 
 
 @pytest.fixture
-def elect(start_supervised, request):
+def elect(start_supervised, request, monkeypatch):
     """Return a function that starts a leader, whose predecessor still believes in its lease."""
     election.fence("default")
+    turn_off_watches(monkeypatch)
     leaders = []
 
     class Billing(Job, election=DatabaseElection(request.node.name, ttl=300)):
@@ -93,11 +95,13 @@ def test_only_the_former_leader_is_refused(elect, write):
 @pytest.mark.parametrize("goes_on", [customers, lambda: None], ids=["statement", "commit"])
 def test_the_successor_ends_an_open_transaction(elect, goes_on):
     committed = []
+    has_written = threading.Event()
 
     @transaction.atomic
     def freeze():
         subscribe()
         transaction.on_commit(lambda: committed.append(True))
+        has_written.set()
         process.receive(str)
         goes_on()
 
@@ -107,7 +111,7 @@ def test_the_successor_ends_an_open_transaction(elect, goes_on):
 
     old = elect()
     frozen = task.async_(outlast_the_term)
-    eventually(marks, 60)
+    assert has_written.wait(60)
     inside(elect(), subscribe)  # the same unique key, so it would wait for the old transaction
     process.send(old, "wake up")
     task.await_(frozen, 60)

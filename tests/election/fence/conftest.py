@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.election.fence.shop import Shop
+from tests.election.fence.shop import Shop, turn_off_watches
 from tests.election.servers import postgres as servers
 
 
@@ -18,6 +18,7 @@ def postgres():
 
 
 @pytest.fixture
-def shop(postgres, node):
+def shop(postgres, node, monkeypatch):
+    turn_off_watches(monkeypatch)
     with closing(Shop(postgres)) as made:
         yield made

@@ -54,6 +54,11 @@ def leads(candidate):
     return inside(candidate, process.get, "leads")
 
 
+def turn_off_watches(monkeypatch):
+    """Keep a leader from noticing that the test has expired its row, and from taking it again."""
+    monkeypatch.setattr(election.Postgres, "watch", lambda *_: None)
+
+
 def write(engine):
     with engine.begin() as connection:
         connection.execute(text(INSERT))

@@ -1,5 +1,7 @@
 """The fence on plain connections, where the user calls it in each transaction."""
 
+import threading
+
 import psycopg
 import pytest
 from psycopg.rows import dict_row
@@ -42,21 +44,27 @@ def test_a_former_leader_that_ignores_the_error_cannot_go_on(shop, connection):
     assert shop.invoices() == 0
 
 
-def test_the_crash_report_says_that_the_term_was_over(shop, caplog):
+@pytest.mark.parametrize("node_knows", [True, False])
+def test_the_crash_report_says_that_the_term_was_over(shop, caplog, node_knows):
+    is_marked = threading.Event()
+
     class Billing(Job):
         def handle_cast(self, connection, state):
             election.fence(connection)
+            is_marked.set()
             process.receive(str)
-            with pytest.raises(LeaseLost):
-                election.fence(shop.connection())
+            if node_knows:
+                with pytest.raises(LeaseLost):
+                    election.fence(shop.connection())
             connection.commit()
 
     old = shop.leader(job=Billing)
     gen_server.cast(old, shop.connection())
-    eventually(shop.marks)
+    eventually(is_marked.is_set)
     shop.successor()
     process.send(old, "go on")
     eventually(lambda: f"Its term in '{shop.name}' was over" in caplog.text)
+    assert ("another process may lead" in caplog.text) == node_knows
 
 
 def test_autocommit_needs_a_transaction(shop):

@@ -3,8 +3,10 @@
 import pytest
 from sqlalchemy import exc, text
 
-from otpy import BadArgument, StoreRefused, election, gen_server
+from otpy import BadArgument, StoreRefused, election, process
 from otpy.election import LeaseLost
+from otpy.election._requests import CheckHolder
+from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, inside, leads, write
 
@@ -103,11 +105,12 @@ def test_the_fence_may_come_late_and_twice(shop, driver):
 
 
 def begun_before_the_term(shop, engine, *statements):
-    first = shop.leader()
+    shop.leader()
     session = Session(shop.candidate(), engine)
     session.send(*statements)
     assert shop.marks() == 0
-    gen_server.stop(first)
+    shop.expire()
+    process.send(inside(session.server, lambda: current().server.elector), CheckHolder())
     eventually(lambda: leads(session.server))
     return session
 

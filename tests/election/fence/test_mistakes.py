@@ -1,5 +1,6 @@
 """What cannot be fenced gets an error with its remedy, or a warning."""
 
+import sqlite3
 from contextlib import closing
 
 import pymysql
@@ -25,6 +26,14 @@ def test_a_session_or_a_url_is_refused():
         with pytest.raises(BadArgument, match="expected an") as refusal:
             election.fence(database)
         assert "secret" not in str(refusal.value)
+
+
+def test_a_connection_that_is_fenced_once_at_import_gets_a_warning(caplog):
+    with closing(sqlite3.connect(":memory:")) as connection:
+        election.fence(connection)
+        assert "first in each transaction" not in caplog.text
+        exec("election.fence(connection)", {"election": election, "connection": connection})
+        assert "first in each transaction" in caplog.text
 
 
 def test_a_leader_of_another_kind_gets_one_warning(shop, caplog):

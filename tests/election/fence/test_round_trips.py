@@ -84,6 +84,12 @@ def leader_or_follower(shop, is_in_term):
     return leader if is_in_term else shop.candidate()
 
 
+def write_with_engine(engine, statements):
+    with engine.begin() as connection:
+        for _ in range(statements):
+            connection.execute(text(INSERT))
+
+
 in_and_outside_terms = pytest.mark.parametrize("is_in_term", [True, False], ids=["term", "no_term"])
 
 
@@ -92,14 +98,8 @@ in_and_outside_terms = pytest.mark.parametrize("is_in_term", [True, False], ids=
 @pytest.mark.parametrize("driver", DRIVERS)
 def test_the_round_trips_of_an_engine(relay, shop, driver, isolation, is_in_term):
     engine = shop.engine(driver, relay.url, is_fenced=False, isolation_level=isolation)
-
-    def write(statements):
-        with engine.begin() as connection:
-            for _ in range(statements):
-                connection.execute(text(INSERT))
-
-    job = leader_or_follower(shop, is_in_term)
-    added = relay.added(partial(inside, job, write), partial(election.fence, engine))
+    write = partial(inside, leader_or_follower(shop, is_in_term), write_with_engine, engine)
+    added = relay.added(write, partial(election.fence, engine))
     assert added == expected(is_in_term, isolation == "AUTOCOMMIT")
 
 
@@ -119,6 +119,16 @@ def test_the_round_trips_of_a_plain_connection(relay, shop, driver, is_in_term):
 
     job = leader_or_follower(shop, is_in_term)
     assert relay.added(partial(inside, job, write), fenced.set) == expected(is_in_term)
+
+
+def test_without_asyncpgs_caches_the_fence_costs_as_much_as_any_other_statement(relay, shop):
+    """The driver then needs further round trips to prepare each statement."""
+    uncached = {"statement_cache_size": 0, "prepared_statement_cache_size": 0}
+    engine = shop.engine("asyncpg", relay.url, is_fenced=False, connect_args=uncached)
+    write = partial(inside, shop.leader(), write_with_engine, engine)
+    with_one_more = relay.count(lambda statements: write(statements + 1))
+    election.fence(engine)
+    assert relay.count(write) == with_one_more
 
 
 def start_django(port, url):
