@@ -320,8 +320,9 @@ MODULES = [
     (
         election,
         """
-        BeamGlobal Consul Election Etcd KubernetesLease Leader LeaderChanged Lease Memory
-        MemoryServer MySQL Pg Postgres Redis StoreElection call in_database leader lease once resign
+        BeamGlobal Consul Election Etcd KubernetesLease Leader LeaderChanged Lease LeaseLost
+        Memory MemoryServer MySQL Pg Postgres Redis StoreElection call fence in_database leader
+        lease once resign
         """,
     ),
     (
@@ -393,7 +394,7 @@ MODULES = [
         wait_for_quorum count_children which_children
         """,
     ),
-    (aio.election, "call leader"),
+    (aio.election, "call fence leader"),
     (aio.ets, "Table"),
     (
         aio.cron,

@@ -46,6 +46,14 @@ def servers(tmp_path_factory):
         one.close()
 
 
+def url_of(kind, servers, folder):
+    if kind == "sqlite":
+        return f"sqlite:///{folder}/shop.db"
+    if kind == "postgres":
+        return f"postgresql+asyncpg://postgres@127.0.0.1:{servers(kind).port}/postgres"
+    return f"mysql+pymysql://root@127.0.0.1:{servers(kind).port}/jobs"
+
+
 @pytest.fixture(params=[*MAKERS, *STORES])
 def election(request, nodes, servers):
     if request.param in MAKERS:

@@ -29,6 +29,7 @@ from otpy.election import in_database
 from otpy.election.store import Acquired, Taken
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation, assert_receive, recording
+from tests.election.fixtures import url_of
 
 TIMEOUT = 30.0
 NOWHERE = "app:hunter2@127.0.0.1:1/shop"
@@ -46,14 +47,6 @@ def compete(first, second):
 
 def url_object(url):
     return pytest.importorskip("sqlalchemy").make_url(url)
-
-
-def url_of(kind, servers, folder):
-    if kind == "sqlite":
-        return f"sqlite:///{folder}/shop.db"
-    if kind == "postgres":
-        return f"postgresql+asyncpg://postgres@127.0.0.1:{servers(kind).port}/postgres"
-    return f"mysql+pymysql://root@127.0.0.1:{servers(kind).port}/jobs"
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.election.test_in_database import url_of
+from tests.election.fixtures import url_of
 
 example = pytest.importorskip("examples.invoice_numbers.test_invoice_numbers")
 

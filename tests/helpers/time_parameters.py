@@ -131,6 +131,8 @@ def call_with(function, name, time):
         **ARGUMENTS,
         name: SHAPES.get(name, lambda one: one)(time),
     }
+    if function is otpy.election.in_database:
+        given["url"] = "sqlite:///never-opened.db"
     args, kwargs = [], {name: given[name]}
     for one in inspect.signature(function).parameters.values():
         if one.kind is one.POSITIONAL_ONLY:

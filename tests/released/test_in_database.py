@@ -6,8 +6,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.election.fixtures import servers  # noqa: F401 - a fixture
-from tests.election.test_in_database import url_of
+from tests.election.fixtures import (
+    servers,  # noqa: F401 - a fixture
+    url_of,
+)
 from tests.helpers.forking import Forked
 from tests.released.members import home_of
 from tests.released.released import SIXTH
