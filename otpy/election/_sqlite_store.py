@@ -33,6 +33,7 @@ from otpy.terms.errors import StoreError
 POLL_INTERVAL = 0.25  # seconds between two attempts of a follower
 # The share of its timeout for which a renewal waits for the lock. By then the next one is due.
 LOCK_SHARE = DEADLINES_PER_TTL / RENEWALS_PER_TTL
+EXTENSION_FORMAT = b"otpy extension 1 "  # followed by the end of the term, in microseconds
 
 SCHEMA = """CREATE TABLE IF NOT EXISTS otpy_elections (
     name TEXT PRIMARY KEY, candidate TEXT NOT NULL, token BIGINT NOT NULL, until BIGINT NOT NULL)"""
@@ -69,14 +70,14 @@ class Extensions:
     def until(self, token: int) -> int:
         """Return the time until which a term has been extended, or 0."""
         try:
-            return int(self._path(token).read_bytes())
+            return int(self._path(token).read_bytes().removeprefix(EXTENSION_FORMAT))
         except (FileNotFoundError, ValueError):  # a power cut may leave an empty file
             return 0
 
     def write(self, token: int, until: int) -> None:
         """Extend a term."""
         draft = Path(f"{self._path(token)}.new")
-        draft.write_bytes(b"%d" % until)
+        draft.write_bytes(EXTENSION_FORMAT + b"%d" % until)
         draft.chmod(0o644)  # the other candidates may run as other users
         draft.replace(self._path(token))
 

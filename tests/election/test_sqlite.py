@@ -3,12 +3,14 @@
 import sqlite3
 import time
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from otpy import StoreError, StoreRefused, election, supervisor
 from otpy.election import _sqlite_store, in_database
+from otpy.election._sqlite_store import Extensions
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually, suites
 
@@ -148,3 +150,8 @@ def test_a_migration_that_locks_the_file_for_longer_than_the_ttl_runs_once(node,
 
     supervisor.start_link([election.once(in_database("migration", file, 2.0), migrate)])
     assert kept_its_term == [True]
+
+
+def test_an_extension_of_the_first_format_is_found_and_read():
+    database = Path(__file__).parents[1] / "formats" / "otpy-extension-1.db"
+    assert Extensions(str(database), "billing").until(7) == 1798761600000000

@@ -193,6 +193,8 @@ def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
     deploy.stop_all_requests()
     bank = deploy.running.pop("a")
     bank.ask("mixed_shop:close_shop")  # all carts and keys move to the released node
+    if deploy.has_shelves:
+        bank.ask("mixed_shelves:check_shelves", str(bank.folder), deploy.answered["goods"])
     deploy.finish()
     bank.kill()
 

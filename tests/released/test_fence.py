@@ -7,12 +7,12 @@ from itertools import groupby
 import pytest
 
 from otpy.testing import eventually
-from tests.election.fence.conftest import postgres
+from tests.election.fixtures import servers
 from tests.helpers.stopping import stop
 from tests.released.members import ask_all
 from tests.released.released import SIXTH
 
-__all__ = ["postgres"]
+__all__ = ["servers"]
 
 TABLES = """
 DROP TABLE IF EXISTS invoice, otpy_elections;
@@ -57,6 +57,11 @@ class Hosts:
         assert numbers == [*range(1, len(numbers) + 1)]
         assert tokens == sorted(tokens)
         return [host for host, _ in groupby(hosts)]
+
+
+@pytest.fixture
+def postgres(servers):
+    return servers("postgres")
 
 
 @pytest.fixture

@@ -71,4 +71,7 @@ def test_watches_follow_their_keys_from_a_release_and_back(db, cluster, release)
     host(db, old, new)
     new.stop()
     change(web, web, 4)
+    if release != FIFTH:  # a watch that has to poll does not notice a deletion
+        old.ask("mixed_watches:delete")
+        web.ask("mixed_watches:have_seen", [0, 1, 2, 3, 4, "deleted"])
     assert old.complaints() == new.complaints() == web.complaints() == ""

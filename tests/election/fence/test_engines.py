@@ -80,15 +80,17 @@ def test_a_refused_commit_leaves_nothing_for_the_next_user_of_the_connection(sho
     old = shop.leader()
 
     def outlast_the_lease():
-        with engine.begin() as connection:
+        with engine.connect() as connection:
             connection.execute(text(INSERT))
             shop.expire()
             with pytest.raises(LeaseLost):
                 write(engine)
+            with pytest.raises(LeaseLost):
+                connection.commit()
+            return shop.marks()
 
-    with pytest.raises(LeaseLost):
-        inside(old, outlast_the_lease)
-    assert (shop.invoices(), shop.marks()) == (0, 0)
+    assert inside(old, outlast_the_lease) == 0
+    assert shop.invoices() == 0
 
 
 def test_the_fence_may_come_late_and_twice(shop, driver):

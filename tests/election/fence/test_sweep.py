@@ -1,7 +1,9 @@
 """Which connections a candidate ends, and what it does if it may not."""
 
+import json
 import time
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -41,7 +43,9 @@ def blockade(node):
 
 
 def test_all_versions_must_take_the_same_lock():
-    assert Mark("billing", "anybody", 1, "shop", "public", 16384).lock == 5319675604524330868
+    sample = json.loads((Path(__file__).parents[2] / "formats/otpy-fence-lock.json").read_text())
+    mark = Mark(sample["election"], "anybody", 1, "shop", "public", sample["table_oid"])
+    assert mark.lock == sample["lock"]
 
 
 def test_two_spellings_of_one_table_share_their_mark(shop):
