@@ -4,7 +4,7 @@ import pytest
 
 from tests.horde.key_tables import database_servers, db, only
 from tests.released.members import ask_all
-from tests.released.released import FIFTH, each_release_since
+from tests.released.released import FIFTH, SIXTH, each_release_since
 
 __all__ = ["database_servers", "db"]
 pytestmark = pytest.mark.second_tier
@@ -71,7 +71,18 @@ def test_watches_follow_their_keys_from_a_release_and_back(db, cluster, release)
     host(db, old, new)
     new.stop()
     change(web, web, 4)
-    if release != FIFTH:  # a watch that has to poll does not notice a deletion
+    if release != FIFTH:  # with 0.5, a watch may miss a deletion
         old.ask("mixed_watches:delete")
         web.ask("mixed_watches:have_seen", [0, 1, 2, 3, 4, "deleted"])
     assert old.complaints() == new.complaints() == web.complaints() == ""
+
+
+@only("sqlite")
+@each_release_since(SIXTH)
+def test_a_released_watcher_sees_a_change_and_a_deletion(db, cluster, release):
+    new, web = cluster(a="current", web=release)
+    host(db, new)
+    web.ask("mixed_watches:watch")
+    change(new, web, 1)
+    new.ask("mixed_watches:delete")
+    web.ask("mixed_watches:have_seen", [0, 1, "deleted"])
