@@ -225,11 +225,12 @@ class Membership:
         Without a table, a whole cluster may be made with ``start_node``, and all its nodes are then
         equal. So such a node counts as a script only beside one that was started as a service.
         """
-        if self.mesh.serves or self.node.own(Role).is_service:
+        if self.mesh.serves:
             return False
-        if self.mesh.listing is not None:
-            return True
-        return any(handshake.SERVES in peer.understood for peer in self._visible())
+        has_roles = self.mesh.listing is not None or any(
+            handshake.SERVES in peer.understood for peer in self._visible()
+        )
+        return has_roles and not self.node.own(Role).is_service
 
     def _send_reachable(self) -> None:
         self.report_due = False

@@ -79,7 +79,7 @@ class MemoryServer:
             if key is None or token not in (None, key.token):
                 return
             del self.keys[name]
-            watching = [one for one, what in self._watching.items() if what == name]
+            watching = list(one for one, what in self._watching.items() if what == name)
         for one in watching:
             one.node.delivery.put_message(one.pid, CHANGED)
 
@@ -92,7 +92,7 @@ class MemoryServer:
         """Send the current process ``CHANGED`` whenever the key is freed."""
         me = current()
         with self._lock:
-            self._watching = {one: what for one, what in self._watching.items() if one.alive}
+            self._watching = dict((one, what) for one, what in self._watching.items() if one.alive)
             self._watching[me] = name
 
 
