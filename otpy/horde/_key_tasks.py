@@ -228,6 +228,10 @@ def tell(
     otpy gives up, ``on_error`` gets ``TaskFailed``, which means that the request has not been
     handled and never will be.
 
+    If the receiver's save is refused, for example because the database rejects its ``Row``, the
+    method runs up to four times in each attempt, as in a ``call`` with a ``request_id``. At most
+    one run is saved, but effects outside the state are repeated.
+
     If the receiver cannot be reached, does not start or lacks the method, otpy keeps trying, and
     reports this as ``horde_tasks``.
 

@@ -105,6 +105,10 @@ def call(
     - Within ``timeout``, otpy repeats the call for you if the server moves, or if another program
       has saved the same server first. After the loss of a node it does so only once, because the
       request itself may have killed that node.
+    - If the save is refused, for example because the database rejects the server's ``Row``, the
+      method runs up to four times before the call raises ``MaybeHandled``. So the call can still
+      succeed if the parent of a foreign key is committed a moment late. Each run starts from the
+      saved state, but effects outside the state are repeated, so use ``start_task`` for those.
     - A repeat raises ``MaybeHandled`` if the first reply was never given, is not sendable or
       exceeds 2 MiB.
     - A new server saves its first state before it handles such a call, so even a failed call may
@@ -116,6 +120,13 @@ def call(
     Neither is a constant that is the whole reply, or whose class has ``eq=False``. An object counts
     as a constant if it is an attribute of its class, of that class's module or of the server's
     module.
+
+    A new durable server also starts with a copy of the state from ``init``, so ``Ok(EMPTY)`` shares
+    no data. Inside that state, a constant with ``eq=False`` keeps its identity, also if it is an
+    attribute of the server's class. A thread or a global variable to which ``init`` has given the
+    state keeps the original, so do that in ``handle_continue``. The state is not copied if a part
+    of it cannot be sent, if the class has ``hand_off`` or ``save_state``, or if otpy finds a
+    reference to it in ``self`` or ``continue_``. In these cases, let ``init`` create all of it.
 
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
     crashed, lost its connection or did not reply within ``timeout``. That includes a server that

@@ -7,7 +7,7 @@ that compares by identity if its class or a known module has a name for it.
 import enum
 import sys
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from copy import copy
 from operator import is_
 from typing import Any, cast
@@ -32,12 +32,19 @@ def copied(value: Any, module: str) -> Any:
     """Return a copy, or the value itself if a part cannot be copied. ``module`` names constants."""
     if type_of(value) in _IMMUTABLE:
         return value
-    try:
-        return _Copying(module).copy(value)
-    except Exception as error:
-        if ends_caller(error):
-            raise
-        return value
+    return _Copying([sys.modules.get(module)]).copy_if_possible(value)
+
+
+def copied_template(value: Any, owners: Sequence[object]) -> tuple[Any, dict[int, Any]]:
+    """Return a copy as ``copied`` does, and the objects that the copy replaces, by their ids.
+
+    ``owners`` are the modules and classes that name constants. The value itself is copied even if
+    it has such a name.
+    """
+    copying = _Copying(owners, template=value)
+    if (made := copying.copy_if_possible(value)) is value:
+        return value, {}
+    return made, {id(old): old for old, new in copying.made.values() if new is not old}
 
 
 def is_named_instance(value: Any, module: str) -> bool:
@@ -45,15 +52,29 @@ def is_named_instance(value: Any, module: str) -> bool:
     kind = type_of(value)
     if kind in OWN_TYPES or layout_of(kind) is None:
         return False
-    owners = kind, sys.modules.get(kind.__module__), sys.modules.get(module)
+    return _has_name(value, [sys.modules.get(module)])
+
+
+def _has_name(value: Any, other_owners: Sequence[object]) -> bool:
+    kind = type_of(value)
+    owners = kind, sys.modules.get(kind.__module__), *other_owners
     return any(id(value) in map(id, [*vars(one).values()]) for one in owners if one)
 
 
 class _Copying:
-    def __init__(self, module: str) -> None:
-        self.module = module
+    def __init__(self, owners: Sequence[object], template: Any = None) -> None:
+        self.owners = owners
+        self.template = template
         # By the id of the original, which is kept so that its id is not used again.
         self.made: dict[int, tuple[Any, Any]] = {}
+
+    def copy_if_possible(self, value: Any) -> Any:
+        try:
+            return self.copy(value)
+        except Exception as error:
+            if ends_caller(error):
+                raise
+            return value
 
     def copy(self, value: Any) -> Any:
         kind = type_of(value)
@@ -106,7 +127,8 @@ class _Copying:
         attributes = layout.attributes.of(value)
         parts = [*layout.values(value), *attributes.values()]
         is_error = issubclass(layout.kind, BaseException)
-        if not parts or (layout.hashed() == "identity" and is_named_instance(value, self.module)):
+        may_be_constant = layout.hashed() == "identity" and value is not self.template
+        if not parts or (may_be_constant and _has_name(value, self.owners)):
             return value
         if isinstance(layout, ConvertedLayout) and layout.hashed() == "fields":
             return value

@@ -18,26 +18,31 @@ REMEDY = (
 )
 
 
-def check_first_state(horde: Horde, server: object, state: object) -> None:
+def check_first_state(horde: Horde, server: object, state: object) -> bool:
     """Warn if ``init`` returns ``self``, or a mutable attribute of ``self``, as the state.
 
     At the next start the saved state replaces that object, but ``self`` still refers to it.
+    Returns whether the class has this mistake, even if the warning was logged before.
     """
+    sharing = ""
     if state is server:
         what = "self"
     else:
-        classes = [one for one in type(server).__mro__ if one not in GenServer.__mro__]
-        scopes = [_attributes(server), *map(vars, classes)]
+        attributes = attributes_of(server)
+        scopes = [attributes, *map(vars, own_classes(server))]
         names = [name for scope in scopes for name, x in dict(scope).items() if x is state]
         if not names or not _is_mutable(state):
-            return
+            return False
         what = f"self.{names[0]}"
+        if names[-1] not in attributes:
+            sharing = "The object belongs to the class, so all new servers on this node share it. "
     warn_once(
         horde.node,
         f"{class_name(type(server))}.init returns {what} as the state, but self is not saved. At "
         f"the next start the saved state replaces that object, so changes to {what} are lost. "
-        f"{REMEDY}",
+        f"{sharing}{REMEDY}",
     )
+    return True
 
 
 class AttributeWatch:
@@ -50,7 +55,7 @@ class AttributeWatch:
         self.horde = horde
         self.server = server
         self.state = state
-        self.first = {name: _content(value) for name, value in _attributes(server).items()}
+        self.first = {name: _content(value) for name, value in attributes_of(server).items()}
         self.too_large: set[str] = set()
 
     @staticmethod
@@ -73,7 +78,7 @@ class AttributeWatch:
         cls = type(self.server)
         counts = self.horde.watched_requests
         counts[cls] = counts.get(cls, 0) + 1
-        for name, value in _attributes(self.server).items():
+        for name, value in attributes_of(self.server).items():
             if name in self.too_large or (content := _content(value)) is None:
                 continue
             if content != self.first.get(name) and counts[cls] <= WATCHED_REQUESTS:
@@ -88,7 +93,13 @@ class AttributeWatch:
         return counts[cls] < WATCHED_REQUESTS
 
 
-def _attributes(server: object) -> dict[str, Any]:
+def own_classes(server: object) -> list[type]:
+    """Return the class of a server and its bases, without those of otpy."""
+    return [one for one in type(server).__mro__ if one not in GenServer.__mro__]
+
+
+def attributes_of(server: object) -> dict[str, Any]:
+    """Return the attributes of a server's instance, including those in slots."""
     found = dict(vars(server))
     for cls in type(server).__mro__:
         for name, slot in vars(cls).copy().items() if vars(cls).get("__slots__") else ():

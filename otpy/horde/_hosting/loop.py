@@ -22,6 +22,7 @@ from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._hosting import state_warnings
 from otpy.horde._hosting._machines.life import Ending, Life
 from otpy.horde._hosting.attributes import AttributeWatch, check_first_state
+from otpy.horde._hosting.first_state import own_first_state
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.saving import LOG
@@ -144,10 +145,16 @@ class KeyLoop(ChildLoop):
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
             state_warnings.check_taken_over(self.horde, self.child[0], inherited[0], self.state)
-        if self.local.saving is not None and not self.init_reads_state:
-            check_first_state(self.horde, self.module, given.state)
-            if self.state is given.state:
-                self.watch = AttributeWatch.of(self.horde, self.module, self.child[1], self.state)
+        if (saving := self.local.saving) is not None:
+            is_in_self = self._check_attributes(given.state)
+            is_new = not inherited or self.state is not inherited[0]
+            # With ``hand_off`` or ``save_state``, a state may hold unsaved parts that are shared on
+            # purpose, such as a cache.
+            is_saved_whole = saving.store.is_table and not self.has_hand_off
+            if is_new and is_saved_whole and not is_in_self:
+                self.state = own_first_state(
+                    self.proc.node, self.module, given, self.init_reads_state
+                )
         timeout = self.horde.key_options.idle_timeout
         rest = partial(Loop.init_done, self, Ok(self.state, given.timeout, given.continue_))
         if timeout is None:
@@ -157,6 +164,14 @@ class KeyLoop(ChildLoop):
         # together with the start, even if this node is lost right afterwards.
         self.local.has_timer |= given.timeout is not None or self._has_timer()
         return self._then(self._then(self._waiting(self._begin), rest), self._note_timers)
+
+    def _check_attributes(self, first_state: Any) -> bool:
+        """Look for data in ``self``; return True if the first state has caused a warning."""
+        if self.init_reads_state:
+            return False
+        if self.state is first_state:
+            self.watch = AttributeWatch.of(self.horde, self.module, self.child[1], self.state)
+        return check_first_state(self.horde, self.module, first_state)
 
     def _begin(self) -> None:
         """Check and record the first state, after ``init`` and before the start is reported."""
