@@ -9,7 +9,7 @@ from uuid import NAMESPACE_URL, uuid5
 import pytest
 import sqlalchemy as sa
 from sqlalchemy import orm
-from sqlalchemy.dialects import postgresql
+from sqlalchemy.dialects import postgresql, sqlite
 
 from otpy import BadArgument, StartError, StoreRefused, horde
 from tests.horde.key_tables import database_servers as database_servers
@@ -44,6 +44,34 @@ class Shouted(sa.TypeDecorator):
         return sa.func.upper(value)
 
 
+class ByDialect(sa.TypeDecorator):
+    impl = sa.String(50)
+    cache_ok = True
+
+    def __init__(self, chosen):
+        super().__init__()
+        self.chosen = chosen
+
+    def load_dialect_impl(self, dialect):
+        return dict.fromkeys(("sqlite", "postgresql", "mysql"), self.chosen)[dialect.name]
+
+
+def bound_as(expression):
+    class Bound(sa.TypeDecorator):
+        impl = sa.String(50)
+        cache_ok = True
+
+        def bind_expression(self, value):
+            return expression(value)
+
+    return Bound()
+
+
+def variant(kind):
+    return sa.String(50).with_variant(kind, "sqlite", "postgresql", "mysql")
+
+
+CAST = bound_as(lambda value: sa.cast(value, sa.String(50)))
 AT = datetime(2027, 3, 1, 1, 2, 3, 456, timezone(timedelta(hours=-3)))
 TYPES = [
     (sa.Numeric(12, 2), Decimal("-1234567890.10")),
@@ -63,6 +91,13 @@ TYPES = [
     (sa.LargeBinary, bytes(range(256))),
     (sa.PickleType, {1, 2}),
     (Words, ["green", "tea"]),
+    (CAST, TEXT),
+    (variant(CAST), TEXT),
+    (ByDialect(CAST), TEXT),
+    (variant(bound_as(lambda value: value)), TEXT),
+    (variant(bound_as(lambda value: sa.type_coerce(value, Words))), ["green", "tea"]),
+    (sa.String(50).with_variant(Shouted(), "oracle"), TEXT),
+    (sa.JSON().with_variant(postgresql.JSONB(), "postgresql"), {"a": TEXT}),
 ]
 POSTGRES_TYPES = [
     (postgresql.JSONB, {"a": TEXT}),
@@ -99,10 +134,35 @@ def test_values_are_stored_as_sqlalchemy_stores_them(empty_shop, db):
     assert (stored(4), stored(5)) == (stored(1), stored(2))
 
 
-@only("sqlite")
 def test_a_type_that_converts_in_sql_is_not_written_unconverted(empty_shop, db):
-    empty_shop.keep_things_in(table_of(id_column(), sa.Column("word", Shouted)))
-    assert "bind_expression" in refusal(1, Thing, word="quiet")
+    types = {
+        "direct": Shouted(),
+        "variant": variant(Shouted()),
+        "loaded": ByDialect(Shouted()),
+        "nested": variant(ByDialect(Shouted())),
+        "in_cast": variant(bound_as(lambda value: sa.cast(sa.func.upper(value), sa.Text))),
+        "of_cast": variant(bound_as(lambda value: sa.func.upper(sa.cast(value, sa.Text)))),
+        "masked": variant(bound_as(lambda value: sa.cast("***", sa.Text))),
+    }
+    if db.kind == "mariadb":
+        types["mariadb"] = sa.String(50).with_variant(Shouted(), "mariadb")
+    columns = [sa.Column(*one) for one in types.items()]
+    empty_shop.keep_things_in(table_of(id_column(), sa.Column("cents", sa.Integer), *columns))
+    for key, name in enumerate(types, 1):
+        assert "bind_expression" in refusal(key, Thing, **{name: "quiet"})
+    update(0, Thing, cents=5)  # such a column does no harm while the function leaves it out
+    assert db.sql("SELECT id, cents FROM things") == [(0, 5)]
+
+
+@only("sqlite")
+@pytest.mark.skipif(not hasattr(sqlite, "JSONB"), reason="it is new in SQLAlchemy 2.1")
+def test_the_jsonb_of_sqlite_counts_as_a_cast(empty_shop, db):
+    things = table_of(
+        id_column(), sa.Column("data", sa.JSON().with_variant(sqlite.JSONB(), "sqlite"))
+    )
+    empty_shop.keep_things_in(things)
+    update(1, Thing, data={"a": TEXT})
+    assert empty_shop.run(things.select()) == [(1, {"a": TEXT})]
 
 
 @only("sqlite")

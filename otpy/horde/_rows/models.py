@@ -213,18 +213,11 @@ def _as_in_session(value: Any, backend: Any) -> Any:
 
 class AlchemyModel(Model):
     def __init__(self, given: Any, key: tuple[str, ...]) -> None:
-        from sqlalchemy import bindparam
-
         table = getattr(given, "__table__", given)
         mapper = getattr(given, "__mapper__", None)
         if mapper is not None and (mapper.inherits is not None or len(mapper.tables) > 1):
             raise _not_one_table(given)
         self.fields = {str(column.name): column for column in table.columns}
-        self.converted_in_sql = {
-            column
-            for column, field in self.fields.items()
-            if field.type.bind_expression(bindparam("value", type_=field.type)) is not None
-        }
         named = [*table.columns.items(), *(mapper or table).columns.items()]
         self.names = {name: str(x.name) for name, x in named if table.columns.contains_column(x)}
         super().__init__([str(name) for name in (table.schema, table.name) if name], key)
@@ -245,14 +238,10 @@ class AlchemyModel(Model):
         return int if isinstance(kind, Integer) else str if isinstance(kind, String) else None
 
     def backend(self, vendor: str, ask: Ask) -> Any:
-        from sqlalchemy import create_engine
+        from otpy.horde._rows.alchemy_backend import AlchemyBackend
 
-        driver = {"postgresql": "+psycopg", "mysql": "+pymysql"}.get(vendor, "")
-        dialect = create_engine(f"{vendor}{driver}://", paramstyle="named").dialect
-        if vendor == "mysql":
-            # The engine never connects, so it cannot detect MariaDB, which has sequences.
-            dialect.supports_sequences = "MariaDB" in ask("SELECT VERSION()")[0][0]
-        return dialect
+        is_mariadb = vendor == "mysql" and "MariaDB" in ask("SELECT VERSION()")[0][0]
+        return AlchemyBackend(vendor, is_mariadb)
 
     def defaults(self, given: Values, backend: Any) -> Values:
         context = InsertContext({self.fields[x].key: value for x, value in given.items()})
@@ -262,27 +251,21 @@ class AlchemyModel(Model):
             if default is None or column in given:
                 continue
             if default.is_sequence:
-                if backend.supports_sequences and not default.optional:
-                    values[column] = _expression(default.next_value(), backend)
+                if backend.dialect.supports_sequences and not default.optional:
+                    values[column] = _expression(default.next_value(), backend.dialect)
             elif default.is_clause_element:
-                values[column] = _expression(default.arg, backend)
+                values[column] = _expression(default.arg, backend.dialect)
             else:
                 values[column] = default.arg(context) if default.is_callable else default.arg
                 context.current_parameters[field.key] = values[column]
         return values
 
     def to_database(self, column: str, value: Any, backend: Any) -> Any:
-        # otpy does not run conversions in SQL, so an encrypted column would get the plain text.
-        if column in self.converted_in_sql:
-            raise TypeError(
-                "the column's type has a bind_expression, which otpy does not run; convert the "
-                "value in Python instead"
-            )
-        convert = self.fields[column].type.dialect_impl(backend).bind_processor(backend)
-        return value if convert is None else convert(value)
+        return backend.to_database(self.fields[column], value)
 
     def from_database(self, column: str, value: Any, backend: Any) -> Any:
-        convert = self.fields[column].type.dialect_impl(backend).result_processor(backend, None)
+        dialect = backend.dialect
+        convert = self.fields[column].type.dialect_impl(dialect).result_processor(dialect, None)
         return value if convert is None else convert(value)
 
 
@@ -295,9 +278,9 @@ class InsertContext(NamedTuple):
         return self.current_parameters
 
 
-def _expression(clause: Any, backend: Any) -> Expression:
+def _expression(clause: Any, dialect: Any) -> Expression:
     return Expression(
-        f"({clause.compile(dialect=backend, compile_kwargs={'literal_binds': True})})"
+        f"({clause.compile(dialect=dialect, compile_kwargs={'literal_binds': True})})"
     )
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from otpy.horde._key_values import has_callbacks
 from otpy.horde._rows.models import model_of
+from otpy.horde._rows.returns import warn_of_missing_return
 from otpy.runtime.signatures import signature
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument
@@ -34,7 +35,8 @@ class Row:
     - ``function``: gets a copy of the saved state, and returns the values by field, or None if the
       server should have no row. With ``hand_off``, the saved state is what that method returns. The
       function should depend on nothing but the state. It should always name the same fields,
-      because a field that it leaves out keeps its last value.
+      because a field that it leaves out keeps its last value. None deletes an existing row, so a
+      warning is logged if the function's source can reach its end or has a bare ``return``.
     - ``key``: the unique field that takes the key, or several fields for keys that are tuples. The
       default is the primary key. A key must have the type of its field, because 7 and "7" are two
       keys that would otherwise share a row. If the field reads a str as a date or a UUID, always
@@ -44,25 +46,39 @@ class Row:
     A default that is a function also runs once each time that a server whose row exists gets a new
     process. ``save()``, its signals, validators, ``auto_now`` and ``onupdate`` play no part in an
     update. A value that is an SQL expression is refused, and so is a field that converts its values
-    in SQL.
+    in SQL, for example to encrypt them. A field that only casts its values is accepted.
+
+    **With SQLAlchemy**, otpy uses neither your engine nor instances of your class. So the
+    ``default_factory`` of a mapped dataclass is ignored, and its column silently gets NULL; use
+    ``insert_default`` instead. ``version_id_col`` and the engine's ``json_serializer`` are ignored
+    too, and ``HSTORE`` takes no dict.
+
+    **With Django**, a router does not decide where the row goes. If it sends the model to another
+    database than that of the horde's ``DatabaseStore``, a warning names both aliases.
 
     **Foreign keys.** Give a foreign key as an id, as in ``{"customer_id": order.customer_id}``, and
     commit the customer before you call the order. Protect the customer from deletion, for example
     with Django's ``PROTECT``. Once it is gone, the database rejects every new version of the row
     until the state drops that id.
 
-    If another table refers to the row, the database must be able to delete the row on its own.
-    Django's ``CASCADE`` runs only in Python, so use ``DB_CASCADE`` (from Django 6.1 on) or
-    ``db_constraint=False``. Otherwise ``horde.delete`` fails, and a server that deletes itself may
-    answer no requests until you have removed the rows that refer to it.
+    If another table refers to the row, remember that otpy deletes the row whenever the function
+    returns None. For data that you cannot rebuild, such as invoices, use a reference without a
+    constraint (``db_constraint=False`` in Django), so that it outlives the row. Use a cascade only
+    for data that you can afford to lose. It must be one in the database, such as ``DB_CASCADE``
+    from Django 6.1 on, because Django's ``CASCADE`` runs only in Python. While a constraint
+    prevents the deletion, ``horde.delete`` fails, and a server that deletes itself may answer no
+    requests.
 
     **When a row cannot be written**, the state is not saved either. A fault in one row affects only
-    its own server, even if many servers were saved together.
+    its own server, even if many servers were saved together. But a table that is slow for every
+    row, for example because of a trigger, slows down all classes of the horde, which share at most
+    two connections on each node.
 
     - If the function raises or the database rejects the row, the change is lost and logged. The
       caller gets ``MaybeHandled``, and the server goes on from its last saved state. An alarm or a
       task's ``then`` is tried again. With a ``save_interval``, a violated constraint loses all
-      changes since the last save.
+      changes since the last save. A call with an id, or one attempt of a ``tell``, runs its method
+      up to four times before it fails.
     - While another transaction has locked the row, the server keeps trying and its replies wait.
       After about a second, the node reports this as ``horde_store``. If the lock is on the whole
       table, or on a row that yours refers to, MySQL can also delay other saves by a second or two.
@@ -100,6 +116,7 @@ class Row:
             raise BadArgument(f"horde.Row: key={shown(key):.80}; expected a str or a tuple of them")
         self._function = function
         self._model = model_of(table, names)
+        warn_of_missing_return(self._model.title, function)
 
     def __set_name__(self, owner: type, name: str) -> None:
         check_rows_of(owner, rows_of(owner))
