@@ -1,5 +1,7 @@
 """A graceful stop lets short tasks finish. All times are those of a simulation."""
 
+import asyncio
+
 import pytest
 from tenacity import stop_after_attempt
 
@@ -254,3 +256,98 @@ def test_the_log_names_the_tasks_that_a_stop_interrupts(caplog):
     caplog.set_level("INFO", "otpy")
     seconds_to_stop([shop()], lambda: [start_task(work, n, n) for n in (1, 5, 6)])
     assert "gives tasks 2.0 s, so these will run again: work (2)" in caplog.text
+
+
+def export(name, key):
+    World.attempts.append((horde.task_id(), "export"))
+    while True:
+        horde.cast(name, (Progress, key), Progress.advance())
+        World.finished.append("sent")
+        process.sleep(0.05)
+
+
+async def export_async(name, key):
+    World.attempts.append((horde.task_id(), "export"))
+    while True:
+        horde.cast(name, (Progress, key), Progress.advance())
+        World.finished.append("sent")
+        await asyncio.sleep(0.05)
+
+
+class Progress(Worker):
+    """Is a little slower than the export, so it always has a cast to handle."""
+
+    @gen_server.request
+    def advance(self, notes):
+        process.sleep(0.055)
+        World.finished.append("handled")
+
+
+def start_export(function, *receiver):
+    request = running(lambda _: horde.start_task(function, *receiver))
+    horde.call("carts", (Progress, "ann"), request)
+
+
+def assert_all_progress_is_handled():
+    assert World.finished.count("handled") == World.finished.count("sent") > 0
+    assert attempted() == ["export"]
+
+
+def end_by_signal(tree):
+    process.exit(tree, "shutdown")
+    process.sleep(10)
+
+
+@pytest.mark.parametrize("function", [export, export_async])
+@pytest.mark.parametrize("is_asked", [True, False])
+@pytest.mark.parametrize(
+    "receiver", [("carts", "ann"), ("carts", "bob"), ("first", "ann"), ("last", "ann")]
+)
+def test_a_task_that_casts_its_progress_loses_no_cast(caplog, function, is_asked, receiver):
+    children = [shop("first"), shop(), (Sibling, lambda: process.sleep(1.5)), shop("last")]
+    stop = with_deadline(8) if is_asked else end_by_signal
+    seconds_to_stop(children, lambda: start_export(function, *receiver), stop)
+    assert_all_progress_is_handled()
+    assert errors(caplog) == []
+
+
+def test_all_nodes_can_stop_at_once_while_a_task_casts_its_progress(workshop, caplog):
+    s = workshop(Progress)
+    s.start(export, "carts", "ann")
+    s.sim.let_pass(3)
+    for node in list(s.sim.nodes):
+        s.stop_node(node)
+    s.sim.let_pass(10)
+    assert_all_progress_is_handled()
+    assert errors(caplog) == []
+
+
+def test_an_interrupted_attempt_does_not_count(workshop):
+    s = workshop(Progress)
+    home, *_ = s.places()
+    s.start(export, "carts", "ann")
+    s.sim.let_pass(7)
+    s.stop_node(home)
+    s.sim.let_pass(4)
+    [task] = s.tasks()
+    assert attempted() == ["export", "export"]
+    assert (task.unfinished, task.failures, task.blocks, task.error) == (1, 0, 0, None)
+
+
+def test_a_horde_that_stops_alone_interrupts_no_task_of_another():
+    def stop(tree):
+        supervisor.terminate_child(tree, "users")
+        process.sleep(10)
+
+    seconds_to_stop([shop(), shop("users")], lambda: start_task(work, 1, 5), stop)
+    assert World.finished == [1]
+
+
+def test_a_horde_spares_the_task_of_a_later_one_whose_key_owes_a_reply():
+    def prepare():
+        start_task(work, 1, 4)
+        process.sleep(3)
+        process.spawn(horde.call, "carts", (Worker, "ann"), "answer later")
+
+    seconds_to_stop([shop(), (Sibling, lambda: process.sleep(3)), shop("users")], prepare)
+    assert World.finished == [1]

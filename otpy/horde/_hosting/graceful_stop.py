@@ -11,6 +11,9 @@ stop. Other children may be stopped before the horde. Rules:
    function counts from its own beginning, as far as the remaining time allows.
 3. A tree that ends without being asked to, as with the task of ``asyncio.run`` that has started it,
    waits for no function.
+4. Functions whose time is over are interrupted before the first horde stops its keys, because they
+   may keep casting to those keys. A horde that stops later spares the functions of a key that has
+   an unanswered call, because the caller may be a child that stops in between.
 """
 
 from dataclasses import dataclass
@@ -52,6 +55,13 @@ def graceful_stop(horde: Horde) -> GracefulStop | None:
     end = min(time.began + TASK_SHARE * (time.until - time.began) for time in times)
     share = min(end - began, TASK_TIME if deadline is None or end == inf else inf)
     return GracefulStop(began, share, min(time.until for time in times))
+
+
+def is_in_ending_tree(horde: Horde) -> bool:
+    """Return whether a supervisor above a horde is stopping, whether or not it was asked to."""
+    proc = horde.node.procs.get(horde.pid)
+    servers = () if proc is None else map(own_server, above(proc))
+    return any(server is not None and server.is_stopping for server in servers)
 
 
 def is_in_use(loop: KeyLoop, stop: GracefulStop) -> bool:

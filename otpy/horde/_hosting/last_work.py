@@ -9,7 +9,12 @@ from functools import partial
 from itertools import islice
 from math import inf
 
-from otpy.horde._hosting.graceful_stop import GracefulStop, graceful_stop, running_hordes
+from otpy.horde._hosting.graceful_stop import (
+    GracefulStop,
+    graceful_stop,
+    is_in_ending_tree,
+    running_hordes,
+)
 from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.key_move import SLOW_SAVE
 from otpy.horde._hosting.key_tasks import KeyTasks
@@ -62,6 +67,7 @@ class LastWork:
             if one is horde or (not one.runner.is_stopping and graceful_stop(one) is not None)
         ]
         self.patience = min(SLOW_SAVE, SILENCE_SHARE * time_left)
+        self.has_interrupted = False
 
     def _serve_for(self, seconds: float) -> None:
         until = self.now() + seconds
@@ -101,7 +107,9 @@ class LastWork:
         """Wait for the running task functions, by the rules in ``graceful_stop.py``."""
         if self.stop is None or not self.node.deadline.waits_for_tasks:
             return
-        limits = {run: self._limit_of(run, self.stop) for run in self._runs()}
+        limits = {
+            run: min(self.tasks_until, self._limit_of(run, self.stop)) for run in self._runs()
+        }
         # Stop waiting if the horde runs under a leader whose term is lost, because another node may
         # already lead.
         while not has_lost_term(current()):
@@ -128,12 +136,35 @@ class LastWork:
         began = self.now() - age
         if stop.began - began > stop.share:
             return -inf
-        return min(self.tasks_until, max(stop.began, began) + stop.share)
+        return max(stop.began, began) + stop.share
+
+    def interrupt_tasks(self) -> None:
+        """Kill the task functions whose time is over, so that they send no further casts."""
+        for horde in running_hordes(self.node):
+            for run in horde.runner.running_functions():
+                if run.outcomes is None and (horde is self.horde or self._is_over(run, horde)):
+                    horde.runner.interrupt(run)
+                    self.has_interrupted = True
+        if self.has_interrupted:
+            self._serve_for(POLL_INTERVAL)  # a killed thread may be in the middle of a cast
+
+    def _is_over(self, run: Run, horde: Horde) -> bool:
+        """Return whether another horde stops too, and nobody waits for this task of it any more."""
+        if isinstance(run.owner, KeyTasks) and run.owner.loop.proc.deferred:
+            return False
+        if (stop := graceful_stop(horde)) is None:
+            return is_in_ending_tree(horde)
+        return not self.node.deadline.waits_for_tasks or self.now() >= self._limit_of(run, stop)
 
     def finish_casts(self) -> None:
-        """Wait until stored keys have handled this node's casts, if this is the only member."""
+        """Wait until stored keys have handled this node's casts, if this is the only member.
+
+        Wait after interrupting a task too, because its last casts are probably still on their way,
+        and the other members may be stopping at the same moment.
+        """
         node = self.node
-        if self.horde.replica.exchange.peers or node.state != "running":
+        awaits_tasks = self.has_interrupted and not has_lost_term(current())
+        if (self.horde.replica.exchange.peers and not awaits_tasks) or node.state != "running":
             return
         began = self.now()
         # The process that started the supervision tree, such as the task of ``asyncio.run``.

@@ -59,6 +59,7 @@ class Run:
     unhandled: set[str] = field(default_factory=set[str])
     new_trace: str | None = None  # the header of the trace that a delayed task has begun
     unclaimed_ticks: int = 0
+    is_interrupted: bool = False  # see ``Runner.interrupt``
 
 
 class Runner:
@@ -108,6 +109,8 @@ class Runner:
         proc.start()
 
     def _run(self, run: Run, sender: Sender, key: str) -> None:
+        if run.is_interrupted:  # a stop came while the key was saving the attempt
+            return
         first = run.tasks[0]
         outcomes: list[Outcome] = []
         try:
@@ -182,6 +185,16 @@ class Runner:
         if run.outcomes is None:
             self._kill(run)
 
+    def interrupt(self, run: Run) -> None:
+        """Kill an attempt whose key is about to stop, without giving it an outcome.
+
+        To its key, the task is still running. So the key begins no other attempt, and takes this
+        one back when it stops, as in any move.
+        """
+        run.is_interrupted = True
+        for pid in run.pids:
+            process.exit(pid, KILL)
+
     def _kill(self, run: Run) -> None:
         for pid in run.pids:
             process.exit(pid, KILL)
@@ -197,13 +210,18 @@ class Runner:
                 run.unclaimed_ticks += 1
                 if not run.pids or run.unclaimed_ticks > UNCLAIMED_TICKS:
                     self.drop(run)
-            elif run.pids and run.pids[0] not in self.node.procs and run.outcomes is None:
+            elif self._has_vanished(run):
                 self._kill(run)
         for pid, (name, _) in self.orphans.copy().items():
             if pid not in self.node.orphans and self.orphans.pop(pid, None) is not None:
                 self.room.free(name, 0, 1)
         self.room.tick()
         self._warn_of_overdue()
+
+    def _has_vanished(self, run: Run) -> bool:
+        """Return whether an attempt's process has ended unexpectedly, without an outcome."""
+        has_ended = bool(run.pids) and run.pids[0] not in self.node.procs
+        return has_ended and run.outcomes is None and not run.is_interrupted
 
     def _warn_of_overdue(self) -> None:
         now = self.node.clock.now()
