@@ -169,6 +169,8 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
                     ticks = current().node.own(UnfinishedTicks)
                     if (tick := ticks.ticks.pop(pid, None)) is not None:
                         ticks.add(current(), tick)  # the supervisor knows only this process
+                    counts = current().node.counts
+                    counts.keep_dropped(current().pid, counts.take_dropped(pid))
                     if state.is_in_takeover and self.loop.as_child is not None:
                         self.loop.as_child.begins_to_lead(True)  # it has a global name, too
                     self.loop.end_with(reason)

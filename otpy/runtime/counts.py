@@ -1,13 +1,17 @@
 """The counters of one node, which are added up where things happen."""
 
 import threading
+from collections import OrderedDict
 from typing import TYPE_CHECKING, Any, Literal
 
+from otpy.runtime.mailbox import count_messages
 from otpy.runtime.reports import class_of
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
+
+MAX_KILLED = 10_000  # killed processes whose counts are kept, because some are never reported
 
 
 class Traffic:
@@ -33,11 +37,30 @@ class Counts:
         self.restarts = 0
         self.restarted: dict[Pid, Any] = {}  # the ``Child`` of each process that was restarted
         self.traffic: dict[str, Traffic] = {}  # by the name of the other node
+        self._dropped: OrderedDict[Pid, int] = OrderedDict()  # messages, by killed process
 
     def add(self, counter: Literal["crashes", "call_timeouts", "restarts"]) -> None:
         """Add one to a counter that any thread may raise."""
         with self._lock:
             setattr(self, counter, getattr(self, counter) + 1)
+
+    def killed(self, proc: "Process") -> None:
+        """Count the messages in the mailbox of a process that is being killed."""
+        if proc.links or proc.monitored_by:  # otherwise it has no supervisor
+            self.keep_dropped(proc.pid, count_messages(proc))
+
+    def keep_dropped(self, pid: Pid, count: int) -> None:
+        """Keep the number of messages that were dropped with a process, for its supervisor."""
+        if count:
+            with self._lock:
+                self._dropped[pid] = self._dropped.get(pid, 0) + count
+                if len(self._dropped) > MAX_KILLED:
+                    self._dropped.popitem(last=False)
+
+    def take_dropped(self, pid: Pid) -> int:
+        """Return and forget the number of messages that were dropped with a process."""
+        with self._lock:
+            return self._dropped.pop(pid, 0)
 
     def ended(self, proc: "Process") -> None:
         """Add the messages of a process that has ended."""

@@ -20,7 +20,7 @@ from typing import Any, Literal, NamedTuple, get_args
 
 from otpy.runtime._current import THREAD, may_wait, shares_thread
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import commonest
+from otpy.runtime.mailbox import BYPASSING, commonest
 from otpy.runtime.offload import wait_until
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import (
@@ -28,7 +28,6 @@ from otpy.runtime.process_state import (
     Cast,
     Overflowed,
     Process,
-    System,
     behaviour_of,
     failed_call,
 )
@@ -37,7 +36,6 @@ from otpy.runtime.threads import NOTHING, LockedProcess
 from otpy.terms._overflow import admission
 from otpy.terms.errors import BadArgument, Busy
 from otpy.terms.handover import unhandled
-from otpy.terms.messages import NOTICES
 from otpy.terms.plain import class_name, name_text
 from otpy.terms.reasons import MAILBOX_FULL, NOPROC
 from otpy.terms.signals import ReplySignal, Signal
@@ -49,7 +47,6 @@ Overflow = Literal["wait", "refuse", "drop_oldest", "exit"]
 REPORT_INTERVAL = 5.0  # seconds without a lost message after which the problem has ended
 AWAITED_SEND = "await aio.sending(gen_server.cast, server, request), or the same with process.send"
 UNBOUNDED = 1 << 62
-BYPASSING = (System, *NOTICES)
 Waiter = Callable[[int], None]  # gets the number of places that it may use
 
 

@@ -13,12 +13,14 @@ from itertools import islice
 from typing import Any
 
 from otpy.runtime.process_state import Call, Cast, Process, System, Timed
+from otpy.terms.messages import NOTICES
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
 from otpy.terms.values import type_of
 
 SAMPLED_MESSAGES = 1_000  # messages at each end of a mailbox, to find its commonest message
 MAX_TAG_LENGTH = 40  # characters of a string that names a kind of message
+BYPASSING = (System, *NOTICES)  # otpy's own messages, to which no limit applies
 
 
 class Sealed:
@@ -38,6 +40,17 @@ def queue_length(proc: Process) -> int:
     """Return the number of messages that the process has not handled yet, in constant time."""
     held = proc.held
     return len(proc.mailbox) + (len(held) if held else 0)
+
+
+def count_messages(proc: Process | None) -> int:
+    """Return how many messages a kill would drop, apart from otpy's notices, such as ``Exit``."""
+    items = () if proc is None else queued(proc)
+    return sum(not issubclass(type_of(item), BYPASSING) for item in items)
+
+
+def dropped_text(count: int) -> str:
+    """Return the words that the report of a kill adds for ``count_messages``, if any."""
+    return f", dropping {count} unhandled message{'' if count == 1 else 's'}" if count else ""
 
 
 def unread(proc: Process) -> int:

@@ -755,7 +755,7 @@ class Process:
             return None
         if is_word(reason, NORMAL) and (signal.link or sender != self.pid):
             return None
-        return self.die(reason)
+        return self.die(reason, is_by_signal=True)
 
     def _append_exit(self, sender: Pid, item: Any) -> None:
         if self.term is not None and self.server is not None:
@@ -961,16 +961,21 @@ class Process:
             self.take_reply(self.call_to[0], False, ("nodedown", peer))
         return effects
 
-    def die(self, reason: Any, is_kill: bool = False) -> Effects:
+    def die(self, reason: Any, is_kill: bool = False, is_by_signal: bool = False) -> Effects:
         """Mark the process as dead and return the signals that follow.
 
         The body may still run. A second call does nothing. After a kill, no supervisor limits the
-        time for which the process lingers, so ``orphan_grace`` begins at once.
+        time for which the process lingers, so ``orphan_grace`` begins at once. ``is_by_signal``
+        means that an exit signal other than a kill ends the process, as through a link.
         """
         if not self.alive:
             return None
         self.alive = False
         self.reason = reason
+        # An isolated process seems to end by itself when its OS process is killed.
+        may_be_killed = is_kill or is_by_signal or self.os_process is not None
+        if may_be_killed and (self.mailbox or self.held):
+            self.node.counts.killed(self)
         effects: list[Signal] = []
         lingers = linger(self, effects, is_kill)
         may_outlive_term = lingers or self.term is not None or self.part_of is not None

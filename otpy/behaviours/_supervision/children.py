@@ -33,7 +33,7 @@ from otpy.behaviours.results import Ignore
 from otpy.process import Dest
 from otpy.runtime._current import current, current_for_blocking, ends_caller
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import end_position, take_all
+from otpy.runtime.mailbox import dropped_text, end_position, take_all
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import ANY, REPLY, Process, behaviour_of
 from otpy.runtime.reports import (
@@ -100,6 +100,9 @@ def report(
         return
     failed = start_failure(reason) if label == "start_error" else None
     facts, trace = {"label": label, "reason": reason}, ""
+    if child.pid is not None and (dropped := current().node.counts.take_dropped(child.pid)):
+        facts["dropped_messages"] = dropped
+        what += dropped_text(dropped)
     if _is_crash(reason, label):
         outcome = f"{what}, and {then}" if then else what
         _log(logging.ERROR, child, facts, f"{outcome}: {headline(reason_text(reason))}", extra)

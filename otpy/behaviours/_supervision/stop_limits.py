@@ -15,6 +15,7 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ElectedSpec
 from otpy.runtime._ending.deadline import ALL, SAVING, WORK
 from otpy.runtime.logger import Logger, logger
+from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process, behaviour_of
 from otpy.runtime.reports import function_name, initial_call, name_of
@@ -85,12 +86,13 @@ class StopLimits:
         assert pid is not None
         proc = self.node.procs.get(pid)
         is_loss = pid not in self.killed and not self._has_ended(pid)
+        dropped = dropped_text(count_messages(proc))
         self.killed.add(pid)
         process.exit(pid, KILL)
         if is_loss and self.deadline.applies_to(self.pid):
             runs = "" if proc is None else f" ({code_of(proc)})"
             after = after or f"{child.spec.shutdown_timeout:g} s, its own limit"
-            text = f"killed {shown_child(child.id)}{runs} after {after}"
+            text = f"killed {shown_child(child.id)}{runs} after {after}{dropped}"
             self.deadline.report_loss(LOG, text, killed=pid)
 
 
@@ -117,7 +119,8 @@ def await_ends(monitors: dict[Ref, Pid], seconds: float) -> bool:
 def report_late(node: Node, supervisor: Pid, log: Logger, text: str) -> None:
     """Log that a tree has missed its deadline, after naming the process that it waits for."""
     if (proc := awaited(node, supervisor)) is not None:
-        cause = f"{shown_process(proc)} has held up the stop, and is killed"
+        dropped = dropped_text(count_messages(proc))
+        cause = f"{shown_process(proc)} has held up the stop, and is killed{dropped}"
         node.deadline.report_loss(LOG, cause, killed=proc.pid)
     node.deadline.report_loss(log, text, killed=supervisor)
 

@@ -13,6 +13,7 @@ from otpy.horde._children.events import child_text
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
+from otpy.runtime.mailbox import dropped_text
 from otpy.runtime.problems import Problem
 from otpy.runtime.unreadable import Unread
 from otpy.terms.pid import Pid
@@ -48,30 +49,33 @@ class Reports:
         # For each child, why the user's distribution function has not chosen a node.
         self.not_chosen: dict[Key, str] = {}
         self.failing_since = self.failed_at = float("-inf")
-        # The pending log lines by level and text, each with its number of children and an example.
-        self.lines: dict[tuple[int, str], tuple[int, str]] = {}
+        # The pending log lines by level and text. Each has its number of children, an example,
+        # and the number of messages that were dropped with these children.
+        self.lines: dict[tuple[int, str], tuple[int, str, int]] = {}
 
-    def lost(self, key: Key, why: str, level: int = logging.ERROR) -> None:
+    def lost(self, key: Key, why: str, level: int = logging.ERROR, dropped: int = 0) -> None:
         """Add a child to the pending log line about lost state."""
-        self.count(key, "has lost the state of %s, such as %s: " + why.replace("%", "%%"), level)
+        text = "has lost the state of %s, such as %s: " + why.replace("%", "%%")
+        self.count(key, text, level, dropped)
 
-    def killed(self, key: Key) -> None:
+    def killed(self, key: Key, dropped: int) -> None:
         """Add a child to the pending log line about children that did not stop in time."""
-        self.count(key, "has killed %s, such as %s: the child did not stop in time", logging.ERROR)
+        text = "has killed %s, such as %s: the child did not stop in time"
+        self.count(key, text, logging.ERROR, dropped)
 
-    def count(self, key: Key, text: str, level: int = logging.WARNING) -> None:
+    def count(self, key: Key, text: str, level: int = logging.WARNING, dropped: int = 0) -> None:
         """Count a child toward a log line.
 
         ``text`` has one ``%s`` for the number of children and one for an example.
         """
-        number, example = self.lines.get((level, text)) or (0, self._name(key))
-        self.lines[level, text] = number + 1, example
+        number, example, earlier = self.lines.get((level, text)) or (0, self._name(key), 0)
+        self.lines[level, text] = number + 1, example, earlier + dropped
 
     def flush(self) -> None:
         """Write the pending log lines. Errors are also recorded as lost work of the node."""
         lines, self.lines = self.lines, {}
-        for (level, text), (number, example) in lines.items():
-            line = f"{self.title} {text % (counted(number), example)}"
+        for (level, text), (number, example, dropped) in lines.items():
+            line = f"{self.title} {text % (counted(number), example + dropped_text(dropped))}"
             if level >= logging.ERROR:
                 self.deadline.report_loss(LOG, line)
             else:

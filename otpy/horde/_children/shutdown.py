@@ -6,6 +6,7 @@ from logging import WARNING
 from otpy.horde._children.member import Member
 from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, counted
+from otpy.runtime.mailbox import dropped_text
 
 CONFIRM_TIMEOUT = 1.0  # seconds to wait for a peer to confirm the moves, if no state is at stake
 STATE_TIMEOUT = 5.0  # seconds to wait for a peer to confirm the moves, if state could be lost
@@ -74,6 +75,7 @@ class Shutdown:
                 f"{total - len(lost)} of its {counted(total)} have moved, and {len(lost)} start "
                 "elsewhere without their unsaved state"
             )
+            text += dropped_text(sum(move.count_messages() for move in lost))
             if saved := sum(move.is_saved for move in lost):
                 text += f". For {saved} of them the store has all changes"
             self.member.node.deadline.report_loss(LOG, text)

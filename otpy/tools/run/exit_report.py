@@ -4,6 +4,7 @@ import logging
 from typing import Any
 
 from otpy.behaviours._supervision.stop_limits import shown_child, shown_process
+from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
 from otpy.runtime.reports import initial_call, name_of, shown_reason
 from otpy.terms.pid import Pid
@@ -72,7 +73,7 @@ def shown_error(error: BaseException) -> str:
 def user_processes(node: Node) -> dict[Pid, str]:
     """Return the processes of a node that run user code, with a text for each."""
     return {
-        proc.pid: shown_process(proc)
+        proc.pid: shown_process(proc) + dropped_text(count_messages(proc))
         for proc in list(node.procs.values())
         if proc.alive and (begun := initial_call(proc)) and not begun.startswith("otpy.")
     }

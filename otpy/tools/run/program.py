@@ -33,6 +33,7 @@ from otpy.distribution.inbox import NO_FULL_COLLECTION
 from otpy.runtime._default import offer_default_node
 from otpy.runtime._ending.old_terms import ORPHAN_RUNNING
 from otpy.runtime.logger import HOOKS, LOG_THREAD, logger
+from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
 from otpy.runtime.reports import shown_reason
 from otpy.terms.errors import (
@@ -45,6 +46,7 @@ from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, is_shutdown
 from otpy.terms.texts import text_of
+from otpy.tools.run._fatal_signals import show_stack_at_fatal_signal
 from otpy.tools.run._log import Log
 from otpy.tools.run.dump import write_dump
 from otpy.tools.run.exit_report import (
@@ -108,6 +110,7 @@ class Program(Host):
 
     def _run(self, tree: Any) -> int:
         options = self.options
+        show_stack_at_fatal_signal()
         self.logging.begin(options.log_format, level_of(options))
         self._listen()
         self.pipe.report("handles", options.drain + options.shutdown)
@@ -384,7 +387,8 @@ class Program(Host):
             return running
         others = len(running.keys() - {held_up.pid})
         waited = f", for which {others} more waited" if others else ""
-        return {held_up.pid: shown_process(held_up) + waited}
+        dropped = dropped_text(count_messages(held_up))
+        return {held_up.pid: shown_process(held_up) + waited + dropped}
 
     def _say_late(self, over: bool) -> int:
         """Name in the last line what was killed or not saved; return the exit code.

@@ -1,0 +1,29 @@
+"""Prints the Python stack when a fatal signal, such as a segmentation fault, ends the program."""
+
+import faulthandler
+import signal
+import sys
+from contextlib import suppress
+
+
+def show_stack_at_fatal_signal() -> None:
+    """Enable ``faulthandler``, unless stderr is closed or the program handles faults itself."""
+    if sys.__stderr__ is None or faulthandler.is_enabled() or _has_handler(signal.SIGSEGV):
+        return
+    with suppress(OSError, ValueError):  # the program has closed the stream
+        # A dump of all threads ends after the newest 100, which may leave out the failing one.
+        faulthandler.enable(sys.__stderr__, all_threads=False)
+
+
+def _has_handler(number: int) -> bool:
+    """Return whether a signal has a handler, including one that C code has installed.
+
+    A script may have loaded a Java VM, for example, which needs SIGSEGV for its normal work.
+    """
+    try:
+        import ctypes
+
+        prototype = ctypes.PYFUNCTYPE(ctypes.c_void_p, ctypes.c_int)
+        return prototype(("PyOS_getsig", ctypes.pythonapi))(number) is not None
+    except (ImportError, OSError, AttributeError):  # Python has no ctypes, or is linked statically
+        return False
