@@ -53,6 +53,7 @@ from otpy.behaviours._requests import (
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._singleton.handover import call_name
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, start_and_wait
+from otpy.behaviours._state_mistakes import warn_of_swapped_state
 from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
 from otpy.behaviours.isolation import isolation_of
 from otpy.behaviours.results import CallResult, InitResult, Next, NoReply, Ok, Reply, Stop
@@ -189,6 +190,7 @@ class GenServer(CallbackModule, Generic[S]):
             cls._otpy_child_options = {**TICKING_CHILD, **cls._otpy_child_options}
             cls._otpy_ends_in_order = True  # a tick may ``sleep``, and ``terminate`` runs
         super().__init_subclass__(**options)
+        warn_of_swapped_state(cls, GenServer)
         what, green = f"class {cls.__name__}: ", options.get("green")
         inherited = cls._otpy_isolation
         cls._otpy_isolation = isolation_of(
@@ -210,6 +212,9 @@ class GenServer(CallbackModule, Generic[S]):
         This runs at every start, including restarts. ``arg`` is the start argument: the 5 in the
         child ``(Counter, 5)``, or the key of a server in a horde. If you do not define ``init``,
         the state is ``arg``.
+
+        A supervisor passes the same ``arg`` at every restart, without copying it. So if your
+        callbacks change the state in place, build a new state here, as in ``Ok(list(arg))``.
 
         Return ``Stop(reason)`` to make the start fail, or ``IGNORE`` to start no process.
         """

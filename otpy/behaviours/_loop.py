@@ -26,6 +26,7 @@ from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._singleton import standby as _standby
 from otpy.behaviours._singleton.holders import allowance_of, is_cluster_wide
 from otpy.behaviours._singleton.lost_lease import LostLease
+from otpy.behaviours._state_mistakes import REUSED_ARGUMENT, is_reused_argument
 from otpy.behaviours._sys_protocol import Debug
 from otpy.behaviours.results import NoReply, Reply, Stop
 from otpy.runtime._current import is_cancelled
@@ -152,6 +153,8 @@ def _log_termination(
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
     own = {key: status[key] for key in loop.shown()}
     lines += [f"{key.capitalize()}: {shown(value, MAX_TEXT)}" for key, value in own.items()]
+    if _restarts_with_same_state(loop):
+        lines.append(REUSED_ARGUMENT)
     if status["log"]:
         lines.append(f"Log: {shown(status['log'], MAX_TEXT)}")
     if client is not None and proc.node.is_here(client):
@@ -174,6 +177,12 @@ def _log_termination(
         lines += details(report)
     info = (type(error), error, error.__traceback__) if error is not None else None
     log.error("\n".join(lines), exc_info=info, extra=with_report(report))
+
+
+def _restarts_with_same_state(loop: "BehaviourLoop") -> bool:
+    if loop.as_child is None or loop.is_internal:
+        return False
+    return is_reused_argument(loop.shown().get(loop.secret), loop.as_child.spec.start)
 
 
 def _first_lines(

@@ -10,6 +10,9 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.gen_server")
 MAX_WARNINGS = 100  # different ones on a node, because a program may make up names without end
+# The attribute of a log record about a class definition. Each isolated child imports the class
+# again, so its parent drops such records.
+AT_IMPORT = "otpy_at_import"
 
 
 class Warned(set[str]):

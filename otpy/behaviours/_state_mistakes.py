@@ -1,0 +1,80 @@
+"""Explains two common mistakes with a server's state. Nothing here changes what a server does."""
+
+from functools import partial
+from inspect import getattr_static
+from types import FunctionType
+from typing import Any
+
+from otpy.runtime._mistakes import AT_IMPORT, LOG
+from otpy.runtime.signatures import signature
+from otpy.terms.values import is_hashable, type_of
+
+STATE_LAST = ("handle_info", "handle_cast", "handle_continue")
+MAX_DEPTH = 4  # levels of a child's start call in which the state is looked for
+REUSED_ARGUMENT = (
+    "This state is the child's start argument, or a part of it, so a restart gets the same object "
+    "with all its changes. For a fresh state, build the state in init"
+)
+
+
+def warn_of_swapped_state(cls: type, behaviour: type) -> None:
+    """Warn once of the callbacks that take the state first, as a request method does.
+
+    A callback that ``cls`` inherits from another class of ``behaviour`` has had its warning.
+    """
+    checked = [base for base in cls.__bases__ if issubclass(base, behaviour)]
+    swapped: list[str] = []
+    for name in STATE_LAST:
+        callback = getattr_static(cls, name)
+        is_new = all(callback is not getattr_static(base, name) for base in checked)
+        if is_new and (message := _parameter_after_state(callback)):
+            swapped.append(f"{name}(self, {message}, state)")
+    if swapped:
+        LOG.warning(
+            "class %s seems to have swapped two parameters, so 'state' will get the message. Only "
+            "request methods take the state first; write %s",
+            cls.__qualname__,
+            " and ".join(swapped),
+            extra={AT_IMPORT: True},
+        )
+
+
+def _parameter_after_state(callback: object) -> str | None:
+    """Return the name of a method's second parameter, if only the first is named for the state."""
+    try:
+        names = list(signature(callback).parameters) if type(callback) is FunctionType else []
+    except (TypeError, ValueError):  # a decorator wraps something that has no signature
+        return None
+    match names:
+        # In ``handle_cast(self, state, old_state)``, the request really is a state.
+        case [_, "state", second, *_] if "state" not in second.split("_"):
+            return second
+        case _:
+            return None
+
+
+def is_reused_argument(state: object, start: object) -> bool:
+    """Return whether a state is a mutable object that ``start`` of a child spec passes again."""
+    return _contains(start, state, MAX_DEPTH) and _seems_mutable(state)
+
+
+def _contains(whole: Any, wanted: object, depth: int) -> bool:
+    if whole is wanted or depth == 0:
+        return whole is wanted
+    kind = type_of(whole)
+    if kind is partial:
+        parts = [*whole.args, *whole.keywords.values()]
+    elif kind is dict:
+        parts = list(whole.values())
+    elif kind is tuple or kind is list:
+        parts = list(whole)
+    else:
+        return False
+    return any(_contains(part, wanted, depth - 1) for part in parts)
+
+
+def _seems_mutable(value: object) -> bool:
+    """Apply Python's convention that only an immutable object is hashed by its contents."""
+    if value is None or callable(value):
+        return False
+    return type_of(value).__hash__ is object.__hash__ or not is_hashable(value)
