@@ -34,6 +34,12 @@ def is_running(pid: int) -> bool:
     return bool(stat) and stat[STATE] not in ENDED
 
 
+def start_time(pid: int) -> str:
+    """Return when any OS process started, in ticks since the boot; "" if that is unknown."""
+    stat = _stat(pid)
+    return stat[STARTED] if stat else ""
+
+
 def _stat(pid: int) -> list[str]:
     return kernel_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
 

@@ -22,7 +22,7 @@ from otpy.distribution.transport import BUSY_LIMIT, Link
 from otpy.runtime.counts import Traffic
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
-from otpy.terms.pid import Creation
+from otpy.terms.pid import Creation, Pid
 from otpy.terms.signals import Signal
 
 if TYPE_CHECKING:
@@ -84,6 +84,7 @@ class Connection:
         self.complaints: set[str] = set()  # the kinds of failures logged since the last session
         self.failure: Failure | None = None  # that of the latest attempt, if it is known
         self.is_absent = False  # true if the node did not listen when the latest link was lost
+        self.exited: Creation | None = None  # an incarnation whose OS process has surely ended
         self.listed = False  # true if the discovery had the node when the last session began
         self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
         self.ended_at = self.clock.now()  # the end of the last session or attempt
@@ -154,6 +155,7 @@ class Connection:
                 mesh.named.base_name,
                 serves=mesh.serves,
                 starts=mesh.listing is not None and mesh.listing.is_starting,
+                os_process=self.wire.exit_watch.identity,
             )
         )
         self.wire.later(self.timings.connect_timeout, lambda: self._expire(link))
@@ -242,6 +244,9 @@ class Connection:
         if self.link is not None and self.name in self.mesh.connected:
             self.mesh.routing.queue(self.name, self.link, signal, buffers)
             return
+        if self._is_to_exited(signal):
+            self.node.delivery.unreachable(signal)
+            return
         self.waiting.append((signal, buffers))
         self.waiting_size += sum(map(len, buffers))
         if self.waiting_size > BUSY_LIMIT:
@@ -252,6 +257,18 @@ class Connection:
         """Fail all signals and callers that wait for a session, because there will be none."""
         self._return_signals()
         self._notify(False)
+
+    def fail_signals_to_exited(self) -> None:
+        """Fail the waiting signals to ``exited``. Those to names may still reach a successor."""
+        waiting = self._take_waiting()
+        if waiting:
+            self.mesh.routing.free(self.name)
+        for signal, buffers in waiting:
+            self.send(signal, buffers)
+
+    def _is_to_exited(self, signal: Signal) -> bool:
+        dest = getattr(signal, "dest", None)
+        return isinstance(dest, Pid) and dest.creation == self.exited
 
     def _take_waiting(self) -> list[tuple[Signal, list[Buffer]]]:
         waiting, self.waiting, self.waiting_size = self.waiting, [], 0
@@ -289,6 +306,8 @@ class Connection:
         elif kind == b"B":
             self._forget_in()  # the other node closes that link, so it gets no answer
             self._on_goodbye(data[1:])
+        elif kind == b"E":
+            self.mesh.exits.on_frame(self, data[1:])
         elif kind == b"U" and self.wire.readers is not None:
             self.wire.readers.take_offer(rid, data[1:])
         elif kind == b"X" and self.wire.readers is not None:

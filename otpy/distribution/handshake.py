@@ -3,7 +3,8 @@
 | frame | meaning        | holds                                                              |
 |-------|----------------|--------------------------------------------------------------------|
 | H     | hello          | protocol, name, start, bits, address, name of the wanted node,     |
-|       |                | whether hidden, features beyond the first release, base name       |
+|       |                | whether hidden, features beyond the first release, base name,      |
+|       |                | OS process                                                         |
 | A     | acknowledgment | the session id of the H that it answers, start, bits               |
 | M     | members        | names and addresses of the connected nodes                         |
 | V     | reachable      | the nodes it can reach: ``_machines/overlapping_partitions.py``    |
@@ -18,6 +19,7 @@
 | I     | identity       | name and base name, in place of an R if the H wants another node   |
 |       |                | and has a base name: ``_machines/base_names.py``                   |
 | B     | goodbye        | start and bits of a node that drains, else nothing                 |
+| E     | exit           | name, start and bits of a node that has ended: ``_exits.py``       |
 | U     | Unix socket    | its name and secret, the ends of the link: ``_direct.py``          |
 | X     | switch         | nothing; all later frames come through that socket                 |
 | T     | tick           | nothing                                                            |
@@ -48,6 +50,7 @@ NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.
 WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
 DIGESTS = "digests"  # it reads the frames N, S and L
 DIRECT = "direct"  # it reads the frames U and X
+EXITS = "exits"  # it reads the frame E
 BROWSES = "browses"  # its hordes answer the queries of ``horde/_storage/browsing.py``
 REFRESHES = "rows"  # its hordes take the steps of ``horde/_storage/refresh.py``
 SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_routing/_machines/directory.py``
@@ -65,6 +68,7 @@ UNDERSTOOD = (
     IDLE_CALLS,
     REFRESHES,
     DIRECT,
+    EXITS,
 )
 INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
 SERVES = "serves"  # the word of a node that was started as a service, as by ``otpy run``
@@ -86,6 +90,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True):
     hidden: bool = False
     understood: tuple[str, ...] = ()  # the first release does not send this field
     base_name: str = ""  # otpy 0.5 does not send this field
+    os_process: str = ""  # see ``_system/exits.py``; otpy 0.6 does not send this field
 
     @property
     def creation(self) -> Creation:
@@ -124,6 +129,7 @@ def hello(
     *,
     serves: bool = False,
     starts: bool = False,
+    os_process: str = "",
 ) -> bytes:
     """The H frame that node ``me`` sends to ``wanted``."""
     understood: tuple[str, ...] = (*UNDERSTOOD, INSPECTS) if inspects else UNDERSTOOD
@@ -134,7 +140,16 @@ def hello(
     if starts:
         understood += (STARTS,)
     words = Hello(
-        PROTOCOL, me.node, me.started, me.bits, address, wanted, hidden, understood, base_name
+        PROTOCOL,
+        me.node,
+        me.started,
+        me.bits,
+        address,
+        wanted,
+        hidden,
+        understood,
+        base_name,
+        os_process,
     )
     return b"H" + msgspec.msgpack.encode(words)
 
@@ -191,6 +206,19 @@ def goodbye(me: Creation | None) -> bytes:
     return b"B" if me is None else b"B" + msgspec.msgpack.encode(Goodbye(me.started, me.bits))
 
 
+class Exited(msgspec.Struct, frozen=True, array_like=True):
+    """The content of an E frame: the incarnation of a node whose OS process has ended."""
+
+    name: str
+    started: int
+    bits: int
+
+
+def exited(ended: Creation) -> bytes:
+    """The E frame."""
+    return b"E" + msgspec.msgpack.encode(Exited(ended.node, ended.started, ended.bits))
+
+
 def members(named: Members) -> bytes:
     """The M frame."""
     return b"M" + msgspec.msgpack.encode(named)
@@ -244,7 +272,18 @@ def offer(words: Offer) -> bytes:
     return b"U" + msgspec.msgpack.encode(words)
 
 
-_KINDS: tuple[Any, ...] = (Ack, Goodbye, Members, Reachable, Known, Answer, Named, Offer, int)
+_KINDS: tuple[Any, ...] = (
+    Ack,
+    Goodbye,
+    Exited,
+    Members,
+    Reachable,
+    Known,
+    Answer,
+    Named,
+    Offer,
+    int,
+)
 _DECODERS: dict[Any, Any] = {kind: msgspec.msgpack.Decoder(kind) for kind in _KINDS}
 
 

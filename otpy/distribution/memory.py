@@ -128,6 +128,12 @@ class Network:
             if (link.transport.name, link.far_name) == (source, target):
                 self.at(0.0, link.broken, owner=link.transport)
 
+    def show_exit(self, ended: str, witness: str) -> None:
+        """Let ``witness`` see that a node has just been killed, as if they had the same host."""
+        for one in self.listening.values():
+            if one.name == witness and (on_exit := one.exit_watch.watched.pop(ended, None)):
+                one.later(self.delay(), on_exit)
+
     def pause(self, name: str) -> None:
         """Deliver no frames to a node and run none of its network jobs, until ``resume``."""
         self._set_paused(name, True)
@@ -360,6 +366,20 @@ class MemoryLink:
             self.far.incoming.pop(self.rid, None)
 
 
+class MemoryExitWatch:
+    """The ``ExitWatch`` of a node in memory. A simulation decides which exits the node sees."""
+
+    def __init__(self) -> None:
+        self.identity = ""
+        self.watched: dict[str, Job] = {}
+
+    def watch(self, node: str, identity: str, on_exit: Job) -> None:
+        self.watched[node] = on_exit
+
+    def forget(self, node: str) -> None:
+        self.watched.pop(node, None)
+
+
 class MemoryTransport:
     """The connections of one node."""
 
@@ -371,6 +391,7 @@ class MemoryTransport:
         self.open = True
         self.paused = False
         self.incoming: dict[bytes, MemoryLink] = {}
+        self.exit_watch = MemoryExitWatch()
 
     @property
     def readers(self) -> None:

@@ -17,6 +17,7 @@ import threading
 from collections.abc import Callable
 
 from otpy.distribution import handshake
+from otpy.distribution._exits import Exits
 from otpy.distribution._listing import Listing
 from otpy.distribution._machines.base_names import Named, short_name
 from otpy.distribution._machines.dialing import AutoConnect, AutoConnecting, Dialing, Entry, tcp
@@ -111,6 +112,7 @@ class Mesh:
         # a broken pair.
         takes_part = prevent_overlapping_partitions and auto_connect == "always"
         self.membership = Membership(self, tick / 2 if takes_part else None)
+        self.exits = Exits(self)
         self.views = self.membership.views.ask
 
     @property
@@ -338,6 +340,7 @@ class Mesh:
         self.connections.pop(name, None)
         self.attempt_ended(name)
         self.dialing.forget(name)
+        self.wire.exit_watch.forget(name)
         self.node.counts.traffic.pop(name, None)
         self.node.connections.sessions.forget_node(name)
 
@@ -450,6 +453,7 @@ class Mesh:
             self.wire.answer(rid, self.goodbye())
         else:
             self.dialing.heard(hello.creation)
+            self.exits.on_hello(hello)
             self._connection(hello.name, hello.address).on_hello(rid, hello)
 
     def goodbye(self) -> bytes:

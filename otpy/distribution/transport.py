@@ -97,8 +97,25 @@ class DirectReaders(Protocol):
     def close(self, rid: bytes) -> None: ...
 
 
+class ExitWatch(Protocol):
+    """Notices when the OS process of a peer on this host ends: see ``_exits.py``."""
+
+    identity: str  # that of this node's own OS process, or "" if nobody can watch it
+
+    def watch(self, node: str, identity: str, on_exit: Callable[[], None]) -> None:
+        """Watch the OS process of a node, if possible. This replaces the node's earlier watch."""
+
+    def forget(self, node: str) -> None:
+        """Stop watching a node."""
+
+
 class Transport(Protocol):
     """The connections of one node."""
+
+    @property
+    def exit_watch(self) -> ExitWatch:
+        """The watch over the OS processes of the peers."""
+        ...
 
     @property
     def readers(self) -> DirectReaders | None:

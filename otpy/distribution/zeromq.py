@@ -55,6 +55,7 @@ from otpy._system import packet_sockets
 from otpy._system.polling import READABLE, Waker, new_poll
 from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
 from otpy.distribution import _direct, libzmq
+from otpy.distribution._exit_watch import KernelExitWatch
 from otpy.distribution._listing import KEY_REFUSED, Listing
 from otpy.distribution._machines.dialing import MAX_PORT, tcp
 from otpy.distribution.fragments import PIECE_BYTES
@@ -509,6 +510,7 @@ class Wire:
         self.port = 0
         self.refusals = Refusals(self.later, timings.refusal_pause, handler.on_refusal)
         self.readers = _direct.Readers(self)
+        self.exit_watch = KernelExitWatch(self)
         self._begun = self._over = False
         self._own: list[Any] = []
         self._receiver: libzmq.Receiver | None = None
@@ -933,6 +935,7 @@ class Wire:
             link.close()
         for rid in list(self.readers.sockets):
             self.readers.close(rid)
+        self.exit_watch.close()
         self.refusals.end()
         for socket in reversed(self._own):
             # The ROUTER is closed before the sockets that check its keys and read its monitor.

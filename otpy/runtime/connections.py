@@ -185,12 +185,21 @@ class SessionUp(NodeUp, frozen=True):
 
 
 class NodeEnded(msgspec.Struct, frozen=True):
-    """A lost node has ended: it said so, or its host refuses connections to its port.
+    """A lost node has probably ended: it said so, or its host refuses connections to its port.
 
     It comes after the ``NodeDown``, and may come again. No message says that a silent node ended.
     """
 
     node: str
+
+
+class NodeExited(msgspec.Struct, frozen=True):
+    """A node on the same host has seen that the OS process of a lost node has ended.
+
+    Unlike ``NodeEnded``, this is certain. It comes after the ``NodeDown``, or never.
+    """
+
+    creation: Creation
 
 
 def is_of(which: NodeType, hidden: bool) -> bool:
@@ -213,6 +222,7 @@ class Connections:
         self.watchers: dict[Pid, dict[NodeType, int]] = {}
         self.session_readers: dict[Pid, None] = {}  # the watchers that receive ``SessionUp``
         self.end_readers: dict[Pid, None] = {}  # the processes that receive ``NodeEnded``
+        self.exit_readers: dict[Pid, None] = {}  # the processes that receive ``NodeExited``
         self.since: dict[str, float] = {}  # when each session began
         self.inspectors: dict[str, None] = {}  # the peers that only inspect this node
         self.older: set[str] = set()  # nodes that ran otpy 0.3 or earlier in their latest session
@@ -278,9 +288,12 @@ class Connections:
     def has_ended(self, peer: str) -> None:
         """Notify ``end_readers`` that a node whose session is over has ended."""
         for pid in list(self.end_readers):
-            proc = self.node.procs.get(pid)
-            if proc is not None:
-                proc.put_many([NodeEnded(peer)])
+            self._notify(pid, NodeEnded(peer))
+
+    def has_exited(self, creation: Creation) -> None:
+        """Notify ``exit_readers`` that the OS process of a node whose session is over has ended."""
+        for pid in list(self.exit_readers):
+            self._notify(pid, NodeExited(creation))
 
     def _emit(self, event: str, inspects: bool, **data: Any) -> None:
         """Emit an event. That of a node which only inspects is not kept."""
@@ -315,6 +328,7 @@ class Connections:
         self.watchers.pop(proc.pid, None)
         self.session_readers.pop(proc.pid, None)
         self.end_readers.pop(proc.pid, None)
+        self.exit_readers.pop(proc.pid, None)
         if self.monitors.table:
             self.monitors.forget(proc.pid)
 
@@ -329,7 +343,7 @@ class Connections:
             else:
                 self._notify(pid, message, times)
 
-    def _notify(self, pid: Pid, message: NodeUp | NodeDown, times: int = 1) -> None:
+    def _notify(self, pid: Pid, message: object, times: int = 1) -> None:
         if (proc := self.node.procs.get(pid)) is not None:
             proc.put_many([message] * times)
 

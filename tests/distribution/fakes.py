@@ -64,6 +64,9 @@ class FakeConnections(Connections):
     def has_ended(self, peer: str) -> None:
         self._note("ended", peer)
 
+    def has_exited(self, creation: Creation) -> None:
+        self._note("exited", creation.node)
+
 
 class FakeNode:
     """The part of a node that a mesh sees; ``log`` holds its calls in order."""

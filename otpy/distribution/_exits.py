@@ -1,0 +1,80 @@
+"""The certain knowledge that the OS process of another node has ended, and how it spreads.
+
+A closed connection or a refused port proves nothing, because a firewall causes both. Rules:
+
+1. A node names its OS process in its hello. The peers on the same host have the kernel watch it.
+2. A peer that sees the exit tells all its own peers, in an E frame. The frame names the incarnation
+   of the node, so a late frame cannot concern a successor with the same name.
+3. Each node that learns of the exit first reads the rest of its session with the ended node. It
+   then reports ``NodeExited``, and fails signals to the ended processes without dialing.
+4. Nothing is reported beside a node of otpy 0.6, which would go on waiting for the ended node.
+
+The news may be lost, so whoever uses it also needs a timeout. Everything runs on the I/O thread.
+"""
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from otpy.distribution import handshake
+from otpy.distribution.connection import LOG, Connection
+from otpy.terms.pid import Creation
+
+if TYPE_CHECKING:
+    from otpy.distribution.mesh import Mesh
+
+# A forked child keeps the sockets of its ended parent open, so such a session is ended once it is
+# silent. The silence is counted in steps, so that a pause of this node does not count.
+SILENCE_STEP = 0.05  # seconds
+SILENT_STEPS = 6
+
+
+class Exits:
+    """What one node does about the exits of its peers."""
+
+    def __init__(self, mesh: "Mesh") -> None:
+        self.mesh = mesh
+        self.kernel = mesh.wire.exit_watch
+
+    def on_hello(self, hello: handshake.Hello) -> None:
+        """Watch the OS process of a peer, if it is on this host."""
+        if not (self.mesh.hidden or hello.hidden):
+            self.kernel.watch(hello.name, hello.os_process, partial(self.announce, hello.creation))
+
+    def announce(self, ended: Creation) -> None:
+        """Handle an exit that this node has seen by itself."""
+        for peer in list(self.mesh.connected.values()):
+            if handshake.EXITS in peer.understood and peer.in_creation != ended:
+                peer.control(handshake.exited(ended))
+        self._learn(ended)
+
+    def on_frame(self, sender: Connection, data: bytes) -> None:
+        """Handle an E frame, without its first byte."""
+        heard = handshake.read(data, handshake.Exited)
+        if isinstance(heard, str):
+            LOG.warning("%s sent no proper frame b'E': %s", sender.name, heard)
+        else:
+            self._learn(Creation(heard.started, heard.name, heard.bits))
+
+    def _learn(self, ended: Creation) -> None:
+        connection = self.mesh.connections.get(ended.node)
+        if connection is not None and connection.exited != ended:
+            connection.exited = ended
+            self._finish_session(connection, ended, None, 0)
+
+    def _finish_session(
+        self, connection: Connection, ended: Creation, heard: float | None, silent_steps: int
+    ) -> None:
+        session = connection.session
+        if session is not None and connection.in_creation == ended:
+            silent_steps = silent_steps + 1 if session.heard == heard else 0
+            if silent_steps < SILENT_STEPS:
+                step = partial(self._finish_session, connection, ended, session.heard, silent_steps)
+                self.mesh.wire.later(SILENCE_STEP, step)
+                return
+            connection.closed("")
+        if ended.node not in self.mesh.dialing.left:  # its goodbye is in the log already
+            LOG.info("%s: the OS process of %s has ended", self.mesh.node.name, ended.node)
+        connection.fail_signals_to_exited()
+        peers = self.mesh.connected.values()
+        if all(peer.hidden or handshake.EXITS in peer.understood for peer in peers):
+            self.mesh.node.connections.has_exited(ended)
