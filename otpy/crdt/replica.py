@@ -8,6 +8,7 @@ from otpy.crdt._machines.exchange import Discover, Effects, Exchange, Send, Send
 from otpy.crdt._machines.messages import Message, Received, in_steps, packing, reading
 from otpy.crdt._machines.replicated_map import Key
 from otpy.runtime._role import Role
+from otpy.runtime.connections import NodeExited
 from otpy.runtime.process_state import Process
 from otpy.terms.messages import Down, NodeDown, NodeUp
 from otpy.terms.names import At
@@ -81,6 +82,10 @@ class Replica:
                 self.do(self.exchange.node_up(node))
             case NodeDown():
                 pass  # the peer's ``Down`` reports it
+            case NodeExited(creation):
+                with self.lock:
+                    effects = self.exchange.exited(creation, now)
+                self.do(effects)
             case _:
                 return None
         return []

@@ -57,6 +57,7 @@ from otpy.horde._hosting.gateway import Gateway
 from otpy.horde._hosting.horde import Horde, KeyOptions, find
 from otpy.horde._hosting.listing import keys_everywhere
 from otpy.horde._hosting.server import HordeServer
+from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing.addresses import GATEWAY, start_on_demand
 from otpy.horde._storage.table import FrameworkStore, table_at
 from otpy.horde._storage.turns import STORE_CONCURRENCY
@@ -144,7 +145,7 @@ def start_link(
     max_running_keys: int | None = None,
     max_running_tasks: int = 100,
     save_interval: Seconds | None = None,
-    takeover_after: Seconds = 5.0,
+    takeover_after: Seconds = TAKEOVER_AFTER,
     recover_keys: bool = True,
     quorum: list[str] | tuple[str, ...] | None = None,
     net_ticktime: Seconds = NET_TICKTIME,
@@ -311,6 +312,15 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     children. Requests to those servers wait meanwhile. A frozen node counts as unreachable only
     after the node option ``net_ticktime``, which is 10 seconds by default. Until then, some calls
     to healthy nodes wait too, because the frozen node knows where their servers run.
+
+    A horde with a ``store`` skips this wait if another node on the same host has seen that the lost
+    node's OS process has ended, as after a ``kill -9`` of one web worker. That needs Linux 5.3 or
+    later, and each container counts as a host of its own. The horde still waits if it has a
+    ``save_interval``, a ``quorum``, ``check_rows=False`` or a ``takeover_after`` above the default,
+    or while the cluster has a node of otpy 0.6. All children of the horde move early, including
+    those of ``start_child`` and classes with ``save_state``. The reads of such a class are not
+    checked, so it may miss a save that the killed node had sent but not yet confirmed. A saved task
+    that was running on that node runs again only after its lease of ten seconds.
 
     ``recover_keys`` says whether the other nodes restart the running servers of a lost node by
     themselves. If the next request or alarm is soon enough, pass False. Other nodes then need not

@@ -140,6 +140,7 @@ class ClusterSimulation(Simulation):
         self.disks: dict[str, Disk] = {name: Disk() for name in nodes}
         self._raft_stores: dict[tuple[str, Path], SimulatedStore] = {}
         self._tearing = Random(draw.getrandbits(64))
+        self._witnesses = Random(f"witnesses {self.seed}")
         self.history = History(self.sched.clock)
         if recording:
             self.sched.at_rest = lambda: self.history.record_views(self.nodes)
@@ -276,7 +277,7 @@ class ClusterSimulation(Simulation):
         return self.disks[name]
 
     def kill(self, name: str) -> None:
-        """End a node at once, as ``kill -9`` does.
+        """End a node at once, as ``kill -9`` does to the only node of a host.
 
         Raises ``BadArgument`` for a node that does not run.
         """
@@ -407,6 +408,7 @@ class ClusterSimulation(Simulation):
             case Crash(name):
                 if name in self.nodes:
                     self._kill(name)
+                    self._draw_witness(name)
                     self.network.at(seconds, lambda: self._start_again(name))
             case ClockSkew(name, rate):
                 self._skew(name, rate)
@@ -415,6 +417,11 @@ class ClusterSimulation(Simulation):
             case _:
                 assert_never(fault)
         self.history.add("fault", "", fault, seconds)
+
+    def _draw_witness(self, killed: str) -> None:
+        """In half of all crashes, let another node see the exit, as if it had the same host."""
+        if self.nodes and self._witnesses.random() < 0.5:
+            self.network.show_exit(killed, self._witnesses.choice(sorted(self.nodes)))
 
     def _check_runs(self, what: str, name: str) -> None:
         check_nodes(f"{what}({shown(name)})", (name,), self.names)

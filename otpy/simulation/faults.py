@@ -82,7 +82,11 @@ class Busy(_Lasting):
 
 @dataclass(frozen=True, slots=True)
 class Crash(_Lasting):
-    """A node ends at once. After ``seconds`` a new one starts on the disk that the crash left."""
+    """A node ends at once. After ``seconds`` a new one starts on the disk that the crash left.
+
+    The seed decides whether the node has shared its host with another node, which sees it end and
+    lets a horde take over early.
+    """
 
     node: str
     seconds: Seconds

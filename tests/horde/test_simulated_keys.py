@@ -44,6 +44,7 @@ class Clients:
         self.keys = set()
         self.outcomes = {}  # "answered", "cast", "maybe" or "not", by item
         self.errors = []
+        self.longest = 0.0  # the seconds of the longest call
 
     def let_pass(self, seconds):
         """Start a client on each node that lacks one, and let time pass."""
@@ -62,6 +63,7 @@ class Clients:
             self.keys.add(key)
             item = (client, next(self.numbers))
             self.outcomes[item] = "maybe"
+            began = self.sim.elapsed
             try:
                 if self.draw.random() < 0.4:
                     horde.cast("carts", (self.cls, key), item)
@@ -75,6 +77,7 @@ class Clients:
                 pass
             except OtpyError as error:
                 self.errors.append(error)
+            self.longest = max(self.longest, self.sim.elapsed - began)
             process.sleep(self.draw.uniform(0.0, self.pause))
         self.running.discard(name)
 
@@ -262,6 +265,36 @@ def with_a_quorum_no_key_runs_twice(sim):
     assert LoneCart.doubled == []
 
 
+def witnessed_kills_pause_no_call_for_a_second(sim):
+    """A dying node's last frames often reach only some peers. Short splits must move nothing."""
+    Store.reset()
+    clients = lone_clients(sim, 0.05)
+    draw = clients.draw
+    for number in range(3):
+        sim.wait(sim.meshed)
+        clients.let_pass(draw.uniform(0.5, 1.0))
+        killed, witness, other, _ = draw.sample(sim.names, 4)
+        cut = sim.network.cut_one_way(killed, draw.choice((witness, other)))
+        for key in range(8):
+            clients.cast_on_all_nodes(-1 - 8 * number - key)
+        clients.let_pass(draw.uniform(0.0, 0.1))
+        for source, target in cut.ways:
+            sim.network.break_connection(source, target)
+        sim.let_pass(0.0001)
+        sim.kill(killed)
+        sim.network.mend(cut)
+        sim.network.show_exit(killed, witness)
+        clients.let_pass(draw.choice((0.0001, 0.01, 1.5)))
+        sim.restart(killed)
+    clients.let_pass(2.0)
+    assert clients.longest < 1.0
+    sim.partition(sim.names[:2], sim.names[2:])
+    clients.let_pass(2.0)
+    sim.heal()
+    clients.check("answered")
+    assert LoneCart.doubled == []
+
+
 FAULTS = Search(
     saved_items_outlast_every_fault,
     partial(start, idle_timeout=3.0),
@@ -281,12 +314,20 @@ SPLITS = Search(short_splits_lose_nothing, start, faults=0)
 CHURN = Search(
     hordes_that_come_and_go_at_once_lose_nothing, start_unsupervised, 0, nodes=(*NAMES, "d@sim")
 )
+KILLS = Search(
+    witnessed_kills_pause_no_call_for_a_second,
+    partial(start, store=URL),
+    0,
+    nodes=(*NAMES, "d@sim"),
+)
 QUORUM = Search(with_a_quorum_no_key_runs_twice, partial(start, quorum=NAMES, takeover_after=1), 5)
 
 
 @pytest.mark.second_tier
 @pytest.mark.parametrize(
-    "search", [FAULTS, STORED, DEPLOYS, SPLITS, CHURN, QUORUM], ids=lambda one: one.test.__name__
+    "search",
+    [FAULTS, STORED, DEPLOYS, SPLITS, CHURN, KILLS, QUORUM],
+    ids=lambda one: one.test.__name__,
 )
 def test_the_promises_hold(search):
     search.run(range(SEEDS))
@@ -331,6 +372,7 @@ def the_store_ignores_versions(monkeypatch):
         (casts_are_not_sent_again, SPLITS),
         (each_side_adds_keys, SPLITS),
         (each_side_adds_keys, QUORUM),
+        (each_side_adds_keys, KILLS),
         (grants_list_no_keys, CHURN),
         (nothing_is_handed_over, DEPLOYS),
         (no_key_is_woken, STORED),

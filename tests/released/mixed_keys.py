@@ -74,7 +74,8 @@ def horde_in(folder, **options):
 
 
 def open_horde(folder, options=None):
-    supervisor.start_link([horde_in(folder, takeover_after=0.5, **options or {})], name="tree")
+    options = {"takeover_after": 0.5, **(options or {})}
+    supervisor.start_link([horde_in(folder, **options)], name="tree")
 
 
 def begin_outage():

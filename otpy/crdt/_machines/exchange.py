@@ -16,7 +16,8 @@ one such answer is on its way to a peer at a time.
 | own events                       | send them to all peers                             |
 | peer lost                        | remember what it has seen: deletes are kept for it |
 | peer ended, or a newer one there | drop its number when no member needs it            |
-| peer lost for ``ABSENCE_TIMEOUT`` | the same; if it returns, it gets the whole map    |
+| a peer's OS process has exited   | the same, and pass its last events on at once      |
+| peer lost for ``ABSENCE_TIMEOUT`` | drop it too; if it returns, it gets the whole map |
 """
 
 from collections.abc import Iterable
@@ -25,7 +26,7 @@ from dataclasses import dataclass, field
 from otpy.crdt._machines.messages import Message, Received, Seen, packed
 from otpy.crdt._machines.replicated_map import Changes, Key, ReplicatedMap, Vector
 from otpy.terms.node_messages import Unwatch, Watch
-from otpy.terms.pid import Pid
+from otpy.terms.pid import Creation, Pid
 
 ANSWER_TIMEOUT = 5.0  # seconds after which an answer counts as lost
 MANY_KEYS = 1000  # keys: from here on only one replica sends them to a new one
@@ -120,6 +121,21 @@ class Exchange:
             self.ended[pid] = now
         else:
             self.away[pid] = (peer.seen, now)
+
+    def exited(self, creation: Creation, now: float) -> Effects:
+        """Handle the certain end of a node, whose replica would otherwise count as out of reach."""
+        peer = self.peers.get(creation.node)
+        if peer is not None and peer.pid.creation == creation:
+            self.lost(peer.pid, False, now)  # its ``Down`` is still on its way
+        ended = [one for one in {*self.away, *self.map.vector} if one.creation == creation]
+        ended = sorted(one for one in ended if one not in self.ended)
+        for pid in ended:
+            _, self.ended[pid] = self.away.pop(pid, (None, now))
+            # Its last events may have reached only some peers, and the others wait for them.
+            self.settled[pid] = self.recent[pid] = self.map.seen(pid)
+        if not ended:
+            return []
+        return [effect for one in self.peers.values() for effect in self._answer(one, now)]
 
     def refuse(self, replicas: Iterable[Pid]) -> None:
         """Set the replicas that get no messages, but run and so do not count as absent."""
@@ -279,6 +295,14 @@ class Exchange:
             return None
         away = self.away.get(replica)
         return self.unmet.setdefault(replica, now) if away is None else away[1]
+
+    def lost_at(self, node: str) -> float | None:
+        """Return when the replica of a node was last lost; None if the node has a replica again."""
+        if node in self.peers:
+            return None
+        times = [since for pid, (_, since) in self.away.items() if pid.node == node]
+        times += [since for pid, since in self.ended.items() if pid.node == node]
+        return max(times, default=None)
 
     def is_written_off(self, replica: Pid, now: float) -> bool:
         """Return whether a replica has been absent for so long that nobody waits for it."""

@@ -14,8 +14,8 @@ from otpy.terms.values import is_tuple
 def taken_over(horde: Member, spec: ChildSpec, node: str, reason: str) -> None:
     """Emit ``child_moved``: a child of another node starts on this one."""
     here = current().node
-    away = horde.replica.exchange.away.items() if reason == "node_lost" else ()
-    seconds = next((here.clock.now() - since for pid, (_, since) in away if pid.node == node), None)
+    since = horde.replica.exchange.lost_at(node) if reason == "node_lost" else None
+    seconds = None if since is None else here.clock.now() - since
     _emit("child_moved", horde, _child_class_text(spec), node, here.name, reason, seconds)
 
 

@@ -45,6 +45,7 @@ from otpy.horde._members._machines.liveness import CHILDREN_TIMEOUT, May
 from otpy.horde._registry.server import Registries
 from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import RECORDING, SAVING
+from otpy.runtime.connections import NodeExited
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.process_state import Call, From
 from otpy.terms.errors import ReceiveTimeout, StartError
@@ -203,7 +204,7 @@ class Supervision:
         of_children = [key for key in keys if type(key) is not tuple]
         self.names.learn(of_children)
         self.changed.update(dict.fromkeys(of_children))
-        is_about_members = len(of_children) < len(keys)
+        is_about_members = len(of_children) < len(keys) or isinstance(message, NodeExited)
         if isinstance(message, (Down, NodeUp, NodeDown)) or is_about_members:
             self.must_compare_all = True
         if isinstance(message, Down) or is_about_members or message == TICK_MESSAGE:

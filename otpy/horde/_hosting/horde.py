@@ -10,6 +10,7 @@ from otpy.horde._children.member import Member, Name, Options
 from otpy.horde._hosting._machines.key_rows import KeyRows, Moved
 from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._key_values import is_identity
+from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.table import Table
@@ -86,6 +87,18 @@ class Horde(Member):
     def needs_entries(self) -> bool:
         """True if every key needs a full entry in the replicated map, as other children do."""
         return self.places_each_key or self.is_stranded
+
+    @property
+    def takes_over_at_exit(self) -> bool:
+        """True if the horde does not wait for a node whose OS process is known to have ended.
+
+        That node's last save may still commit after the takeover, so each reply must wait for a
+        save or a check of the row. A longer ``takeover_after`` shows that the user wants a wait.
+        """
+        keys, options = self.key_options, self.options
+        checks_each_reply = keys.table is not None and keys.check_validity == 0
+        wants_wait = options.quorum is not None or options.takeover_after > TAKEOVER_AFTER
+        return checks_each_reply and not wants_wait
 
     @property
     def takes_questions(self) -> bool:

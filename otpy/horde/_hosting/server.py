@@ -49,6 +49,7 @@ from otpy.horde._routing._machines.directory import shard_of
 from otpy.horde._routing._machines.search import NO_ANSWER
 from otpy.horde._routing.targets import Targets
 from otpy.runtime._current import current
+from otpy.runtime.connections import NodeExited
 from otpy.runtime.process_state import From
 from otpy.terms.messages import Down, Exit
 from otpy.terms.pid import Pid
@@ -81,6 +82,8 @@ class KeySupervision(Supervision):
         if self.horde.storage.queue is not None:
             self.horde.replica.keys = self
             self.horde.runner.open()
+        if self.horde.takes_over_at_exit:
+            self.node.connections.exit_readers[self.horde.pid] = None
         super().begin()
         self.stray_rows.start()
         self.waker.start()
@@ -189,6 +192,8 @@ class KeySupervision(Supervision):
     def _replicated(self, message: Any, keys: list[Key]) -> None:
         if isinstance(message, Down) and isinstance(message.pid, Pid):
             self.shards.note_exit(message.pid, message.reason)
+        if isinstance(message, NodeExited) and self.row_checks is not None:
+            self.row_checks.exited_at = self.node.clock.now()
         super()._replicated(message, self.shards.replicated(keys))
 
     def _tick(self) -> None:
@@ -329,6 +334,7 @@ class KeySupervision(Supervision):
         if not has_crashed:
             work.finish_tasks()
         self.waker.stop()
+        work.interrupt_tasks()
         work.finish_casts()
 
     def stop(self, shutdown: Shutdown) -> None:

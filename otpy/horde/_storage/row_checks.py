@@ -23,6 +23,7 @@ SILENCE_STEP = 0.25  # seconds
 SILENT_STEPS = 4
 # If the horde's supervisor has not ticked for this many seconds, the node counts as frozen.
 FREEZE_TIME = 2.5
+LATE_SAVE_TIME = 5.0  # seconds for which the last save of a killed node may still be under way
 OTHER_WRITER_TIME = 300.0  # seconds for which ``horde_other_writer`` stays reported
 
 
@@ -44,6 +45,7 @@ class RowChecks:
         self.ticked_at = node.clock.now()
         self.doubted_at = -inf  # when the latest network split or freeze may have ended
         self.cut_off_at = -inf  # when this node last noticed a freeze or lost a member
+        self.exited_at = -inf  # when the OS process of another node was last seen to end
         self.pending: dict[Job, None] = {}
         self.is_watching = False
         self.failed_after: int | None = None  # ``queue.answers`` when a check last failed
@@ -112,9 +114,12 @@ class RowChecks:
     def note_other_writer(self, key: str, checked_at: float) -> None:
         """Report that another program has changed a server's row since ``checked_at``.
 
-        Nothing is reported if a network split or a freeze explains the change.
+        Nothing is reported if a network split, a freeze or a killed node's last save explains the
+        change.
         """
         if self.node.own(Role).is_apart:
+            return
+        if 0 <= checked_at - self.exited_at < LATE_SAVE_TIME:
             return
         now = self.node.clock.now()
         if checked_at >= self.doubted_at and now - self.ticked_at <= FREEZE_TIME:

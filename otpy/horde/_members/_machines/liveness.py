@@ -26,6 +26,7 @@ from otpy.crdt._machines.exchange import (
 from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
+TAKEOVER_AFTER = 5.0  # seconds; the default of the option
 CHILDREN_TIMEOUT = 5.0  # seconds in which children must end without a quorum, or are killed
 MARGIN = 1.0  # seconds that are added to timeouts, to allow for timers that fire late
 # The map key ``(LEAVING, supervisor)`` holds True if that supervisor is stopping, and otherwise its
