@@ -109,4 +109,3 @@ def test_the_witness_of_a_kill_tells_the_others(cluster, has_child):
         for pid in children:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-    nodes.kill(c)
