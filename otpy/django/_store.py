@@ -4,20 +4,24 @@ from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
-from django.db import DEFAULT_DB_ALIAS
+from django.db import DEFAULT_DB_ALIAS, connections, router
 
 from otpy.django._databases import Address, address_of
 from otpy.django._rollback import database_of_test
 from otpy.django._settings import is_testing
 from otpy.django._shared_memory import SharedMemory
+from otpy.horde._rows.models import DjangoModel
 from otpy.horde._rows.row import Row
-from otpy.horde._rows.user_table import UserTable
+from otpy.horde._rows.user_table import MIGRATE, UserTable
 from otpy.horde._storage.sql import Dialect, MySQL, Postgres
 from otpy.horde._storage.sqlite import Memory, Sqlite
 from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
 from otpy.terms.errors import StoreRefused
+
+# Two aliases that agree in these settings lead to the same tables.
+LOCATION = ("ENGINE", "HOST", "PORT", "NAME", "USER", "OPTIONS")
 
 
 @dataclass(frozen=True)
@@ -29,7 +33,8 @@ class DatabaseStore:
         horde.child_spec(name="orders", store=DatabaseStore())
 
     ``using`` is an alias from ``DATABASES``. The horde opens its own connections, so rolling back a
-    view's transaction does not undo a save.
+    view's transaction does not undo a save. A ``horde.Row`` is always written to this database, so
+    name the one to which your router sends its model.
     """
 
     using: str = DEFAULT_DB_ALIAS
@@ -39,7 +44,7 @@ class DatabaseStore:
             table = _TableOfTest(horde, self._of_test, self.using)
             table.risks = None  # the database of a test need not survive a crash
             return table
-        return Table(horde, lambda: _dialect(address_of(self.using)))
+        return _DjangoTable(horde, lambda: _dialect(address_of(self.using)), self.using, 2)
 
     def _of_test(self) -> Dialect:
         if not is_testing():
@@ -57,12 +62,43 @@ class _RolledBack(Memory):
     vendor = None
 
 
-class _TableOfTest(Table):
+class _DjangoTable(Table):
+    """A table that notices if the model of a ``horde.Row`` belongs to another database."""
+
+    def __init__(
+        self, horde: str, new_dialect: Callable[[], Dialect], using: str, max_connections: int
+    ) -> None:
+        super().__init__(horde, new_dialect, max_connections)
+        self._using = using
+
+    def user_table(self, row: Row) -> UserTable:
+        if row in self.user_tables or (alias := self._other_alias(row)) is None:
+            return super().user_table(row)
+        advice = (
+            f"Django routes the model to the database {alias!r}, but the horde {self.horde} writes "
+            f"its rows to {self._using!r}. Route the model to {self._using!r}, or give the horde "
+            f"store=DatabaseStore({alias!r}) if it has not saved any states yet"
+        )
+        warn_once(current().node, f"Queries may not find the rows of {row!r}. {advice}")
+        try:
+            return super().user_table(row)
+        except StoreRefused as error:
+            # A migration would create a second table, which the model never reads.
+            raise StoreRefused(str(error).replace(MIGRATE, advice)) from None
+
+    def _other_alias(self, row: Row) -> str | None:
+        if not isinstance(row._model, DjangoModel):
+            return None
+        alias = router.db_for_write(row._model.model)
+        theirs, ours = (connections.settings.get(one, {}) for one in (alias, self._using))
+        return None if all(theirs.get(name) == ours.get(name) for name in LOCATION) else alias
+
+
+class _TableOfTest(_DjangoTable):
     """A table that keeps no connection, because each test may replace or drop the database."""
 
     def __init__(self, horde: str, new_dialect: Callable[[], Dialect], using: str) -> None:
-        super().__init__(horde, new_dialect, 1)
-        self._using = using
+        super().__init__(horde, new_dialect, using, 1)
         self._found: dict[tuple[Row, bool], UserTable] = {}  # apart for tests that are rolled back
 
     @contextmanager

@@ -16,6 +16,7 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, text_of, type_name
 from otpy.terms.values import is_tuple
 
+MIGRATE = "migrate first"  # Django's store replaces this advice for a model of another database
 TEXT = re.compile("char|text|clob")
 # The Python types of key that fit each SQL type, for columns whose model does not define a type.
 KEY_TYPES: dict[re.Pattern[str], tuple[type, ...]] = {
@@ -59,9 +60,9 @@ class UserTable:
         table = {"schema": schema, "name": name, "quoted": self.name}
         types = {known_as(column): kind.lower() for column, kind in ask(vendor.columns, **table)}
         if not types:
-            raise BadArgument("the database of the horde's store has no such table; migrate first")
+            raise BadArgument(f"the database of the horde's store has no such table; {MIGRATE}")
         if missing := [one for one in self.model.columns() if known_as(one) not in types]:
-            raise BadArgument(f"it has no column {', '.join(missing)}; migrate first")
+            raise BadArgument(f"it has no column {', '.join(missing)}; {MIGRATE}")
         if vendor.weak_engine and (engines := ask(vendor.weak_engine, **table)):
             raise BadArgument(f"its engine {engines[0][0]} has no transactions; use InnoDB")
         parts = ask(vendor.unique, **table)

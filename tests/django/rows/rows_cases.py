@@ -4,6 +4,7 @@ import logging
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from itertools import count
+from types import SimpleNamespace
 from uuid import UUID
 
 import django
@@ -328,6 +329,48 @@ def test_a_default_may_query_the_database(base, opened, caplog):
     assert horde.refresh_rows("shop", cls).refreshed == 1
     all_are_closed(opened)
     assert warnings_in(caplog) == []
+
+
+# Routers.
+
+
+@pytest.fixture
+def route_to_reports(settings):
+    """Return a function that routes all writes to a variation of the default database."""
+    if connection.vendor != "sqlite":
+        pytest.skip("Django may connect to the alias, which has no database")
+
+    def route(**changes):
+        db.connections.settings["reports"] = connection.settings_dict | changes
+        settings.DATABASE_ROUTERS = [SimpleNamespace(db_for_write=lambda model, **_: "reports")]
+
+    yield route
+    del db.connections.settings["reports"]
+
+
+@commits
+def test_a_model_in_another_database_gets_one_warning(route_to_reports, caplog):
+    route_to_reports(NAME="reports")
+    place("a", 5)
+    place("b", 5)
+    assert ShopOrder.objects.using("default").count() == 2
+    [warning] = eventually(lambda: [one for one in warnings_in(caplog) if "routes" in one], PATIENT)
+    assert "to the database 'reports', but the horde shop writes its rows to 'default'" in warning
+
+
+@commits
+def test_the_error_for_a_table_in_another_database_names_both(route_to_reports):
+    route_to_reports(NAME="reports")
+    with pytest.raises(OtpyError, match=r"no such table.*'reports'.*'default'") as caught:
+        put(server_of(models.Elsewhere), 1, note="first")
+    assert "migrate" not in str(caught.value)
+
+
+@commits
+def test_another_alias_of_the_same_database_gets_no_warning(route_to_reports, caplog):
+    route_to_reports(CONN_MAX_AGE=5)
+    place("a", 5)
+    assert "routes" not in caplog.text
 
 
 # Migrations.
