@@ -62,6 +62,17 @@ def test_each_kind_of_process_writes_its_row_and_survives_a_refusal(shop, cls):
     assert shop.row("a") is None
 
 
+@only("sqlite")
+def test_a_refused_call_runs_four_times_if_it_has_an_id(shop):
+    runs = []
+    shop.keep_things_in("orders", lambda state: runs.append(state) or state or None)
+    for request_id, count in ((None, 1), ("once", 4)):
+        values = {"status": f"run {count} times", "cents": -1}
+        with pytest.raises(MaybeHandled, match="CHECK"):
+            call("a", Thing.update(values), Thing, request_id=request_id)
+        assert runs.count(values) == count
+
+
 class Guarded(GenServer):
     listing = horde.Row(ORDERS, lambda cents: {"status": "guarded", "cents": cents})
 
