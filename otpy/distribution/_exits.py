@@ -5,8 +5,8 @@ A closed connection or a refused port proves nothing, because a firewall causes 
 1. A node names its OS process in its hello. The peers on the same host have the kernel watch it.
 2. A peer that sees the exit tells all its own peers, in an E frame. The frame names the incarnation
    of the node, so a late frame cannot concern a successor with the same name.
-3. Each node that learns of the exit first reads the rest of its session with the ended node. It
-   then reports ``NodeExited``, and fails signals to the ended processes without dialing.
+3. Each node that learns of the exit first reads the rest of its session with the ended node, and
+   then reports ``NodeExited``.
 4. Nothing is reported beside a node of otpy 0.6, which would go on waiting for the ended node.
 
 The news may be lost, so whoever uses it also needs a timeout. Everything runs on the I/O thread.
@@ -74,7 +74,6 @@ class Exits:
             connection.closed("")
         if ended.node not in self.mesh.dialing.left:  # its goodbye is in the log already
             LOG.info("%s: the OS process of %s has ended", self.mesh.node.name, ended.node)
-        connection.fail_signals_to_exited()
         peers = self.mesh.connected.values()
         if all(peer.hidden or handshake.EXITS in peer.understood for peer in peers):
             self.mesh.node.connections.has_exited(ended)

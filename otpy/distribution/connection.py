@@ -22,7 +22,7 @@ from otpy.distribution.transport import BUSY_LIMIT, Link
 from otpy.runtime.counts import Traffic
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
-from otpy.terms.pid import Creation, Pid
+from otpy.terms.pid import Creation
 from otpy.terms.signals import Signal
 
 if TYPE_CHECKING:
@@ -244,9 +244,6 @@ class Connection:
         if self.link is not None and self.name in self.mesh.connected:
             self.mesh.routing.queue(self.name, self.link, signal, buffers)
             return
-        if self._is_to_exited(signal):
-            self.node.delivery.unreachable(signal)
-            return
         self.waiting.append((signal, buffers))
         self.waiting_size += sum(map(len, buffers))
         if self.waiting_size > BUSY_LIMIT:
@@ -257,18 +254,6 @@ class Connection:
         """Fail all signals and callers that wait for a session, because there will be none."""
         self._return_signals()
         self._notify(False)
-
-    def fail_signals_to_exited(self) -> None:
-        """Fail the waiting signals to ``exited``. Those to names may still reach a successor."""
-        waiting = self._take_waiting()
-        if waiting:
-            self.mesh.routing.free(self.name)
-        for signal, buffers in waiting:
-            self.send(signal, buffers)
-
-    def _is_to_exited(self, signal: Signal) -> bool:
-        dest = getattr(signal, "dest", None)
-        return isinstance(dest, Pid) and dest.creation == self.exited
 
     def _take_waiting(self) -> list[tuple[Signal, list[Buffer]]]:
         waiting, self.waiting, self.waiting_size = self.waiting, [], 0

@@ -7,6 +7,7 @@ import pytest
 
 from otpy import horde
 from otpy.distribution.codec import encode_stored
+from otpy.distribution.handshake import EXITS
 from otpy.horde._hosting.horde import find
 from otpy.horde._storage.sqlite import twin_of
 from otpy.simulation.faults import Crash
@@ -99,15 +100,14 @@ def test_a_running_server_returns_without_a_request(cluster_with):
     assert sim.wait(lambda: key in dict(processes(sim))) < 0.5
 
 
-def test_a_later_call_does_not_wait_for_the_next_attempt_to_dial_the_node(cluster_with):
-    sim = cluster_with()
+def test_nothing_moves_early_beside_a_node_that_cannot_be_told(cluster_with):
+    """Without shards, one node alone decides where a server goes."""
+    sim = cluster_with(max_children=100)
     key = cart_on_c(sim)
-    sim.meshes[A].join(C, sim.meshes[C].address)
+    to_b = sim.meshes[A].connected[B]
+    to_b.understood = tuple(word for word in to_b.understood if word != EXITS)
     kill_c(sim)
-    sim.let_pass(10.0)
-    sim.wait(lambda: not sim.meshes[A].connections[C].retrying)
-    sim.wait(lambda: sim.meshes[A].connections[C].retrying)
-    assert seconds_of_call(sim, key) < 0.2
+    assert seconds_of_call(sim, key) > 4.9
 
 
 def test_the_last_changes_of_the_node_reach_the_peer_that_has_missed_them(cluster_with):
