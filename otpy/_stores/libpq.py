@@ -27,6 +27,10 @@ from otpy._stores.owner import own_socket
 # ctypes, and the form of verbose messages. If these change, the import fails, or a refusal counts
 # as an outage. Check with tests/election/test_postgres.py.
 
+# Seconds after which libpq must read even if its socket shows no input. A proxy may send larger TLS
+# records than PostgreSQL does, and libpq may leave the end of such a record in OpenSSL's buffer.
+# The limit also serves Windows, where Ctrl-C does not interrupt a poll.
+LONGEST_POLL = 0.1
 DEFAULT_VERBOSITY, VERBOSE = 1, 2
 CODE = re.compile(r":  ([0-9A-Z]{5}): ")  # behind the severity, in a verbose message
 SOURCE_LINE = re.compile(r"\n[^\n]*\.c:\d+(?=\n|$)")  # where the server has raised it
@@ -56,7 +60,10 @@ def connect(params: Params, until: float) -> pq.abc.PGconn:
             event = selectors.EVENT_READ if reading else selectors.EVENT_WRITE
             with socket.socket(fileno=socket.dup(connection.socket)) as guard:
                 own_socket(guard)  # it may be another one after each step
-                if not wait(guard.fileno(), event, until - time.monotonic()):
+                left = until - time.monotonic()
+                if reading and connection.ssl_in_use and left > LONGEST_POLL:
+                    wait(guard.fileno(), event, LONGEST_POLL)
+                elif not wait(guard.fileno(), event, left):
                     raise TimeoutError("no answer in time")
             state = pq.PollingStatus(connection.connect_poll())
     except BaseException:

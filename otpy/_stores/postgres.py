@@ -55,8 +55,8 @@ def is_lasting(error: BaseException) -> bool:
     return state is not None and not state.startswith(PASSING)
 
 
-def database_of(url: object) -> "Database":
+def database_of(url: object, prefers_utf8: bool = False) -> "Database":
     """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
     with needing("PostgreSQL", "psycopg", "postgres"):
         from otpy._stores.postgres_connection import Database
-    return Database(url)
+    return Database(url, prefers_utf8)

@@ -46,6 +46,9 @@ LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedErro
 IDLE = pq.TransactionStatus.IDLE
 TIMED_OUT = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
 READ_ONLY_FLAGS = (b"default_transaction_read_only", b"in_hot_standby")  # since PostgreSQL 14
+NOT_FROM_UTF8 = (b"SQL_ASCII", b"MULE_INTERNAL")  # the server converts no UTF-8 to these encodings
+# Python's Japanese codecs turn the yen sign into a backslash, and the overline into a tilde.
+MISTAKEN_FOR_ASCII = "\N{YEN SIGN}\N{OVERLINE}"
 
 
 class _Cursor(psycopg.Cursor[Row]):
@@ -91,6 +94,13 @@ class Connection(psycopg.Connection[Row]):
     def _transformer(self) -> abc.Transformer:
         return Transformer(self)
 
+    @property
+    def could_switch_to_utf8(self) -> bool:
+        """True if the connection has another encoding, although the server can convert UTF-8."""
+        setting = self.pgconn.parameter_status
+        is_other = setting(b"client_encoding") not in (None, b"UTF8", b"utf8")
+        return is_other and setting(b"server_encoding") not in NOT_FROM_UTF8
+
     def check_primary(self, until: float) -> None:
         """Close a new connection and raise psycopg's error if the server takes no writes.
 
@@ -127,7 +137,8 @@ class Connection(psycopg.Connection[Row]):
                 ready = yield wanted
                 if time.monotonic() >= self.until:
                     raise TimeoutError("no answer in time")
-                wanted = gen.send(ready)
+                # Let libpq try even if the socket is not ready; see ``libpq.LONGEST_POLL``.
+                wanted = gen.send(ready or wanted)
         except StopIteration as over:
             result: T = over.value
             return result
@@ -145,6 +156,8 @@ class Connection(psycopg.Connection[Row]):
         try:
             message = ";".join([psycopg.ClientCursor(self).mogrify(statements, values), *more])
             transformer = Transformer(self)
+            if transformer.encoding != "utf-8":
+                _check_encoding(";".join(more), transformer.encoding)
             with self.lock:
                 query = Query(self.pgconn, message.encode(transformer.encoding), transformer)
                 results = query.results(until)
@@ -163,6 +176,7 @@ class Connection(psycopg.Connection[Row]):
         """Wait for notices; return their payloads, or an empty list at ``until``."""
         self.until = INFINITE  # the calls of psycopg here do not wait
         while True:
+            self.pgconn.consume_input()  # the end of a TLS record may wait in OpenSSL's buffer
             payloads = [notice.payload for notice in self.notifies(timeout=0)]
             while (notice := self.pgconn.notifies()) is not None:  # it has come during ``ask``
                 payloads.append(notice.extra.decode(self.info.encoding))
@@ -172,10 +186,22 @@ class Connection(psycopg.Connection[Row]):
             wait(self.fileno(), selectors.EVENT_READ, left)
 
 
-class Database(Dialer[Conninfo, Connection]):
-    """A connection to a server that takes writes. Raises ``BadArgument`` for a bad URL."""
+def _check_encoding(sql: str, encoding: str) -> None:
+    """Raise ``UnicodeEncodeError`` if encoding ``sql`` would change the meaning of its literals."""
+    for character in MISTAKEN_FOR_ASCII:
+        if character in sql and character.encode(encoding).isascii():
+            raise UnicodeEncodeError(encoding, character, 0, 1, "it would become another character")
 
-    def __init__(self, url: object) -> None:
+
+class Database(Dialer[Conninfo, Connection]):
+    """A connection to a server that takes writes. Raises ``BadArgument`` for a bad URL.
+
+    The connection uses UTF-8 unless the URL sets a ``client_encoding``. With ``prefers_utf8``, that
+    setting counts only if the database needs it, because other encodings lack or change characters.
+    """
+
+    def __init__(self, url: object, prefers_utf8: bool = False) -> None:
+        self._prefers_utf8 = prefers_utf8
         super().__init__("PostgreSQL", checked_address(url, conninfo_of), self._log_in)
 
     @property
@@ -215,6 +241,11 @@ class Database(Dialer[Conninfo, Connection]):
                 return connection.ask(f"{BEGIN_ON_PRIMARY}; {statements}", values, until, *more)[1:]
             except TimeoutError as error:
                 raise StoreError(self.failed(error)) from None
+            except UnicodeEncodeError as error:
+                raise StoreRefused(
+                    "a text has a character that the connection's encoding "
+                    f"{connection.info.encoding} lacks"
+                ) from error
             except psycopg.Error as error:
                 is_read_only = error.sqlstate in READ_ONLY
                 if not (connection.closed or is_read_only):
@@ -246,6 +277,9 @@ class Database(Dialer[Conninfo, Connection]):
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
         try:
             connection = Connection.to(params, until)
+            if self._prefers_utf8 and connection.could_switch_to_utf8:
+                connection.close()
+                connection = Connection.to(params | {"client_encoding": "utf8"}, until)
             connection.check_primary(until)
         except psycopg.Error as error:
             is_refused = isinstance(error, libpq.ConnectionRefusal)

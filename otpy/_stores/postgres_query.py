@@ -13,6 +13,7 @@ from psycopg.errors import error_from_result
 from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGconn, PGresult
 
+from otpy._stores.libpq import LONGEST_POLL
 from otpy._system.polling import READABLE, WRITABLE, new_poll
 
 # Relies on internals of psycopg: ``error_from_result``, and ``set_pgresult`` and ``load_rows`` of a
@@ -20,7 +21,6 @@ from otpy._system.polling import READABLE, WRITABLE, new_poll
 # tests/horde/test_own_checks.py.
 
 Row = tuple[Any, ...]
-LONGEST_POLL = 0.1  # seconds, as in psycopg; on Windows, Ctrl-C does not interrupt a poll
 
 
 class Query:
@@ -62,10 +62,10 @@ class Query:
         while True:
             left = max(0.0, until - time.monotonic())
             poll.register(pgconn.socket, READABLE | WRITABLE if pgconn.flush() else READABLE)
-            if poll.poll(min(left, LONGEST_POLL) * 1000):
-                pgconn.consume_input()
-                if not pgconn.is_busy():
-                    return True
+            poll.poll(min(left, LONGEST_POLL) * 1000)
+            pgconn.consume_input()
+            if not pgconn.is_busy():
+                return True
             if not left:
                 return False
 
