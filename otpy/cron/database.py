@@ -86,6 +86,21 @@ class Transaction(Protocol):
         ...
 
 
+class EncodedTransaction(ABC):
+    """A transaction of a database whose encoding may lack characters."""
+
+    @abstractmethod
+    def can_store(self, text: str) -> bool:
+        """Return whether the database has all characters of a text."""
+
+
+def storable(made: Transaction, text: str | None) -> str | None:
+    """Return a message with escapes if it would otherwise fail the transaction."""
+    if text is not None and isinstance(made, EncodedTransaction) and not made.can_store(text):
+        return text.encode("ascii", "backslashreplace").decode()
+    return text
+
+
 class Database(ABC):
     """A database that can hold a ledger. Its methods raise ``StoreError``."""
 

@@ -45,6 +45,7 @@ from otpy.cron.database import (
     select_all,
     select_each,
     span,
+    storable,
     update_all,
 )
 from otpy.cron.open_slots import REQUESTED, Load, Settlement
@@ -502,8 +503,8 @@ class Turn:
     def _ending(self, end: End) -> tuple[Any, ...]:
         finished = None if end.state == "waiting" else self.now
         until = None if end.until is None else micros(end.until)
-        claim = end.claim
-        return end.state, finished, until, end.reason, self.ledger.holder, claim.attempt, claim.slot
+        claim, reason = end.claim, storable(self.made, end.reason)
+        return end.state, finished, until, reason, self.ledger.holder, claim.attempt, claim.slot
 
     def is_done(self, claim: Claim) -> bool:
         """Return whether an attempt has committed its end, after waiting for a commit under way."""

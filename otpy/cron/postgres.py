@@ -28,6 +28,7 @@ from otpy.cron.database import (
     TABLES,
     WAITING_INDEX,
     Database,
+    EncodedTransaction,
     Row,
     Transaction,
     check_format,
@@ -99,7 +100,7 @@ WHERE relname = ? AND pg_class.oid IS DISTINCT FROM to_regclass(?) ORDER BY 1
 """
 
 
-class PostgresTransaction:
+class PostgresTransaction(EncodedTransaction):
     """A transaction. Each round trip has a deadline of its own."""
 
     def __init__(self, database: "PostgresDatabase", connection: "Connection") -> None:
@@ -130,9 +131,24 @@ class PostgresTransaction:
         """Make a change with the next round trip."""
         if values:
             query = self.database.qualified(sql.replace("?", "\0")).replace("%", "%%")
-            self._unsent.append(self._cursor.mogrify(query.replace("\0", "%s").encode(), values))
+            template = query.replace("\0", "%s").encode(self.connection.info.encoding)
+            self._unsent.append(self._cursor.mogrify(template, values))
         else:
             self._unsent.append(self.database.qualified(sql))
+
+    def can_store(self, text: str) -> bool:
+        import psycopg
+
+        setting = self.connection.info.parameter_status
+        if text.isascii() or setting("server_encoding") == setting("client_encoding") == "UTF8":
+            return True
+        # Only the server knows, because Python's tables of these encodings differ from its own.
+        self.change("SAVEPOINT otpy_text")
+        try:
+            return self.rows("SELECT ?", text) == [(text,)]
+        except (psycopg.DataError, UnicodeError):
+            self.change("ROLLBACK TO otpy_text")
+            return False
 
     def limit(self, **seconds: float) -> None:
         """Set time limits of the server for this transaction."""
@@ -360,6 +376,9 @@ class PostgresDatabase(Database):
             made.change("COMMIT")
         except (psycopg.Error, TimeoutError) as error:
             raise self._error(error) from error
+        except UnicodeEncodeError as error:
+            self._connections.close()
+            raise StoreError(f"PostgreSQL: a text cannot be sent: {error}") from error
         except BaseException:
             self._connections.close()
             raise

@@ -442,3 +442,18 @@ def test_the_migrations_of_an_empty_database_begin_with_its_tables(place, opened
         place.sql(";".join(empty.migration_scripts()))
     claim_in(opened(url, "one", schema=schema))
     assert "otpy cron sql" not in caplog.text
+
+
+@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
+def test_a_text_that_the_database_lacks_does_not_stop_the_ledger(place, start, encoding):  # noqa: F811
+    def job():
+        raise ValueError("支払")
+
+    place.sql(f"CREATE DATABASE {place.name}x ENCODING LATIN1 LOCALE 'C' TEMPLATE template0")
+    url = f"{place.url()}x?client_encoding={encoding}"
+    start((RARELY, job, {"name": "job"}), ledger=url, schema="tâches", jobs={"other": job})
+    cron.run_now("job")
+    assert r"\u652f\u6255" in ended("job", "failed").reason
+    with pytest.raises(StoreError, match="encod"):
+        cron.add("支払", "other", every=3600)
+    cron.add("café", "other", every=3600)

@@ -38,17 +38,19 @@ class Mark:
 
         It fails on the server, so a refused transaction is aborted even if its client freezes or
         ignores the error. Its last condition tells the election's table from a copy elsewhere.
+        It uses ``EXECUTE`` so that the schema's name, too, reaches the server in any encoding.
         """
-        return f"""DO $otpy_fence$ BEGIN
+        return f"""DO $otpy_fence$ DECLARE is_held boolean; BEGIN
 IF pg_is_in_recovery() THEN
     RAISE 'otpy: a leader has used a replica' USING ERRCODE = '{ON_REPLICA}';
 END IF;
 PERFORM pg_advisory_xact_lock_shared({self.lock:d});
-PERFORM FROM {quoted(self.schema)}.otpy_elections
+EXECUTE 'SELECT TRUE FROM ' || {_text(quoted(self.schema))} || $query$.otpy_elections
 WHERE name = {_text(self.name)} AND candidate = {_text(self.candidate)}
 AND token = {self.token:d} AND until > clock_timestamp()
-AND tableoid = '{self.table_oid:d}' AND current_database() = {_text(self.database)};
-IF NOT FOUND THEN
+AND tableoid = '{self.table_oid:d}' AND current_database() = {_text(self.database)}
+$query$ INTO is_held;
+IF is_held IS NULL THEN
     RAISE 'otpy: this leader does not hold the lease' USING ERRCODE = '{NOT_THE_HOLDER}';
 END IF;
 END $otpy_fence$"""

@@ -72,7 +72,9 @@ def test_other_tenants_elections_and_requests_are_left_alone(shop):
 
 def test_odd_names_stay_text(shop):
     shop.leader()
-    chosen = shop.election(name="it's 100% \\ $$ 請求", schema='"Ann\'s" %s :a $$')
+    chosen = shop.election(
+        name="it's 100% \\ $$ 請求", schema='"Ann\'s" %s :a $$ $otpy_fence$ 請求'
+    )
     open_transaction(shop, shop.leader(chosen), shop.server.url(client_encoding="LATIN1"))
     assert shop.marks() == 1
 
