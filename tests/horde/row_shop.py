@@ -138,6 +138,16 @@ def save_with_row(table, key, state, cls=Order, expected=None, tag="1"):
     return save_of(key, state, cls, expected, tag)._replace(user_row=change)
 
 
+def settled(table, writes):
+    """Write a batch; return True or the type of the error by key. What was too slow is repeated."""
+    outcomes = {}
+    while writes:
+        results = [*zip(writes, table.write(writes), strict=True)]
+        outcomes |= {write.child[1]: result is True or type(result) for write, result in results}
+        writes = [write for write, result in results if "is too slow" in str(result)]
+    return outcomes
+
+
 def table_of(*columns, name="things", **options):
     return sa.Table(name, sa.MetaData(), *columns, mysql_charset="utf8mb4", **options)
 

@@ -94,6 +94,22 @@ def test_a_save_or_deletion_after_the_read_of_a_state_wins(shop, db):
     assert db.sql("SELECT number, cents FROM orders ORDER BY 1") == [("idle", 0), ("saved", 1)]
 
 
+@only("sqlite")
+def test_it_repeats_a_row_whose_state_was_saved_meanwhile(shop, db):
+    # A save leaves the row alone if its values are the same as in the server's previous save.
+    meanwhile = [save_of("a", NEW | {"cents": 1}, Thing, expected="1", tag="2")]
+
+    def row_after_a_save(state):
+        if meanwhile:
+            assert db.table("shop").write([meanwhile.pop()]) == [True]
+        return state
+
+    shop.keep_things_in(ORDERS, row_after_a_save)
+    store_without_rows(db, {"a": NEW}, Thing)
+    assert refresh(Thing) == (1, {}, [])
+    assert shop.row("a") == ("new", 1)
+
+
 def test_no_writer_beside_it_fails(shop, db):
     keys = [f"k{number}" for number in range(60)]
     store_without_rows(db, dict.fromkeys(keys, NEW))

@@ -13,7 +13,7 @@ from otpy import (
     horde,
     task,
 )
-from otpy.horde._storage.sql import Locked, RowRefused
+from otpy.horde._storage.sql import Locked, MySQL, RowRefused
 from otpy.testing import eventually
 from tests.horde.key_tables import POOLED, only
 from tests.horde.key_tables import database_servers as database_servers
@@ -30,6 +30,7 @@ from tests.horde.row_shop import (
     refusal,
     save_of,
     save_with_row,
+    settled,
     states,
     table_of,
     update,
@@ -59,16 +60,6 @@ def test_the_violators_in_a_batch_fail_alone(shop, db):
     shop.assert_in_step()
 
 
-def settled(table, writes):
-    """Write a batch; return True or the type of the error by key. What was too slow is repeated."""
-    outcomes = {}
-    while writes:
-        results = [*zip(writes, table.write(writes), strict=True)]
-        outcomes |= {write.child[1]: result is True or type(result) for write, result in results}
-        writes = [write for write, result in results if "is too slow" in str(result)]
-    return outcomes
-
-
 def test_a_value_that_the_driver_rejects_never_reaches_a_batch(shop, db):
     values = [{"a set"}, {"a": "dict"}]
     values += {"sqlite": [2**63, float("nan")], "postgres": ["a\0"]}.get(db.kind, [float("inf")])
@@ -82,6 +73,15 @@ def test_a_value_that_the_driver_rejects_never_reaches_a_batch(shop, db):
 def test_a_row_that_is_too_large_for_a_batch_is_refused(shop):
     shop.keep_things_in(ORDERS, lambda state: {"status": "x" * state["length"]})
     assert "bytes" in refusal("a", Thing, length=7 * 2**20)
+
+
+@only("postgres", "mariadb", "mysql")
+def test_a_new_row_just_below_the_limit_is_saved(empty_shop, db):
+    kind = "BYTEA" if db.kind == "postgres" else "LONGBLOB"
+    db.sql(f"CREATE TABLE things (id INT PRIMARY KEY, data {kind})")
+    empty_shop.keep_things_in("things")
+    update(1, Thing, data=b"x" * 2_900_000)
+    assert db.sql("SELECT length(data) FROM things") == [(2_900_000,)]
 
 
 @only("sqlite")
@@ -126,15 +126,6 @@ def test_row_level_security_refuses_single_rows(shop, db):
     assert "row-level security" in refusal("open", status="secret")
     refusal("hidden", status="open")
     refusal("frozen", status="open")
-    shop.assert_in_step()
-
-
-@only("postgres")
-def test_a_text_outside_the_client_encoding_spares_its_batch(shop, db):
-    table = db.table("shop", db.server.url(client_encoding="latin1"))
-    texts = {"fits": "100% café", "too wide": "支払"}
-    writes = [save_with_row(table, key, NEW | {"status": text}) for key, text in texts.items()]
-    assert settled(table, writes) == {"fits": True, "too wide": RowRefused}
     shop.assert_in_step()
 
 
@@ -223,6 +214,55 @@ def test_transactions_that_lock_rows_in_other_orders_meet_no_deadlock(shop):
                     cursor.execute("UPDATE orders SET note = 'staff' WHERE number = %s", [key])
         task.await_(changing, PATIENCE)
     assert {shop.row(key, "cents, note") for key in KEYS} == {(5, "staff")}
+
+
+@only("postgres")
+@pytest.mark.parametrize(
+    "lock", ["SELECT FROM orders FOR UPDATE", "LOCK orders", "SELECT FROM otpy_keys FOR UPDATE"]
+)
+def test_the_retries_of_a_locked_row_keep_its_state_out_of_the_servers_log(shop, db, lock):
+    table = db.table("shop")
+    settled(table, [save_with_row(table, key, NEW) for key in "abc"])
+    large = NEW | {"notes": "x" * 100_000}
+    writes = [save_with_row(table, key, large, Order, "1", "2") for key in "ab"]
+    if "otpy_keys" in lock:
+        writes.append(save_of("c", large, Order, "1", "2"))
+    log = db.server.directory / "log"
+    with shop.transaction(lock):
+        assert {*settled(table, writes).values()} == {Locked}
+        size = log.stat().st_size
+        for batch in (writes, writes[:1]):
+            assert {*settled(db.closed_later(table.again()), batch).values()} == {Locked}
+        assert log.stat().st_size - size < 100_000
+    assert {*settled(table, writes).values()} == {True}
+
+
+@only("postgres")
+def test_a_locked_partition_holds_up_only_its_own_rows(empty_shop, db):
+    db.sql(
+        "CREATE TABLE things (id int PRIMARY KEY) PARTITION BY LIST (id)",
+        "CREATE TABLE first PARTITION OF things FOR VALUES IN (1)",
+        "CREATE TABLE second PARTITION OF things FOR VALUES IN (2)",
+    )
+    empty_shop.keep_things_in("things")
+    table = db.table("shop")
+    writes = [save_with_row(table, key, {}, Thing) for key in (1, 2)]
+    with empty_shop.transaction("LOCK first"):
+        assert settled(table, writes) == {1: Locked, 2: True}
+
+
+@only("mariadb", "mysql")
+def test_a_row_that_somebody_inserts_during_a_save_is_updated(shop, db, monkeypatch):
+    message = MySQL._message
+
+    def after_an_insert(*args):
+        if not db.sql("SELECT 1 FROM orders"):
+            db.sql("INSERT INTO orders (number, status) VALUES ('a', 'by hand')")
+        return message(*args)
+
+    monkeypatch.setattr(MySQL, "_message", after_an_insert)
+    update("a", cents=1)
+    assert shop.row("a") == ("new", 1)
 
 
 # Migrations that come too late or too early.

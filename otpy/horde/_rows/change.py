@@ -60,21 +60,35 @@ class RowChange(NamedTuple):
             update = f"UPDATE {self.table} SET {pairs} WHERE {own} AND {guard}"
             statements.append(Statement(update, (*self.values.values(), *key)))
         if may_be_new:
-            new = self.values | self.rest
-            insert = (
-                f"INSERT INTO {self.table} ({', '.join(new)}) "
-                f"SELECT {', '.join(map(_placeholder, new.values()))} "
-                f"WHERE {guard} AND NOT EXISTS (SELECT 1 FROM {self.table} WHERE {own} {lock})"
-            )
-            given = (one for one in new.values() if type(one) is not Expression)
-            statements.append(Statement(insert, (*given, *key)))
+            insert, given = self.insert()
+            is_new = f"NOT EXISTS (SELECT 1 FROM {self.table} WHERE {own} {lock})"
+            statements.append(Statement(f"{insert} WHERE {guard} AND {is_new}", (*given, *key)))
         return statements
 
+    def insert(self) -> Statement:
+        """Return the statement that inserts the row, and fails if the row exists."""
+        new = (self.values or {}) | self.rest
+        placeholders = ", ".join(map(_placeholder, new.values()))
+        return Statement(
+            f"INSERT INTO {self.table} ({', '.join(new)}) SELECT {placeholders}",
+            tuple(one for one in new.values() if type(one) is not Expression),
+        )
+
     def probe(self, lock: str) -> Statement:
-        """Return a query for whether the row exists, and whether it could be locked at once."""
+        """Return a query for whether the row exists, and whether the clause ``lock`` locks it."""
         own, key = self.own
         row = f"SELECT 1 FROM {self.table} WHERE {own}"
-        return Statement(f"SELECT ({row}), ({row} FOR {lock} SKIP LOCKED)", key + key)
+        return Statement(f"SELECT ({row}), ({row} {lock})", key + key)
+
+    def dry_run(self) -> str:
+        """Return a statement that fails if the table, a column or the right to update is missing.
+
+        It contains no value and fires no trigger, so no single row can make it fail.
+        """
+        if not self.values:
+            return f"EXPLAIN SELECT 1 FROM {self.table} WHERE FALSE"
+        pairs = ", ".join(f"{column} = NULL" for column in self.values)
+        return f"EXPLAIN UPDATE {self.table} SET {pairs} WHERE FALSE"
 
 
 def _placeholder(value: Any) -> str:

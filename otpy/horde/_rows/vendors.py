@@ -53,7 +53,8 @@ class PostgresVendor(Vendor):
     """PostgreSQL.
 
     Parameters are rendered as SQL literals in advance, because that is the only way to find out
-    whether psycopg accepts a value.
+    whether psycopg accepts a value. Only bytes stay as they are until ``bound``, so that they count
+    with their own size towards the limit of a save.
     """
 
     name = "postgresql"
@@ -68,10 +69,17 @@ class PostgresVendor(Vendor):
     quote = '"'
     ignores_case = False
 
-    def parameter(self, value: Any) -> str:
-        from psycopg.adapt import Transformer
+    def parameter(self, value: Any) -> str | bytes:
+        from otpy.horde._rows.postgres_literals import literal_or_bytes
 
-        return "NULL" if value is None else bytes(Transformer().as_literal(value)).decode()
+        return literal_or_bytes(value)
+
+    @staticmethod
+    def bound(sql: str, parameters: tuple[Any, ...]) -> str:
+        """Return a statement with its parameters in place."""
+        return sql % tuple(
+            rf"E'\\x{one.hex()}'::bytea" if type(one) is bytes else one for one in parameters
+        )
 
 
 class MySQLVendor(Vendor):

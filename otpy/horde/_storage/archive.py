@@ -120,11 +120,11 @@ def _attempt(
     sql: Dialect, changes: list[Change], until: float
 ) -> tuple[dict[str, bool | StoreError], list[Change]]:
     """Try once to write receipts. Return the outcomes, and the changes that are still unsaved."""
-    written = by_halves(sql, changes, {}, until)
+    written = by_halves(sql, changes, until)
     rest = [one for one in changes if written.get(one.id) is not True]
     if not rest:
         return written, []
-    written |= by_halves(sql, [x._replace(expected=OPEN) for x in rest if x.tag == DONE], {}, until)
+    written |= by_halves(sql, [x._replace(expected=OPEN) for x in rest if x.tag == DONE], until)
     ids = listed(one.id for one in rest)
     tags = dict[str, str](sql.ask(f"SELECT id, tag FROM otpy_keys WHERE {ids}"))
     return written, [one for one in rest if tags.get(one.id) not in (DONE, one.tag)]

@@ -21,6 +21,7 @@ from otpy.horde._key_values import identity, plain_child
 from otpy.horde._rows.row import Row
 from otpy.horde._rows.user_table import UserTable
 from otpy.horde._storage import browsing
+from otpy.horde._storage.batches import Postponed
 from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_names import RowNames
@@ -32,7 +33,7 @@ from otpy.terms.errors import BadArgument, StoreError
 
 PAGE = 200  # the maximum number of rows that one step reads
 BATCH = 25  # rows in one transaction; few, because their servers cannot save meanwhile
-PAUSES = (0.0, 0.0, 0.2, 0.8)  # seconds before each retry of a locked row
+PAUSES = (0.0, 0.0, 0.2, 0.8)  # seconds before each retry of a locked or postponed row
 
 
 class Step(NamedTuple):
@@ -68,8 +69,8 @@ class Refresh:
         )
         again = self._write_rows(page)
         for pause in PAUSES:
-            locked = [id_ for id_ in again if self.failed.pop(id_, None)]
-            if locked:
+            held_up = [id_ for id_ in again if self.failed.pop(id_, None)]
+            if held_up:
                 process.sleep(pause)
             if again:
                 again = self._write_rows(self.query(partial(browsing.rows_of_ids, ids=again)))
@@ -87,14 +88,12 @@ class Refresh:
         results: list[bool | StoreError] = []
         waiting = iter(writes.values())
         while batch := [*islice(waiting, BATCH)]:
-            results += self.query(methodcaller("write", batch))
+            results += self.query(partial(_write_batch, batch))
         again: list[str] = []
         for (id_, write), result in zip(writes.items(), results, strict=True):
-            if isinstance(result, (Locked, RowRefused)):
+            if isinstance(result, StoreError):
                 self.failed[id_] = write.child[1], str(result)
-            elif isinstance(result, StoreError):
-                raise result
-            if result is False or isinstance(result, Locked):
+            if result is False or isinstance(result, (Locked, Postponed)):
                 again.append(id_)
         return again
 
@@ -158,3 +157,16 @@ class Refresh:
     def _identities(self, row: tuple[Any, ...]) -> list[bytes]:
         own = [identity((self.cls, key)) for key in self.user_table.keys_of(row)]
         return [other for one in own for other in self.names.identities(self.cls, one)]
+
+
+def _write_batch(writes: list[Write], table: Table) -> list[bool | StoreError]:
+    """Return the outcomes of ``writes``, but raise an error that concerns the whole table."""
+    results = table.write(writes)
+    for write, result in zip(writes, results, strict=True):
+        if not isinstance(result, (bool, Locked, RowRefused)) and write.user_row is not None:
+            try:
+                with table._request() as sql:
+                    sql.ask(write.user_row.dry_run())
+            except StoreError:
+                raise result from None
+    return results

@@ -131,6 +131,14 @@ class Dialect(ABC):
     def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
         """Like ``write``, but commit each change atomically with its row in the user's table."""
 
+    def write_after_lock(self, changes: list[Change], rows: UserRows) -> list[str]:
+        """Write changes of which some have met a lock before. ``rows`` may be empty."""
+        return self.write_with_rows(changes, rows) if rows else self.write(changes)
+
+    def roll_back(self) -> None:
+        """Undo whatever a failed write has left, and make sure that the database still answers."""
+        self.ask("SELECT 1")
+
     @abstractmethod
     def close(self) -> None: ...
 
@@ -257,8 +265,8 @@ class Postgres(Dialect):
     SET LOCAL statement_timeout = '4s'; SET LOCAL enable_seqscan = off;"""
     IF_NEW = "WHERE NOT EXISTS (SELECT FROM otpy_keys WHERE id = :id) ON CONFLICT (id) DO NOTHING"
     CONTENDED = ("55P03", "40P01")  # the SQLSTATEs of a lock's timeout and of a deadlock
-    # The classes of SQLSTATE that are not the fault of a single row. Every other class is blamed on
-    # a row, because a trigger may raise any code.
+    # The classes of SQLSTATE that may pass, or that an operator can mend. Every other class refuses
+    # the row for good. This decides only about a retry, never about the other rows of a batch.
     GENERAL = ("08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "55", "57", "58", "XX")
     # Type mismatches. They are in a ``GENERAL`` class, but a single value can cause them.
     WRONG_TYPE = ("42804", "42846")
@@ -269,7 +277,7 @@ class Postgres(Dialect):
     PERSISTENCE = "SELECT relpersistence FROM pg_class WHERE oid = to_regclass('otpy_keys')"
 
     def __init__(self, url: object) -> None:
-        self._database = postgres.database_of(url)
+        self._database = postgres.database_of(url, prefers_utf8=True)
         self._sent: Query | None = None  # a query that was sent, but whose answer is still unread
 
     def commented(self, comment: str) -> str:
@@ -349,6 +357,13 @@ class Postgres(Dialect):
             if len(changes) == 1 and not changes[0].only_locks:
                 return self._write_one(changes[0], self.FOR_ONE_ROW, self._guarded(changes, rows))
             return self._write_all_with_rows(changes, rows)
+        return self.write_after_lock(changes, rows)
+
+    def write_after_lock(self, changes: list[Change], rows: UserRows) -> list[str]:
+        # Avoid running into the lock again, because PostgreSQL logs a failed statement in full,
+        # with all its states.
+        if not rows:
+            return self._write_all(self.WRITE, changes)
         free = self._with_free_rows(changes, rows)
         return self._write_all_with_rows(free, rows) if free else []
 
@@ -372,14 +387,28 @@ class Postgres(Dialect):
     def _with_free_rows(self, changes: list[Change], rows: UserRows) -> list[Change]:
         """Leave out the changes whose rows in the user's table are locked."""
         own = [rows[one.id] for one in changes]
-        probes = [row.probe("UPDATE" if row.values is None else "NO KEY UPDATE") for row in own]
-        lock = Statement(f"LOCK {own[0].table} IN ROW EXCLUSIVE MODE", ())
+        # A single row waits briefly for its turn, because a busy row may never be seen unlocked.
+        skip = "SKIP LOCKED" if len(own) > 1 else ""
+        probes = [
+            row.probe(f"FOR UPDATE {skip}" if row.values is None else f"FOR NO KEY UPDATE {skip}")
+            for row in own
+        ]
+        lock = Statement(f"LOCK ONLY {own[0].table} IN ROW EXCLUSIVE MODE", ())
         try:
-            results = self._write(self.BEGIN + self.FOR_ROWS, {}, [lock, *probes])
-        except Contended:  # the whole table is locked, as in a migration
-            return []
+            results = self._write(self.BEGIN_ONE, {}, [lock, *probes])
+        except Contended:
+            if len(own) > 1 and self._can_take(lock):
+                raise  # the lock concerns only some of the rows, such as those of one partition
+            return []  # the only row is locked, or the whole table, as in a migration
         found = zip(changes, results, strict=True)
         return [one for one, [(exists, is_held)] in found if is_held or not exists]
+
+    def _can_take(self, lock: Statement) -> bool:
+        try:
+            self._write(self.BEGIN_ONE, {}, [lock])
+        except Contended:
+            return False
+        return True
 
     def _write_one(self, change: Change, result: str, more: Sequence[Statement] = ()) -> list[str]:
         if_new = self.IF_NEW if change.expected is None else ""
@@ -393,16 +422,13 @@ class Postgres(Dialect):
         return [id_ for (id_,) in self._write(self.BEGIN + sql, values, more)[0]]
 
     def _write(self, sql: str, values: dict[str, Any], more: Sequence[Statement]) -> list[Rows]:
-        texts = [one.sql % one.parameters for one in more]
+        texts = [PostgresVendor.bound(*one) for one in more]
         try:
             return self._ask(sql, values, is_write=True, more=texts)
-        except UnicodeEncodeError as error:
-            # This can happen if the URL sets a ``client_encoding``.
-            raise RowRefused(
-                f"the row has a character that the connection's encoding {error.encoding} lacks"
-            ) from None
         except StoreError as error:
             cause: Any = error.__cause__
+            if isinstance(cause, UnicodeEncodeError):
+                raise RowRefused(str(error)) from None
             if not (code := getattr(cause, "sqlstate", None)):
                 raise
             if code in self.CONTENDED:
@@ -460,7 +486,7 @@ class MySQL(Dialect):
     IS_EXPECTED = f"tag = :expected AND format = {FORMAT} AND CONCAT(@@read_only) IN ('0', 'OFF')"
     UPDATE_ONE = f"{BEGIN_ONE} UPDATE {FREE_ROW} {SET} WHERE {IS_EXPECTED}"
     DELETE_ONE = f"{BEGIN_ONE} DELETE otpy_keys FROM {FREE_ROW} WHERE {IS_EXPECTED}"
-    # The classes of SQLSTATE that are not the fault of a single row.
+    # The classes of SQLSTATE that do not refuse a row for good, as in ``Postgres``.
     GENERAL = ("08", "25", "42", "70", "HY")
     # MySQL's error numbers.
     DUPLICATE = 1062
@@ -531,7 +557,9 @@ class MySQL(Dialect):
     def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
         until = time.monotonic() + TIMEOUT
         connection = self._primary.dialer.connected(until)
-        probes = [connection.bound(*rows[one.id].probe("UPDATE")) for one in changes]
+        probes = [
+            connection.bound(*rows[one.id].probe("FOR UPDATE SKIP LOCKED")) for one in changes
+        ]
         message = ";".join([self._lock(changes), mysql.IS_READ_ONLY, self.FOR_PROBES, *probes])
         try:
             results = self._write(message, changes, until, has_rows=True)
@@ -541,16 +569,37 @@ class MySQL(Dialect):
         self._primary.check(flags)
         probed = dict(zip((one.id for one in changes), results[-len(changes) :], strict=True))
         free: list[Change] = []
+        new: list[RowChange] = []
         more = [Statement(self.FOR_ROWS, ())]
         for one in self._free(changes, locks):
             [(exists, is_held)] = probed[one.id].rows
-            if is_held or not exists:
-                free.append(one)
+            if exists and not is_held:
+                continue
+            free.append(one)
+            row = rows[one.id]
+            if is_held or row.values is None:
                 # Omit the insert for an existing row. Even an insert of zero rows fails if the
                 # table has gained a column without a default.
-                more += rows[one.id].statements(may_be_new=not is_held)
-        self._write(self._message(free, more), free, until, has_rows=True)
+                more += row.statements(may_be_new=False)
+            else:
+                # Omit the update for a new row, whose values might not fit into a packet twice.
+                new.append(row)
+                more.append(row.insert())
+        try:
+            self._write(self._message(free, more), free, until, has_rows=True)
+        except RowRefused:
+            if len(changes) == 1 and new and self._exists(new[0], until):
+                raise Contended from None  # somebody has inserted the row since the probe
+            raise
         return [one.id for one in free]
+
+    def _exists(self, row: RowChange, until: float) -> bool:
+        query = self._connection().bound(*row.probe(""))
+        [(exists, _)] = self._write(query, [], until, has_rows=True)[0].rows
+        return bool(exists)
+
+    def roll_back(self) -> None:
+        self.ask(f"ROLLBACK; {self.RESET}")
 
     def _lock(self, changes: list[Change]) -> str:
         rows = f"otpy_keys FORCE INDEX (PRIMARY) WHERE {listed(one.id for one in changes)}"
@@ -601,7 +650,7 @@ class MySQL(Dialect):
             of_one_row = self.CONTENDED + self.REFUSED + (self.REFUSED_VALUES if has_rows else ())
             if state.startswith(self.GENERAL) and code not in of_one_row:
                 raise failure from None
-            self.ask(f"ROLLBACK; {self.RESET}")
+            self.roll_back()
             # Match only the start of the id, because MySQL truncates the duplicate value.
             is_own = code == self.DUPLICATE and any(x.id[:48] in str(error) for x in changes)
             kind = Contended if is_own or code in self.CONTENDED else RowRefused

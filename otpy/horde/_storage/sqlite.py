@@ -26,7 +26,7 @@ from otpy.terms.errors import StoreRefused
 
 # Matches the table's name in a statement that selects rows by id and has no index hint yet.
 TABLE_WITH_IDS = re.compile(r"otpy_keys(?= +(SET|WHERE) [^;]*?\bid IN \(')")
-# Matches errors about a missing table or column, which are not the fault of a single row.
+# Matches errors about a missing table or column, which a migration can mend.
 MISSING = re.compile("no such|has no column")
 
 

@@ -29,6 +29,7 @@ from otpy.horde._rows.user_table import UserTable
 from otpy.horde._storage.batches import written
 from otpy.horde._storage.risks import Risks
 from otpy.horde._storage.scripts import owner_marks
+from otpy.horde._storage.setbacks import Setbacks
 from otpy.horde._storage.sql import (
     FORMAT,
     TIMEOUT,
@@ -103,6 +104,7 @@ class Table:
         self._compared_at = 0.0
         # The users' tables that have been looked up. Copies of this object share the dict.
         self.user_tables: dict[UserRow, UserTable] = {}
+        self._setbacks = Setbacks()  # copies of this object share it too
 
     def again(self) -> "Table":
         """Return a copy of this object that opens its own connection."""
@@ -195,7 +197,7 @@ class Table:
             # All nodes insert in the same order, so that they do not deadlock.
             wanted = sorted(one for one in changes if (one.expected, one.tag) != (None, None))
             rows = {c.id: w.user_row for c, w in zip(changes, writes, strict=True) if w.user_row}
-            results = written(sql, wanted, rows if sql.vendor else {})
+            results = written(sql, wanted, rows if sql.vendor else {}, self._setbacks)
         return [results.get(one.id, False) for one in changes]
 
     def _change(self, write: Write, sql: Dialect) -> Change:
