@@ -3,6 +3,7 @@
 import fcntl
 import time
 from contextlib import ExitStack
+from functools import partial
 from itertools import product
 
 import pytest
@@ -16,6 +17,7 @@ pytest.importorskip("alembic")
 pytest.importorskip("django")
 
 TTL = 2.0  # seconds
+PATIENCE = 120.0  # seconds; a busy machine takes over ten just to import Django
 KINDS = ("postgres", "mariadb")
 FORMS = [
     *product(("django", "alembic"), KINDS, ["cut"], [7]),
@@ -40,11 +42,11 @@ def nodes(cluster, tmp_path, gate, tool, kind):
     migrations.write_projects(tmp_path)
     nodes = cluster(3, network="netns", modules=[migrations])
     with ExitStack() as stack:
-        url = nodes.call("c", migrations.start_database, kind, str(tmp_path), timeout=120)
-        stack.callback(nodes.call, "c", migrations.stop_database)
-        nodes.call("a", migrations.begin_start, tool, str(tmp_path), url, TTL)
-        eventually((tmp_path / "updated").exists)
-        nodes.call("b", migrations.begin_start, tool, str(tmp_path), url, TTL)
+        url = nodes.call("c", migrations.start_database, kind, str(tmp_path), timeout=PATIENCE)
+        stack.callback(nodes.call, "c", migrations.stop_database, timeout=PATIENCE)
+        nodes.call("a", migrations.begin_start, tool, str(tmp_path), url, TTL, timeout=PATIENCE)
+        eventually((tmp_path / "updated").exists, PATIENCE)
+        nodes.call("b", migrations.begin_start, tool, str(tmp_path), url, TTL, timeout=PATIENCE)
         yield nodes
 
 
@@ -53,6 +55,7 @@ def nodes(cluster, tmp_path, gate, tool, kind):
     [pytest.param(*form, marks=() if form in USUAL else pytest.mark.long) for form in FORMS],
 )
 def test_a_migration_is_applied_once(nodes, tmp_path, gate, fault, seconds):
+    call = partial(nodes.call, timeout=PATIENCE)
     overlaps = (tmp_path / "began.b").exists
     if fault == "cut":
         nodes.partition({"a"}, {"b", "c"})
@@ -60,7 +63,7 @@ def test_a_migration_is_applied_once(nodes, tmp_path, gate, fault, seconds):
         nodes.pause("a")
     until = time.monotonic() + seconds
     eventually(lambda: overlaps() or time.monotonic() > until, 2 * SILENCE_LIMIT)
-    eventually(lambda: overlaps() or nodes.call("b", migrations.waits_for_the_lock))
+    eventually(lambda: overlaps() or call("b", migrations.waits_for_the_lock), PATIENCE)
     if fault == "cut":
         nodes.heal()
     else:
@@ -71,7 +74,7 @@ def test_a_migration_is_applied_once(nodes, tmp_path, gate, fault, seconds):
     gate.close()
     eventually(lambda: has_overlapped or len(list(tmp_path.glob("started.*"))) == 2, SILENCE_LIMIT)
     assert not has_overlapped
-    assert nodes.call("c", migrations.sql, "SELECT price FROM prices") == [(500,)]
+    assert call("c", migrations.sql, "SELECT price FROM prices") == [(500,)]
 
 
 @pytest.mark.long
