@@ -122,7 +122,7 @@ def processes(
     choose = heapq.nlargest if greatest else heapq.nsmallest
     parts: list[list[Process]] = []
     for part in in_parts(procs, PROCESSES_AT_ONCE):
-        queued += sum(queue_length(proc) for proc in part)
+        queued += sum(map(queue_length, part))
         if fits is not None:
             part = [proc for proc in part if fits(proc)]
         if internal == "hide":

@@ -1,5 +1,6 @@
 """What a node says of its processes, alive and dead: the CLI lines about them."""
 
+import math
 import subprocess
 import sys
 import threading
@@ -11,6 +12,7 @@ import pytest
 from otpy import process
 from otpy.inspection.merging import merged_processes
 from otpy.inspection.processes import SORTS
+from otpy.runtime._watch.sampling import Sampling
 from otpy.testing import eventually
 from tests.helpers.work import counted
 from tests.inspection import shop
@@ -257,8 +259,17 @@ def test_cli_08_processes_that_end_meanwhile_are_no_error(start):
 
 def slices_of(look, node):
     """Return the steps of each slice of a look. The benchmark ``look`` has their times."""
-    pauses = [0]
-    with patch.object(process, "sleep", lambda _: pauses.append(work.steps)), counted() as work:
+    pauses, looker, sleep = [0], threading.get_ident(), process.sleep
+
+    def pause(seconds):
+        if threading.get_ident() == looker:
+            pauses.append(work.steps)
+        else:
+            sleep(seconds)
+
+    # Whether a look reads the counters depends on the time since the last one. Take the worst case.
+    node.own(Sampling).expire(math.inf)
+    with patch.object(process, "sleep", pause), counted() as work:
         look(node)
     return [end - start for start, end in pairwise([*pauses, work.steps])]
 
