@@ -16,7 +16,8 @@ COMPREHENSIONS = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>", "<genexpr>"
 class Calls:
     """Watches this thread, and those that start inside its block.
 
-    A coroutine or a generator counts again whenever it resumes.
+    A coroutine or a generator counts again whenever it resumes. A node's watchdog is left out,
+    because its work grows with the time that a round takes.
     """
 
     def __init__(self):
@@ -25,13 +26,17 @@ class Calls:
         self._is_over = False
 
     def __enter__(self):
-        threading.setprofile(self._note)
+        threading.setprofile(self._begin_thread)
         sys.setprofile(self._note)
         return self
 
     def __exit__(self, *error):
         threading.setprofile(None)
         self._is_over = True
+
+    def _begin_thread(self, frame, event, arg):
+        is_watchdog = threading.current_thread().name.startswith("otpy-watchdog")
+        sys.setprofile(None if is_watchdog else self._note)
 
     def _note(self, frame, event, arg):
         if self._is_over:

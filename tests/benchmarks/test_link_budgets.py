@@ -54,12 +54,18 @@ def sleeps():
     return found
 
 
-def test_a_call_wakes_only_the_thread_that_reads_the_reply(busy_link):
+@pytest.fixture
+def earlier_threads():
+    """The test's own thread, and those that other tests have left."""
+    return set(sleeps())
+
+
+def test_a_call_wakes_only_the_thread_that_reads_the_reply(earlier_threads, busy_link):
     def woken():
         before = sleeps()
         busy_links.ping(FAR, TIMES)
         often = {id_ for id_, count in sleeps().items() if count - before.get(id_, 0) > TIMES / 2}
         periodic = {one.native_id for one in threading.enumerate() if "watchdog" in one.name}
-        return often - periodic - {threading.get_native_id()}
+        return often - periodic - earlier_threads
 
     assert min(len(woken()) for _ in range(3)) <= 1

@@ -40,8 +40,13 @@ def assert_no_more_than(before):
 
 def node_threads():
     """The threads of nodes, but for idle ones of a pool, which leave by themselves."""
-    names = [thread.name for thread in threading.enumerate()]
-    return [name for name in names if name.endswith(A) and "blocking" not in name]
+    threads = threading.enumerate()
+    return {one for one in threads if one.name.endswith(A) and "blocking" not in one.name}
+
+
+def open_contexts():
+    gc.collect()
+    return {one for one in gc.get_objects() if type(one) is zmq.Context and not one.closed}
 
 
 STEPS = {
@@ -81,6 +86,7 @@ class Failing:
 def test_nothing_stays_open_when_a_step_fails(step, tmp_path, monkeypatch):
     where, name = STEPS[step]
     options = {"cookie": COOKIE, "directory": tmp_path / "nodes", "state_dir": tmp_path / "leases"}
+    threads = node_threads()
     start_node(A, **options).stop()
     files = open_file_targets()
     method = getattr(where, name)
@@ -95,7 +101,7 @@ def test_nothing_stays_open_when_a_step_fails(step, tmp_path, monkeypatch):
             else:
                 patch.undo()
                 node.stop()
-        eventually(lambda: not node_threads())
+        eventually(lambda: node_threads() <= threads)
         eventually(lambda: assert_no_more_than(files))
         assert list((tmp_path / "nodes").iterdir()) == []
         if failing.left > 0:
@@ -213,9 +219,8 @@ def test_the_garbage_collector_finds_nothing_to_wait_for(tmp_path, monkeypatch):
     def fail(*_):
         raise KeyboardInterrupt
 
+    before = open_contexts()
     monkeypatch.setattr(Mesh, "start", fail)
     with pytest.raises(KeyboardInterrupt):
         start_node(A, cookie=COOKIE, directory=tmp_path)
-    gc.collect()
-    contexts = [found for found in gc.get_objects() if type(found) is zmq.Context]
-    assert all(context.closed for context in contexts)
+    assert open_contexts() <= before

@@ -134,6 +134,7 @@ def test_a_host_that_answers_at_its_second_address_stays_the_first_choice(node, 
 
 
 def test_a_name_keeps_its_addresses_while_the_resolver_fails_and_follows_it_otherwise(resolver):
+    before = set(threading.enumerate())
     name = Name("db.test")
 
     def addresses():
@@ -155,7 +156,8 @@ def test_a_name_keeps_its_addresses_while_the_resolver_fails_and_follows_it_othe
         eventually(lambda expected=expected: addresses() == expected)
     del resolver["db.test"]
     assert [addresses(), addresses()] == [["127.0.0.3"]] * 2
-    assert [thread.name for thread in threading.enumerate()].count("otpy-resolver") == 1
+    started = set(threading.enumerate()) - before
+    assert [thread.name for thread in started].count("otpy-resolver") == 1
 
 
 @pytest.mark.second_tier

@@ -6,7 +6,7 @@ import pytest
 
 from otpy import BadArgument, ets
 from otpy.ets import ANY
-from tests.helpers.work import counted
+from tests.helpers.work import fewest_steps
 
 pytestmark = pytest.mark.usefixtures("node")
 
@@ -57,12 +57,7 @@ def test_the_cost_does_not_grow_with_the_table(name):
     def cost(size):
         table = ets.new("t", type=kind)
         ets.insert(table, [row(number) for number in range(size)])
-        costs = []
-        for _ in range(3):  # the first steps may build an index, or enlarge a list
-            with counted(copies=True) as work:
-                step(table)
-            costs.append(work.steps)
-        return min(costs)
+        return fewest_steps(step, table)  # the first steps may build an index, or enlarge a list
 
     assert cost(20_000) < 2 * cost(100)
 

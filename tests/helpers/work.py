@@ -1,5 +1,6 @@
 """Count the work of some code, for tests of how a cost grows. Times would vary with the load."""
 
+import gc
 import sys
 import tracemalloc
 from contextlib import contextmanager
@@ -47,15 +48,52 @@ class Work:
 
 
 @contextmanager
-def counted(*, copies=False):
-    """Count the steps of a block. With ``copies``, a copy of a container counts by its size."""
-    work, before = Work(), sys.gettrace()
-    if copies:
-        tracemalloc.start()
-    sys.settrace(work.count_line_and_memory if copies else work.count_line)
+def without_collections():
+    """Keep the garbage collector off, which would run the finalizers of earlier tests' objects."""
+    was_enabled = gc.isenabled()
+    gc.disable()
     try:
-        yield work
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@contextmanager
+def counted(*, copies=False):
+    """Count the steps of a block. With ``copies``, a copy of a container counts by its size.
+
+    Python measures the memory of all threads together, so what other threads allocate counts as a
+    copy too. If a few hundred steps matter, use ``fewest_steps``.
+    """
+    work, before = Work(), sys.gettrace()
+    with without_collections():
+        if copies:
+            tracemalloc.start()
+        sys.settrace(work.count_line_and_memory if copies else work.count_line)
+        try:
+            yield work
+        finally:
+            sys.settrace(before)
+            if copies:
+                tracemalloc.stop()
+
+
+def fewest_steps(function, *args):
+    """Return the steps of the cheapest of three calls, including their copies."""
+    steps = []
+    for _ in range(3):
+        with counted(copies=True) as work:
+            function(*args)
+        steps.append(work.steps)
+    return min(steps)
+
+
+def uncounted(function, *args):
+    """Call a function inside ``counted``, at the same few steps whatever the function does."""
+    before = sys.gettrace()
+    sys.settrace(None)
+    try:
+        return function(*args)
     finally:
         sys.settrace(before)
-        if copies:
-            tracemalloc.stop()

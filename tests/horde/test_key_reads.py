@@ -8,7 +8,7 @@ import pytest
 from otpy import CallExit, GenServer, Ok, Reply, gen_server, horde
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.table_store import TableStore
-from tests.helpers.work import counted
+from tests.helpers.work import fewest_steps
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, errors
 from tests.horde.key_shop import shop as shop
@@ -127,9 +127,7 @@ def test_a_checked_read_costs_the_same_at_any_size(production):
         s = production()
         s.call(A, Notes.add([(number,) for number in range(size)]))
         s.call(A, Notes.count())  # the first one is checked
-        with counted(copies=True) as work:
-            s.call(A, Notes.count())
-        return work.steps
+        return fewest_steps(s.call, A, Notes.count())
 
     assert steps(5_000) < 1.2 * steps(1)
 

@@ -238,6 +238,7 @@ def test_a_command_creates_no_table(db):
 
 @pytest.mark.parametrize("missing", ["SELECT", "INSERT", "UPDATE", "DELETE"])
 def test_a_role_without_a_right_fails_with_the_remedy_and_leaves_nothing_open(db, missing):
+    before = set(threading.enumerate())
     db.service().stop()
     db.sql(f"CREATE ROLE {db.name} LOGIN; GRANT ALL ON otpy_nodes TO {db.name}")
     db.sql(f"REVOKE {missing} ON otpy_nodes FROM {db.name}")
@@ -247,7 +248,9 @@ def test_a_role_without_a_right_fails_with_the_remedy_and_leaves_nothing_open(db
     eventually(
         lambda: not db.sql(f"SELECT 1 FROM pg_stat_activity WHERE usename='{db.name}'"), WAIT
     )
-    eventually(lambda: "otpy-listing" not in {one.name for one in threading.enumerate()}, WAIT)
+    eventually(
+        lambda: {one for one in threading.enumerate() if one.name == "otpy-listing"} <= before, WAIT
+    )
 
 
 def test_a_short_cookie_is_refused_beyond_loopback(db):

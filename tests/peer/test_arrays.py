@@ -18,10 +18,13 @@ from tests.peer.servers import Server, segfault
 LARGE = MIN_SHARED_BYTES // 8
 
 
+def shared_descriptors():
+    return sum("memfd:otpy" in os.path.realpath(fd) for fd in Path("/proc/self/fd").iterdir())
+
+
 def shared_memory():
     """How many descriptors and mappings of shared memory this process has."""
-    fds = [fd for fd in Path("/proc/self/fd").iterdir() if "memfd:otpy" in os.path.realpath(fd)]
-    return len(fds) + Path("/proc/self/maps").read_text().count("memfd:otpy")
+    return shared_descriptors() + Path("/proc/self/maps").read_text().count("memfd:otpy")
 
 
 def test_an_array_is_a_copy_on_both_sides(forks):
@@ -38,6 +41,7 @@ def test_an_array_is_a_copy_on_both_sides(forks):
 
 @pytest.mark.linux
 def test_no_shared_memory_is_left_after_a_crash_in_the_middle(forks):
+    gc.collect()  # the arrays of earlier tests
     before = shared_memory()
     server = gen_server.start(Server, None)
     answer = gen_server.call(server, numpy.ones(LARGE), 60)
@@ -50,6 +54,8 @@ def test_no_shared_memory_is_left_after_a_crash_in_the_middle(forks):
 
 @pytest.mark.linux
 def test_arrays_that_wait_or_are_kept_leave_descriptors_for_other_uses():
+    gc.collect()  # the arrays of earlier tests
+    before = shared_descriptors()
     large, limits = numpy.ones(LARGE), resource.getrlimit(resource.RLIMIT_NOFILE)
     with socket.socket() as lowest:
         half = lowest.fileno() + 4
@@ -57,8 +63,7 @@ def test_arrays_that_wait_or_are_kept_leave_descriptors_for_other_uses():
     try:
         kept = [pack(large).open() for _ in range(8)]
         waiting = [pack(large) for _ in range(8)]
-        held = [fd for fd in Path("/proc/self/fd").iterdir() if "memfd" in os.path.realpath(fd)]
-        assert 0 < len(held) < 8
+        assert 0 < shared_descriptors() - before < 8
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
     assert all(numpy.array_equal(one, large) for one in [*kept, *(one.open() for one in waiting)])

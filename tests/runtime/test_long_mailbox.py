@@ -9,7 +9,7 @@ from otpy.runtime._current import current
 from otpy.runtime._watch import vitals
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import capture_log
-from tests.helpers.work import counted
+from tests.helpers.work import counted, fewest_steps
 from tests.runtime.limited import SERVERS, Thread, got, length, paused, suspended, until
 
 WAITING = 20_000
@@ -63,9 +63,8 @@ def test_the_length_of_a_mailbox_is_read_in_constant_time(node, halted):
                 gen_server.cast(pid, None)
             if halted is suspended:
                 sys.get_state(pid)
-            with counted(copies=True) as work:
-                assert length(pid) == total
-            steps.append(work.steps)
+            steps.append(fewest_steps(length, pid))
+            assert length(pid) == total
     assert steps[1] < steps[0] + WAITING // 50  # a copy takes a step for 32 messages
 
 

@@ -144,7 +144,7 @@ def test_a_garbage_collection_beside_the_end_of_a_scheduler_does_not_crash():
 
 def test_a_node_may_stop_without_a_limit_and_refuses_what_is_no_time():
     for_ever, ended = float("inf"), []
-    node = Node("a@127.0.0.1").start()
+    node = Node("unlimited@127.0.0.1").start()  # no other test leaves a thread with this name
     node.before_stop(lambda reason, seconds: ended.append(seconds))
     for wrong in ("5", None, float("nan")):
         with pytest.raises(BadArgument, match="expected a number"):
@@ -157,7 +157,7 @@ def test_a_node_may_stop_without_a_limit_and_refuses_what_is_no_time():
     node.halt("over", for_ever)
     assert node.wait(for_ever) == "over"
     assert ended[0] > 1e6
-    assert "otpy-kernel-a@127.0.0.1" not in [thread.name for thread in threading.enumerate()]
+    assert f"otpy-kernel-{node.name}" not in [thread.name for thread in threading.enumerate()]
     with pytest.raises(BadArgument, match="orphan_grace='5'; expected seconds"):
         Node("a@127.0.0.1", orphan_grace="5")
 
