@@ -15,8 +15,10 @@ from otpy import At, GenServer, NoReply, Reply, aio, asgi, gen_server, start_nod
 from otpy.distribution import zeromq
 from otpy.distribution._direct import Writer
 from otpy.runtime.signal_handlers import finish_first, may_interrupt
+from otpy.terms.signals import CallSignal
+from otpy.testing import eventually
 from tests.distribution.ways import await_switch
-from tests.helpers.work import counted
+from tests.helpers.work import counted, uncounted
 
 THERE = "b@127.0.0.1"
 LOG = At("log", THERE)
@@ -76,6 +78,31 @@ def on_another_thread(work):
         return thread.submit(work).result()
 
 
+@pytest.fixture
+def steady_calls(pair):
+    """Let a call take the same steps, however slow the machine is.
+
+    The clock stands still, because a call after a pause also looks for signal handlers and plans a
+    poll of the links. And each reply arrives before its caller would begin to wait for it.
+    """
+    node = pair.node
+    now, route = node.clock.now(), node.router.route
+
+    def await_reply(caller):
+        on_another_thread(partial(eventually, lambda: caller.reply))
+
+    def route_and_wait(to, sent, *args):
+        route(to, sent, *args)
+        if type(sent) is CallSignal:
+            uncounted(await_reply, node.procs[sent.sender])
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(node.clock, "now", lambda: now)
+        patch.setattr(node.router, "route", route_and_wait)
+        yield
+
+
+@pytest.mark.usefixtures("steady_calls")
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_call_costs_the_main_thread_no_more_than_another(pair, is_async):
     def steps():
