@@ -56,14 +56,17 @@ def pytest_configure(config):
 def handle_ignored_signals():
     """Let the programs that tests start be ended by signals, also under ``nohup`` or after ``&``.
 
-    A program inherits which signals are ignored, but not their handlers.
+    A program inherits which signals are ignored, but not their handlers. The handler must be one of
+    otpy's, because with a user's handler the main thread does not send its own messages.
     """
     if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     for name in ("SIGHUP", "SIGQUIT"):
         number = getattr(signal, name, None)  # Windows has neither
         if number is not None and signal.getsignal(number) == signal.SIG_IGN:
-            signal.signal(number, lambda *_: None)
+            from otpy.peer._fork_server import do_nothing  # Windows cannot import it
+
+            signal.signal(number, do_nothing)
 
 
 @pytest.hookimpl(trylast=True)  # after the plugin that shuffles
