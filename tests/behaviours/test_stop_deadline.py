@@ -208,6 +208,14 @@ def test_cron_keeps_to_the_share_of_its_application(program):
     assert program.states() == ["interrupted"]
 
 
+def test_the_stop_of_the_node_does_not_extend_the_deadline_that_its_host_has_set(program):
+    program.start(program.cron(HOUR))
+    program.node.deadline.begin(4)
+    program.stop(30)
+    assert program.took <= 4
+    assert program.states() == ["interrupted"]
+
+
 def test_the_deadline_of_one_tree_leaves_the_rest_of_its_node_alone(program):
     top, other = program.start(nested(program.cron(HOUR), 1)), program.start((Slow, 20))
     began = program.node.clock.now()

@@ -4,6 +4,7 @@ import queue
 import threading
 from collections import Counter
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 from tenacity import stop_after_attempt, stop_after_delay, wait_fixed
@@ -20,6 +21,8 @@ from otpy.horde._key_values import identity
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage import row_names
 from otpy.horde._storage.table import Table
+from otpy.horde._tasks._machines.pool import Need, Wait
+from otpy.horde._tasks.room import Room
 from otpy.testing import eventually
 from tests.horde.carts import Store
 from tests.horde.key_shop import A, B, C, errors
@@ -120,6 +123,15 @@ def test_a_limit_counts_for_all_hordes_of_a_node(workshop):
         assert len(begun()) == count
         s.sim.let_pass(1)
     assert begun() == ["carts", "carts", "other", "other"] * 2
+
+
+def test_a_stopping_horde_gives_back_the_places_that_it_has_reserved(node):
+    stopping, other, need = Room(node, 10), Room(node, 10), Need("limited", 1)
+    with stopping.turn_of(b"ann"):
+        stopping.wait(b"ann", Mock(), [Wait(need, since=0.0, tasks=1)])
+    assert not other.take(need, 1)
+    stopping.close()
+    assert other.take(need, 1)
 
 
 @horde.task_options(concurrency=1, timeout=1, stop=stop_after_attempt(1))

@@ -7,6 +7,7 @@ import pytest
 
 from otpy import MaybeHandled, NotHandled, NotSendable, Ok, gen_server, horde, process, task
 from otpy.horde import KeyDeleted
+from otpy.horde._watching import PATIENCE
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, B, C
 from tests.horde.meters import READS, AsyncMeter, Meter, Reading, ThreadMeter, meters
@@ -29,6 +30,16 @@ class Narrow(Meter, max_queue=8, overflow="refuse"):
     pass
 
 
+class Alarmed(Meter):
+    @gen_server.request
+    def wake_in(self, reading, seconds):
+        horde.set_alarm(seconds)
+
+    @gen_server.request(read_only=True)
+    def has_alarm(self, reading):
+        return horde.get_alarm() is not None
+
+
 @dataclass
 class Entity:
     name: str = field(compare=False)
@@ -46,6 +57,15 @@ def test_a_watcher_sees_each_new_reply_and_no_other_change(meters, cls, caplog):
     assert watchers == [[0, 1, 2]] * 3
     shop.sim.let_pass(70)
     assert not caplog.records
+
+
+def test_a_watcher_sees_a_change_of_only_the_alarm(meters):
+    shop = meters(Alarmed)
+    shop.change()
+    seen = shop.watch(Alarmed.has_alarm())
+    shop.change(Alarmed.wake_in(3600))
+    shop.change(Alarmed.wake_in(None))
+    assert seen == [False, True, False]
 
 
 def test_a_slow_watcher_gets_only_the_latest_value(meters):
@@ -506,6 +526,23 @@ def test_a_watch_outlasts_failing_starts(meters, monkeypatch, step):
     Dependent.fails_in = None
     shop.change(settle=5)
     assert seen == [1, 2]
+
+
+def test_the_patience_of_a_watch_begins_anew_after_a_reply(meters, monkeypatch):
+    def fail_and_recover():
+        home = shop.places()[0]
+        monkeypatch.setattr(Dependent, "fails_in", "init")
+        shop.replace_node(home)
+        Dependent.fails_in = None
+        shop.change(settle=5)
+
+    shop = meters(Dependent, recover_keys=False, check_rows=False)
+    shop.change()
+    seen = shop.watch()
+    fail_and_recover()
+    shop.sim.let_pass(PATIENCE)
+    fail_and_recover()
+    assert seen == [1, 2, 3]
 
 
 @stored_and_polled
