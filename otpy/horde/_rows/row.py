@@ -46,7 +46,8 @@ class Row:
     A default that is a function also runs once each time that a server whose row exists gets a new
     process. ``save()``, its signals, validators, ``auto_now`` and ``onupdate`` play no part in an
     update. A value that is an SQL expression is refused, and so is a field that converts its values
-    in SQL, for example to encrypt them. A field that only casts its values is accepted.
+    in SQL, for example to encrypt them, even if its type comes from SQLAlchemy's ``with_variant``
+    or ``load_dialect_impl``. A field that only casts its values is accepted.
 
     **With SQLAlchemy**, otpy uses neither your engine nor instances of your class. So the
     ``default_factory`` of a mapped dataclass is ignored, and its column silently gets NULL; use
