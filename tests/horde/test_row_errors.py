@@ -162,5 +162,5 @@ def test_a_refresh_names_such_rows_but_raises_for_the_whole_table(table, db):
     assert (result.refreshed, sorted(result.failed)) == (len(GOOD), bad)
     assert db.sql("SELECT count(*) FROM things") == [(len(GOOD),)]
     db.sql("ALTER TABLE things DROP cents")
-    with pytest.raises(StoreError, match="the table things .*cents"):
+    with pytest.raises(StoreError, match=r"the table things .*cents"):
         horde.refresh_rows("shop", Thing, timeout=PATIENCE)
