@@ -16,9 +16,10 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.table import Table
-from otpy.runtime._current import THREAD
+from otpy.runtime._current import THREAD, current
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._ending.term import Term
+from otpy.runtime.mailbox import count_messages
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 
@@ -94,6 +95,11 @@ class LocalChild:
     def after_failed_restart(self, reason: Any) -> AfterFailure:
         """Return what the runner does when a start other than the first has failed."""
         return "report"
+
+    def count_messages(self) -> int:
+        """Return how many messages would be dropped if the child were killed now."""
+        pid = self.pid
+        return 0 if pid is None else count_messages(current().node.procs.get(pid))
 
     def report_left_behind(self) -> None:
         """Log any state that is lost now that the runner has ended the child for good."""

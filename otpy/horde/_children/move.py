@@ -9,8 +9,6 @@ from typing import Any, Literal
 
 from otpy.behaviours._machines.supervision import is_demotion
 from otpy.horde._children.local_child import LocalChild
-from otpy.runtime._current import current
-from otpy.runtime.mailbox import count_messages
 from otpy.terms.pid import Pid
 
 Why = Literal["move", "offer", "no_quorum"]  # why a child moves; it may refuse only an "offer"
@@ -52,11 +50,6 @@ class Move:
     def kill_loses_state(self) -> bool:
         """True if a child that is stopping has yet to hand its state off."""
         return False
-
-    def count_messages(self) -> int:
-        """Return how many messages would be dropped if the child were killed now."""
-        pid = self.local.pid
-        return 0 if pid is None else count_messages(current().node.procs.get(pid))
 
     def prepare(self) -> bool:
         """Notify the child that it is about to stop.

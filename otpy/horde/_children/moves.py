@@ -233,7 +233,7 @@ class Moves:
     def _check_asked(self, move: Move, waited: float, limit: float, is_late: bool) -> None:
         if is_late or self.hand_off_timeout is None:
             if is_late or waited >= max(limit, HAND_OFF_TIMEOUT):
-                self.reports.lost(move.local.key, BUSY, dropped=move.count_messages())
+                self.reports.lost(move.local.key, BUSY, dropped=move.local.count_messages())
                 self.kill(move)
         elif waited >= self.hand_off_timeout:
             self.reports.lost(move.local.key, "it was still busy after hand_off_timeout")
@@ -252,9 +252,9 @@ class Moves:
                 self.secure(move.local, data)
         if is_late or waited >= limit > 0:
             if move.kill_loses_state:
-                self.reports.lost(key, BUSY, dropped=move.count_messages())
+                self.reports.lost(key, BUSY, dropped=move.local.count_messages())
             else:
-                self.reports.killed(key, move.count_messages())
+                self.reports.killed(key, move.local.count_messages())
             self.kill(move)
 
     def kill(self, move: Move) -> None:

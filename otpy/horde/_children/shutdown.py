@@ -75,7 +75,7 @@ class Shutdown:
                 f"{total - len(lost)} of its {counted(total)} have moved, and {len(lost)} start "
                 "elsewhere without their unsaved state"
             )
-            text += dropped_text(sum(move.count_messages() for move in lost))
+            text += dropped_text(sum(move.local.count_messages() for move in lost))
             if saved := sum(move.is_saved for move in lost):
                 text += f". For {saved} of them the store has all changes"
             self.member.node.deadline.report_loss(LOG, text)

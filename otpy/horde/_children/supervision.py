@@ -421,7 +421,7 @@ class Supervision:
         if liveness.must_kill(now):
             for key, local in self.local_children.items():
                 move = self.moves.all.get(key)
-                self.reports.killed(key)
+                self.reports.killed(key, local.count_messages())
                 if move is None:
                     kill(local)
                 else:
