@@ -34,6 +34,8 @@ DIALECTS = {"sqlite": "Sqlite", "postgres": "Postgres", "mariadb": "MySQL"}
 SENDERS = {"ask", "_ask", "_write", "_commit", "execute"}  # the functions that take SQL
 HAVE_TEMPLATES = {"sql.py", "sqlite.py"}  # their strings are not sent as they stand
 KEYWORD = re.compile(r"\b(SELECT|UPDATE|DELETE|FROM|WHERE|AND|OR|IS|ORDER BY|GROUP BY)\b")
+# Only a failure leads to these statements, and they read no rows of a table.
+AFTER_FAILURES = re.compile(r"ROLLBACK|@@|self\.columns|dry_run|'SELECT 1'|\[lock\]")
 
 
 class Cart(GenServer):
@@ -143,6 +145,10 @@ def row_operations(db, table):
             save("ab", "1", "2")
             holder.execute("ROLLBACK")
 
+    def save_refused():
+        if db.kind == "mariadb":  # only there does a refusal lead to a further query
+            table.write([save_with_row(table, ("d", 0), 2**40, Listed)])
+
     def step(cursor):
         refresh.Refresh(queue, RowNames("carts"), Listed, Listed.row).step(cursor)
 
@@ -150,6 +156,7 @@ def row_operations(db, table):
         "one user row": lambda: save("a"),
         "user rows": lambda: save("bc"),
         "locked user row": save_locked,
+        "refused user row": save_refused,
         "remove user row": lambda: task_rows.remove_row(
             table, identity((Listed, ("c", 0))), Listed
         ),
@@ -178,8 +185,7 @@ def unused_sql(kind, recorder):
                 is_unused = any(KEYWORD.search(one) and one not in sent for one in pieces)
             else:
                 continue
-            # Only a failure leads to these, and they read no rows of the table.
-            if is_unused and not re.search(r"ROLLBACK|@@|self\.columns", ast.unparse(node)):
+            if is_unused and not AFTER_FAILURES.search(ast.unparse(node)):
                 yield f"not exercised: {path.name}:{node.lineno}: {ast.unparse(node)}"
 
 
