@@ -1,15 +1,14 @@
 """Explains two common mistakes with a server's state. Nothing here changes what a server does."""
 
 from functools import partial
-from inspect import getattr_static
 from types import FunctionType
 from typing import Any
 
 from otpy.runtime._mistakes import AT_IMPORT, LOG
-from otpy.runtime.signatures import signature
 from otpy.terms.values import is_hashable, type_of
 
 STATE_LAST = ("handle_info", "handle_cast", "handle_continue")
+MAX_DECORATORS = 20  # a limit, because ``__wrapped__`` may lead in a circle
 MAX_DEPTH = 4  # levels of a child's start call in which the state is looked for
 REUSED_ARGUMENT = (
     "This state is the child's start argument, or a part of it, so a restart gets the same object "
@@ -25,8 +24,8 @@ def warn_of_swapped_state(cls: type, behaviour: type) -> None:
     checked = [base for base in cls.__bases__ if issubclass(base, behaviour)]
     swapped: list[str] = []
     for name in STATE_LAST:
-        callback = getattr_static(cls, name)
-        is_new = all(callback is not getattr_static(base, name) for base in checked)
+        callback = _definition(cls, name)
+        is_new = all(callback is not _definition(base, name) for base in checked)
         if is_new and (message := _parameter_after_state(callback)):
             swapped.append(f"{name}(self, {message}, state)")
     if swapped:
@@ -39,13 +38,27 @@ def warn_of_swapped_state(cls: type, behaviour: type) -> None:
         )
 
 
+def _definition(cls: type, name: str) -> object:
+    return next(vars(one)[name] for one in cls.__mro__ if name in vars(one))
+
+
+def _parameters(callback: object) -> tuple[str, ...]:
+    """Return the names of a function's positional parameters, looking through its decorators.
+
+    Every program defines a server, so this avoids the slow import of ``inspect``.
+    """
+    for _ in range(MAX_DECORATORS):
+        if type(callback) is not FunctionType:
+            break
+        if "__wrapped__" not in vars(callback):
+            return callback.__code__.co_varnames[: callback.__code__.co_argcount]
+        callback = vars(callback)["__wrapped__"]
+    return ()
+
+
 def _parameter_after_state(callback: object) -> str | None:
     """Return the name of a method's second parameter, if only the first is named for the state."""
-    try:
-        names = list(signature(callback).parameters) if type(callback) is FunctionType else []
-    except (TypeError, ValueError):  # a decorator wraps something that has no signature
-        return None
-    match names:
+    match _parameters(callback):
         # In ``handle_cast(self, state, old_state)``, the request really is a state.
         case [_, "state", second, *_] if "state" not in second.split("_"):
             return second
