@@ -22,7 +22,7 @@ from otpy.distribution.transport import BUSY_LIMIT, Link
 from otpy.runtime.counts import Traffic
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
-from otpy.terms.pid import Creation
+from otpy.terms.pid import Creation, Pid
 from otpy.terms.signals import Signal
 
 if TYPE_CHECKING:
@@ -243,6 +243,11 @@ class Connection:
         """Send a signal in the session, or keep it for the next one and open the link."""
         if self.link is not None and self.name in self.mesh.connected:
             self.mesh.routing.queue(self.name, self.link, signal, buffers)
+            return
+        dest = getattr(signal, "dest", None)
+        if isinstance(dest, Pid) and dest.creation == self.exited:
+            # A dial would take seconds to fail if a forked child has kept the node's port open.
+            self.node.delivery.unreachable(signal)
             return
         self.waiting.append((signal, buffers))
         self.waiting_size += sum(map(len, buffers))

@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+from concurrent.futures import Future
 from contextlib import suppress
 
 import pytest
@@ -69,12 +70,22 @@ def exits():
     return EXITS
 
 
+def on_io_thread(function):
+    mesh = current().node.router
+    result = Future()
+    mesh.wire.soon(lambda: result.set_result(function(mesh)))
+    return result.result(WAIT)
+
+
 def become_another_host():
-    wire = current().node.router.wire
-    me = self_pid()
-    delivery = current().node.delivery
-    wire.soon(lambda: (wire.exit_watch.close(), delivery.put_message(me, "done")))
-    process.receive(timeout=WAIT)
+    on_io_thread(lambda mesh: mesh.wire.exit_watch.close())
+
+
+def waiting_after_send(pid):
+    """Return how many signals to a process wait for a connection to its node."""
+    process.send(pid, "hello")
+    waiting = on_io_thread(lambda mesh: [*mesh.connections[pid.node].waiting])
+    return sum(sent.dest == pid for sent, _ in waiting)
 
 
 def watched():
@@ -99,11 +110,13 @@ def test_the_witness_of_a_kill_tells_the_others(cluster, has_child):
     nodes.call(a, become_another_host)
     for one in (a, b):
         nodes.call(one, note_exits)
+    on_c = nodes.call(c, self_pid)
     children = [nodes.call(c, fork)] if has_child else []
     try:
         os.kill(nodes.call(c, os.getpid), signal.SIGKILL)
         eventually(lambda: [nodes.call(one, exits) for one in (a, b)] == [[c], [c]], WAIT)
         assert nodes.call(a, node.list_) == [b]
+        assert nodes.call(a, waiting_after_send, on_c) == 0
         assert nodes.call(b, watched) == [a]
     finally:
         for pid in children:

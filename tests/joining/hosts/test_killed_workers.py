@@ -1,6 +1,6 @@
 """Two hosts with two workers each: a kill moves durable servers at once, and a firewall does not.
 
-With ``-s``, the long forms print the figures of the manual.
+With ``-s``, the long forms print the longest call after each kill.
 """
 
 import re
@@ -35,8 +35,11 @@ class Workers:
             (worker.folder / "go").touch()
         self.await_round()
 
-    def kill_oldest(self):
+    def kill_oldest(self, has_child):
         worker = self.running.pop(0)
+        if has_child:
+            (worker.folder / "fork").touch()
+            until(lambda: not (worker.folder / "fork").exists())
         (report,) = worker.folder.glob("*.json")
         worker.host.start("sh", "-c", f"kill -9 {report.stem}").output()
         worker.wait()
@@ -60,15 +63,22 @@ def workers(network, database):
     return Workers(network, database)
 
 
-@pytest.mark.parametrize("kills", [1, pytest.param(10, marks=pytest.mark.long)])
-def test_all_workers_learn_of_a_kill_and_serve_its_keys(workers, kills):
+@pytest.mark.parametrize(
+    ("kills", "has_child"),
+    [
+        (1, False),
+        pytest.param(10, False, marks=pytest.mark.long),
+        pytest.param(10, True, marks=pytest.mark.long),
+    ],
+)
+def test_all_workers_learn_of_a_kill_and_serve_its_keys(workers, kills, has_child):
     longest = []
     for number in range(kills):
         if number:
             workers.start(workers.killed[-1].host)
         name = workers.running[0].name
         marks = {one: len(one.log) for one in workers.running[1:]}
-        workers.kill_oldest()
+        workers.kill_oldest(has_child)
         for worker in workers.running:
             worker.await_log(f"the OS process of {name} has ended")
         workers.await_round()

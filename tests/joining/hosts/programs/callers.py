@@ -1,6 +1,7 @@
 """A worker that keeps calling durable servers, and logs each call and each start of a server."""
 
 import os
+import signal
 import time
 from itertools import count
 
@@ -24,12 +25,17 @@ class Tickets(GenServer):
 
 
 class Caller(GenServer, every=0.02):
-    """It begins when the test creates the file ``go``."""
+    """It begins when the test creates the file ``go``, and forks at the file ``fork``."""
 
     def init(self, arg):
         return Ok(count())
 
     def handle_tick(self, calls):
+        if (REPORTS / "fork").exists():
+            if os.fork() == 0:
+                signal.pause()  # until its host ends
+                os._exit(0)
+            (REPORTS / "fork").unlink()
         if (REPORTS / "go").exists():
             call = next(calls)
             key, began = call % KEYS, time.monotonic()
