@@ -56,6 +56,9 @@ class Cart(GenServer):
 
 
 class Stock(GenServer, name="stock"):
+    def init(self, counts):
+        return Ok(dict(counts))
+
     @gen_server.request
     def buy(self, counts, item):
         counts[item] -= 1
