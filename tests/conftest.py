@@ -37,8 +37,11 @@ def pytest_xdist_auto_num_workers(config):
     """Give ``-n auto`` more workers than a small machine has cores, because many tests wait.
 
     Each worker collects all tests, which takes ten CPU seconds, so the first tier has only a few.
+    A test of the second tier may run several busy nodes, whose leases expire if they are starved.
     """
-    return {"first": min(usable_cpus() + 1, 5), "second": 8}.get(config.getoption("tier"))
+    cpus = usable_cpus()
+    workers = {"first": min(cpus + 1, 5), "second": min(2 * cpus, 8)}
+    return workers.get(config.getoption("tier"))
 
 
 @pytest.hookimpl(tryfirst=True)  # before the plugin that shuffles the tests and seeds ``random``

@@ -51,8 +51,8 @@ def test_a_call_fails_by_itself_until_its_class_is_loaded(cluster, count):
     release("")
     with a.attached():
         with pytest.raises(CallExit, match=r"unreadable.*Order is not loaded"):
-            gen_server.call(server, request, 30)
+            gen_server.call(server, request, 120)
         assert gen_server.call(server, ("get", "key")) == ("get", "key")
         shop = release(f"{source}\n    note: str = 'none'")
-        back = gen_server.call(server, request, 30)
+        back = gen_server.call(server, request, 120)
     assert back == [shop.Order(deque([number])) for number in range(count)]
