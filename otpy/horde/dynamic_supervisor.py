@@ -316,11 +316,11 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     A horde with a ``store`` skips this wait if another node on the same host has seen that the lost
     node's OS process has ended, as after a ``kill -9`` of one web worker. That needs Linux 5.3 or
     later, and each container counts as a host of its own. The horde still waits if it has a
-    ``save_interval``, a ``quorum``, ``check_rows=False`` or a ``takeover_after`` above the default,
-    or while the cluster has a node of otpy 0.6. All children of the horde move early, including
-    those of ``start_child`` and classes with ``save_state``. The reads of such a class are not
-    checked, so it may miss a save that the killed node had sent but not yet confirmed. A saved task
-    that was running on that node runs again only after its lease of ten seconds.
+    ``save_interval``, a ``quorum``, ``check_rows=False`` or a ``takeover_after`` above the default.
+    All children of the horde move early, including those of ``start_child`` and classes with
+    ``save_state``. The reads of such a class are not checked, so it may miss a save that the killed
+    node had sent but not yet confirmed. A saved task that was running on that node runs again only
+    after its lease of ten seconds.
 
     ``recover_keys`` says whether the other nodes restart the running servers of a lost node by
     themselves. If the next request or alarm is soon enough, pass False. Other nodes then need not
