@@ -1,4 +1,4 @@
-"""The certain knowledge that the OS process of another node has ended, and how it spreads.
+"""How nodes learn for certain that the OS process of a peer has ended.
 
 A closed connection or a refused port proves nothing, because a firewall causes both. Rules:
 
@@ -64,6 +64,7 @@ class Exits:
     def _finish_session(
         self, connection: Connection, ended: Creation, heard: float | None, silent_steps: int
     ) -> None:
+        """Report an exit once the session with that node has closed or fallen silent."""
         session = connection.session
         if session is not None and connection.in_creation == ended:
             silent_steps = silent_steps + 1 if session.heard == heard else 0
@@ -72,7 +73,11 @@ class Exits:
                 self.mesh.wire.later(SILENCE_STEP, step)
                 return
             connection.closed("")
-        if ended.node not in self.mesh.dialing.left:  # its goodbye is in the log already
+        self._report(ended)
+
+    def _report(self, ended: Creation) -> None:
+        has_said_goodbye = ended.node in self.mesh.dialing.left
+        if not has_said_goodbye:
             LOG.info("%s: the OS process of %s has ended", self.mesh.node.name, ended.node)
         peers = self.mesh.connected.values()
         if all(peer.hidden or handshake.EXITS in peer.understood for peer in peers):

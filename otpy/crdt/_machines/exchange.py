@@ -127,14 +127,16 @@ class Exchange:
         peer = self.peers.get(creation.node)
         if peer is not None and peer.pid.creation == creation:
             self.lost(peer.pid, False, now)  # its ``Down`` is still on its way
-        ended = [one for one in {*self.away, *self.map.vector} if one.creation == creation]
-        ended = sorted(one for one in ended if one not in self.ended)
-        for pid in ended:
-            _, self.ended[pid] = self.away.pop(pid, (None, now))
-            # Its last events may have reached only some peers, and the others wait for them.
-            self.settled[pid] = self.recent[pid] = self.map.seen(pid)
+        may_run = {*self.away, *self.map.vector} - self.ended.keys()
+        ended = sorted(one for one in may_run if one.creation == creation)
         if not ended:
             return []
+        for pid in ended:
+            _, lost_at = self.away.pop(pid, (None, now))
+            self.ended[pid] = lost_at
+            # The replica's last events may have reached only some peers. Count them as old events,
+            # so that ``_answer`` sends them to the other peers now.
+            self.settled[pid] = self.recent[pid] = self.map.seen(pid)
         return [effect for one in self.peers.values() for effect in self._answer(one, now)]
 
     def refuse(self, replicas: Iterable[Pid]) -> None:
