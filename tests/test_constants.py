@@ -5,11 +5,11 @@ A limit that a test must change is a field of a ``Timings``, or belongs to the o
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[1]
+from tests.helpers.paths import ROOT
+
 CONSTANT = re.compile(r"otpy(\.\w+)*\._?[A-Z][A-Z0-9_]*")
 PATCHES = re.compile(r"(^|\.)(setattr|delattr|patch|patch\.object)$")
 # Parsing all tests would take seconds, so only the files that match this are parsed.

@@ -11,9 +11,10 @@ from pathlib import Path
 import pytest
 
 import otpy
+from tests.helpers.paths import ROOT
 
 HOME = Path(otpy.__file__).parent
-CONTRACTS = tomllib.loads((Path(__file__).parents[1] / "pyproject.toml").read_text())
+CONTRACTS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 LAYERS = CONTRACTS["tool"]["importlinter"]["contracts"][0]["layers"]
 TOP_OF_CORE = "node"
 

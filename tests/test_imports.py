@@ -2,11 +2,11 @@
 
 import re
 import sys
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[1]
+from tests.helpers.paths import ROOT
+
 TEST_FILE = r"(?:test_\w+|conftest)"
 IMPORT = re.compile(rf"^ *(?:from|import) (tests(?:\.\w+)*\.{TEST_FILE})\b", re.MULTILINE)
 LOADED = r"(?:sys\.modules|\bMODULES)"

@@ -1,13 +1,12 @@
 """Each test is in one tier, and a run of one tier says what it has left out."""
 
 import re
-from pathlib import Path
 
 import pytest
 
+from tests.helpers.paths import ROOT
 from tests.helpers.tiers import EXAMPLES, LARGE_PACKAGES, Tier
 
-ROOT = Path(__file__).parents[1]
 PLAIN = """
 import pytest
 from tests.helpers.tiers import batches

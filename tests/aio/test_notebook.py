@@ -2,15 +2,15 @@
 
 import os
 import re
-from pathlib import Path
 
 import pytest
+
+from tests.helpers.paths import ROOT
 
 pytestmark = pytest.mark.second_tier
 
 jupyter_client = pytest.importorskip("jupyter_client.manager")
 pytest.importorskip("ipykernel")
-ROOT = Path(__file__).parents[2]
 COUNTER = """
 from otpy import GenServer, Ok, Reply
 from otpy import aio, gen_server, process, self_pid, supervisor

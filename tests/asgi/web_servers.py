@@ -1,9 +1,8 @@
 """The commands and the environment of real web servers."""
 
 import os
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests.helpers.paths import ROOT
 
 
 def alone(directory, **more):

@@ -4,13 +4,13 @@ import re
 import shutil
 import subprocess
 from copy import copy
-from pathlib import Path
 
 import pytest
 
 from otpy.beam import Tls
+from tests.helpers.paths import DOCS
 
-MANUAL = Path(__file__).parents[2] / "docs" / "beam.md"
+MANUAL = DOCS / "beam.md"
 
 # An RSA key takes a hundred times as long to make.
 NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]

@@ -3,7 +3,6 @@
 import subprocess
 import sys
 import textwrap
-from pathlib import Path
 
 import pytest
 
@@ -26,6 +25,7 @@ from otpy.node import monitor_nodes
 from otpy.runtime._current import current
 from tests.beam.nodes import Elixir, needs_elixir, python, until
 from tests.beam.programs import code_of
+from tests.helpers.paths import ROOT
 
 pytestmark = needs_elixir
 USERS = Atom("users")
@@ -182,7 +182,7 @@ with python(Epmd, "killed") as node, node.attached():
 
 def test_bpg_03_the_members_of_a_killed_program_disappear(epmd, nodes):
     command = [sys.executable, "-c", MEMBERS, str(epmd.port), nodes[0].name]
-    program = subprocess.Popen(command, cwd=Path(__file__).parents[2])
+    program = subprocess.Popen(command, cwd=ROOT)
     try:
         for beam in nodes:
             until(lambda beam=beam: members(beam) == 1)

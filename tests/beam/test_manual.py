@@ -4,11 +4,10 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 from tests.beam.nodes import Elixir, needs_elixir, until
+from tests.helpers.paths import DOCS
 
-DOCS = Path(__file__).parents[2] / "docs"
 pytestmark = needs_elixir
 END_LINKED = """
 {:links, before} = Process.get(:links)

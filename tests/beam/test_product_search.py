@@ -16,8 +16,8 @@ import pytest
 from examples.product_search.search import Search
 from otpy import supervisor
 from tests.beam.nodes import COOKIE, needs_elixir, python, until
+from tests.helpers.paths import DOCS, ROOT
 
-ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples" / "product_search"
 MODULES = ("search.ex", "search_controller.ex")
 STAND_IN = Path(__file__).with_name("shop_web.exs")
@@ -64,7 +64,7 @@ def start(load):
 
 
 def test_the_manual_shows_the_client_of_the_example():
-    page = (ROOT / "docs" / "beam.md").read_text()
+    page = (DOCS / "beam.md").read_text()
     blocks = re.findall(r"```elixir phoenix\n(.*?)```", page, re.DOTALL)
     assert blocks == [(EXAMPLE / MODULES[0]).read_text()]
 

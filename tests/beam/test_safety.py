@@ -4,7 +4,6 @@ import logging
 import re
 import socket
 import threading
-from pathlib import Path
 
 import pytest
 
@@ -15,8 +14,9 @@ from otpy.beam._epmd import Places, Unreachable, is_loopback
 from tests.beam.counter import HERE, Counter
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, needs_elixir, python, until
 from tests.beam.peer import Peer, port_of
+from tests.helpers.paths import DOCS
 
-MANUAL = Path(__file__).parents[2] / "docs" / "beam.md"
+MANUAL = DOCS / "beam.md"
 PY = "py@127.0.0.1"
 pytestmark = needs_elixir
 

@@ -13,7 +13,8 @@ from tests.benchmarks.load import costs, family
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.benchmarks.worker import worker
-from tests.released.released import FIFTH, REPOSITORY, NoHistory, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -31,7 +32,7 @@ def _measured(plan, database, url, releases, server=None) -> list[Figure]:
         for name, release in releases.items():
             key = worker("checked_requests_ends:Key", url, f"keys{len(ends)}", release=release)
             ends[name] = stack.enter_context(key)
-            assert Path(ends[name].do("source")).is_relative_to(release or REPOSITORY)
+            assert Path(ends[name].do("source")).is_relative_to(release or ROOT)
         ends[SQL] = stack.enter_context(worker(f"checked_requests_ends:{database}", url))
         for method, limit in LOADS[database].items():
             for end in ends.values():

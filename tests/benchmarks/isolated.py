@@ -3,12 +3,11 @@
 import json
 import subprocess
 import sys
-from pathlib import Path
 
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, figures, judge
+from tests.helpers.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
 PEER = "ProcessPoolExecutor"
 
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.benchmarks.worker import worker
-from tests.released.released import REPOSITORY, THIRD, NoHistory, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import THIRD, NoHistory, unpack
 
 THREE, SIX, RELEASED = "otpy, 3 nodes", "otpy, 6 nodes", "0.3, 3 nodes"
 RECOVERED = "otpy, 3 nodes, recovered"
@@ -26,7 +27,7 @@ def _horde(end: str, count: int, options: dict, release: Path | None = None):
         ]
         for node in nodes:
             stack.callback(node.child.kill)  # all end at once, so none takes over another's keys
-            assert Path(node.do("source")).is_relative_to(release or REPOSITORY)
+            assert Path(node.do("source")).is_relative_to(release or ROOT)
             node.do("meet", count)
         yield nodes
 

@@ -9,7 +9,8 @@ from pathlib import Path
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 from tests.benchmarks.worker import worker
-from tests.released.released import FIFTH, REPOSITORY, NoHistory, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import FIFTH, NoHistory, unpack
 
 ROW = "last saves, CPU time"
 RELEASED = "0.5"
@@ -18,7 +19,7 @@ RELEASED = "0.5"
 def _measure(server, keys: int, release: Path | None) -> float:
     server.sql("DROP TABLE IF EXISTS otpy_keys")
     with worker("last_saves_ends:Keys", server.url(), release=release) as node:
-        assert Path(node.do("source")).is_relative_to(release or REPOSITORY)
+        assert Path(node.do("source")).is_relative_to(release or ROOT)
         node.do("change", keys)
         seconds = node.do("stop")
     assert server.sql("SELECT count(*) FROM otpy_keys") == [(keys,)]

@@ -11,8 +11,9 @@ import sys
 from pathlib import Path
 
 from tests.benchmarks import chart
+from tests.helpers.paths import DOCS
 
-PAGE = Path(__file__).parents[2] / "docs" / "speed.md"
+PAGE = DOCS / "speed.md"
 CHART = PAGE.parent / "images" / "speed.svg"
 PACKAGES = ("dbos", "hiredis", "httptools", "uvloop")  # beyond those that the tests need
 ROWS = [

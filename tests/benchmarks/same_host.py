@@ -11,7 +11,8 @@ from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.benchmarks.worker import worker
 from tests.election.servers.programs import certificate
-from tests.released.released import FIFTH, REPOSITORY, NoHistory, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -31,7 +32,7 @@ def _nodes(stack, cls, release=None):
     """Return the OS processes of two connected nodes, and the node that calls."""
     start = partial(worker, f"same_host_ends:{cls}", _folder(stack), release=release)
     there = stack.enter_context(start("there"))
-    assert Path(there.do("source")).is_relative_to(release or REPOSITORY)
+    assert Path(there.do("source")).is_relative_to(release or ROOT)
     here = stack.enter_context(start("here"))
     here.do("connect")
     here.do("call", WARM_UP)

@@ -14,7 +14,8 @@ from uuid import uuid4
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.benchmarks.worker import at_once, worker
-from tests.released.released import FIFTH, REPOSITORY, NoHistory, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -29,7 +30,7 @@ def _shop(server, release: Path | None):
     database = f"shop{uuid4().hex}"
     server.sql(f"CREATE DATABASE {database}")
     with worker("task_queues_ends:Shop", server.url(database=database), release=release) as node:
-        assert Path(node.do("source")).is_relative_to(release or REPOSITORY)
+        assert Path(node.do("source")).is_relative_to(release or ROOT)
         yield node
 
 

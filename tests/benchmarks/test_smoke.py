@@ -23,7 +23,8 @@ from tests.benchmarks.table import (
     show_floor,
     show_peer,
 )
-from tests.released.released import FIRST, REPOSITORY, unpack_for_tests
+from tests.helpers.paths import ROOT
+from tests.released.released import FIRST, unpack_for_tests
 
 SHORT = (
     "beside_backlog",
@@ -149,7 +150,7 @@ def test_a_median_is_compared_turn_by_turn_and_another_figure_as_it_is():
 def test_each_version_measures_its_own_code(tmp_path):
     unpack_for_tests(tmp_path, "otpy", "tests", "examples", commit=FIRST)
     found = versions.compare(
-        tmp_path.resolve(), REPOSITORY, "registry_lookup", "TINY", rounds=1, seconds=0
+        tmp_path.resolve(), ROOT, "registry_lookup", "TINY", rounds=1, seconds=0
     )
     assert {candidate for _, candidate, _ in found} == {"otpy green", "otpy thread"}
 

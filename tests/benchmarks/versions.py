@@ -23,7 +23,8 @@ from typing import Any
 
 from tests.benchmarks.table import Unit, shown
 from tests.benchmarks.worker import Talker
-from tests.released.released import REPOSITORY, NoHistory, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import NoHistory, unpack
 
 TOLERANCE = 1.05  # a figure counts as slower if it is surely more than this many times the old one
 DOUBT = 0.05  # the chance that the true ratio is outside of the printed range
@@ -175,14 +176,14 @@ def main() -> int:
             old = unpack(Path(name).resolve(), "otpy", "tests", "examples", commit=options.commit)
         except NoHistory as error:
             parser.error(str(error))
-        rows = [row for row in _rows(REPOSITORY) if row in _rows(old)]
+        rows = [row for row in _rows(ROOT) if row in _rows(old)]
         if unknown := set(options.rows) - set(rows):
             parser.error(f"not both versions have {', '.join(sorted(unknown))}")
         names = f"{'row':<24} {'candidate':<26} {'before':>11} {'now':>11} {'ratio':>6}"
         print(f"{names}  {'range':<12} rounds")
         for row in options.rows or rows:
             limits = {"rounds": options.rounds, "seconds": options.seconds}
-            for key, found in compare(old, REPOSITORY, row, plan, **limits).items():
+            for key, found in compare(old, ROOT, row, plan, **limits).items():
                 print(line(key, found), flush=True)
                 slower |= found.verdict == "SLOWER"
     return int(slower)

@@ -20,9 +20,9 @@ from typing import Any
 
 from tests.chaos.checker import AWARE, BLIND
 from tests.helpers.forking import Forked
+from tests.helpers.paths import ROOT
 from tests.helpers.stopping import stop
 
-ROOT = Path(__file__).parents[2]
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
 TICKTIME = 1.0
 CLUSTER_TIMEOUT = 30.0  # seconds that the cluster may take to be whole

@@ -2,7 +2,6 @@
 
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,9 +12,9 @@ from otpy.testing import eventually
 from tests.cluster.nodes import Cluster
 from tests.distribution.ways import await_switch
 from tests.helpers.forking import Forked
+from tests.helpers.paths import ROOT
 from tests.helpers.stopping import stop
 
-ROOT = Path(__file__).parents[2]
 FAR = "far@127.0.0.1"
 SINK = At("sink", FAR)
 BODY = b"x" * 10_000

@@ -6,7 +6,6 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
-from pathlib import Path
 
 import pytest
 
@@ -17,6 +16,7 @@ from otpy.testing import Cluster, eventually
 from otpy.testing._namespaces import NoNamespaces
 from tests.cluster import busy_links as there
 from tests.cluster.busy_links import PATIENCE, packet_sockets_of
+from tests.helpers.paths import ROOT
 
 pytestmark = pytest.mark.linux
 
@@ -102,7 +102,7 @@ def test_a_node_without_free_descriptors_stays_on_zeromq(start):
 def test_ctrl_c_during_large_calls_damages_no_frame(start):
     c = start(1, net_ticktime=NET_TICKTIME)
     command = [sys.executable, "-m", there.__name__, A, c.cookie, c.directory]
-    subprocess.run(command, cwd=Path(__file__).parents[2], check=True, timeout=2 * PATIENCE)
+    subprocess.run(command, cwd=ROOT, check=True, timeout=2 * PATIENCE)
 
 
 def test_a_partition_cuts_a_busy_link(start):

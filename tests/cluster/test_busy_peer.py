@@ -1,5 +1,4 @@
 """A node that is frozen: who sends to it waits, nobody else does, and no memory grows."""
-# ruff: noqa: F811 - fixtures
 
 import signal
 
@@ -8,18 +7,14 @@ import pytest
 from otpy import At, Busy, Down, gen_server, process, self_pid
 from otpy.distribution.transport import BATCH_BYTES, BUSY_LIMIT
 from otpy.testing import eventually
-from tests.cluster.flooding import (  # noqa: F401 - pytest finds them here
+from tests.cluster.flooding import (
     BODY,
     ENOUGH,
     FAR,
-    ROOT,
     SINK,
     Program,
-    Sink,
-    far,
     flood,
     freeze,
-    open_sink,
 )
 from tests.cluster.nodes import Cluster, cluster
 from tests.helpers.stopping import stop

@@ -9,6 +9,8 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.helpers.paths import DOCS
+
 HERE = Path(__file__).parent
 ID = re.compile(r"\b[A-Z]+-\d\d\b")
 
@@ -59,4 +61,4 @@ def named_tests() -> dict[str, list[str]]:
 
 def departures() -> list[str]:
     """The ids in docs/departures.md, where otpy differs on purpose."""
-    return ID.findall((HERE.parents[1] / "docs" / "departures.md").read_text(encoding="utf-8"))
+    return ID.findall((DOCS / "departures.md").read_text(encoding="utf-8"))

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.conformance.contract import departures
+from tests.helpers.paths import ROOT
 
 HERE = Path(__file__).parent
-ROOT = HERE.parents[1]
 SUBJECTS = [line.split() for line in (HERE / "core_ids.txt").read_text().splitlines()]
 CORE = {f"{prefix}-{number}" for prefix, *numbers in SUBJECTS for number in numbers}
 

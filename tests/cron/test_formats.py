@@ -4,14 +4,12 @@ import json
 import shutil
 from datetime import date
 from decimal import Decimal
-from pathlib import Path
 
 from otpy import cron
 from otpy.cron import Cron
 from otpy.cron._raft_envelopes import Envelopes
 from otpy.testing import eventually
-
-FORMATS = Path(__file__).parents[1] / "formats"
+from tests.helpers.paths import FORMATS
 
 
 def test_a_ledger_of_format_1(tmp_path, start_supervised):

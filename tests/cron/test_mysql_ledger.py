@@ -2,7 +2,6 @@
 
 import threading
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -22,9 +21,10 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_stored_entries_are_found_by_name,
 )
 from tests.election.servers import ORACLE, module_of
+from tests.helpers.paths import FORMATS
 
 pytestmark = pytest.mark.usefixtures("node")
-FORMAT = Path(__file__).parents[1] / "formats" / "otpy-cron-mysql-1.sql"
+FORMAT = FORMATS / "otpy-cron-mysql-1.sql"
 
 
 @pytest.fixture(scope="module", params=["mariadb", ORACLE])

@@ -2,7 +2,6 @@
 
 import json
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
@@ -23,9 +22,10 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_stored_entries_are_found_by_name,
 )
 from tests.election.servers import module_of
+from tests.helpers.paths import FORMATS
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
-FORMAT = Path(__file__).parents[1] / "formats" / "otpy-cron-redis-1.json"
+FORMAT = FORMATS / "otpy-cron-redis-1.json"
 
 
 @pytest.fixture

@@ -1,15 +1,15 @@
 """A file with every tag of version 2 of the encoding, from the commit that introduced it."""
 
 from collections import Counter, OrderedDict, defaultdict, deque
-from pathlib import Path
 
 import pytest
 
 from otpy import CallExit, Via, registry
 from otpy.distribution.codec import decode_exact, read
 from tests.distribution.releases import release
+from tests.helpers.paths import FORMATS
 
-FILE = Path(__file__).parents[1] / "formats" / "otpy-values-2"
+FILE = FORMATS / "otpy-values-2"
 SHOP = """
 @formerly("Purchase", fields={"payee": "receiver"})
 @dataclass

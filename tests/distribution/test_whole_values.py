@@ -28,6 +28,7 @@ from otpy.distribution.codec import (
 )
 from otpy.distribution.codec.format import ROWS
 from tests.distribution.releases import release
+from tests.helpers.paths import FORMATS
 from tests.helpers.seeds import seed
 
 pydantic = pytest.importorskip("pydantic")
@@ -331,7 +332,7 @@ def test_everyday_values_arrive_as_they_were(again):
 
 
 def test_the_first_stored_sample_opens():
-    sample = Path(__file__).parents[1] / "formats" / "otpy-values-2-attributes"
+    sample = FORMATS / "otpy-values-2-attributes"
     price, page, values = decode_exact(sample.read_bytes())
     assert (price.net, price.itself, type(page)) == (200, price, Page[int | None])
     assert [*map(facts, values)] == [*map(facts, EVERYDAY)]

@@ -6,7 +6,6 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack, closing, suppress
-from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -14,10 +13,10 @@ import pytest
 
 from otpy.testing import eventually
 from tests.election.servers import module_of
+from tests.helpers.paths import ROOT
 
 pytest.importorskip("django")
 
-ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples" / "django_billing"
 WAIT = 120.0  # seconds; for a busy machine
 

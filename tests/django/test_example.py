@@ -12,8 +12,9 @@ from urllib.error import HTTPError
 
 import pytest
 
-from tests.django.projects import ROOT, WAIT, fetch, soon
+from tests.django.projects import WAIT, fetch, soon
 from tests.election.servers import ORACLE
+from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
 
 long = pytest.mark.long

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.helpers.paths import ROOT
+
 LONG = pytest.mark.long
-ROOT = Path(__file__).parents[2]
 PROBE = Path(__file__).with_name("probe")
 
 

@@ -12,9 +12,9 @@ In both, ``...`` stands for omitted text, and long lines may be wrapped.
 
 import re
 import shlex
-from pathlib import Path
 
-DOCS = Path(__file__).parents[2] / "docs"
+from tests.helpers.paths import DOCS
+
 PAGES = [
     *sorted(DOCS.glob("tutorial/*.md")),
     *(DOCS / f"{name}.md" for name in ("operations", "metrics", "troubleshooting")),

@@ -8,11 +8,10 @@ import doctest
 import re
 import sys
 import textwrap
-from pathlib import Path
 
 from otpy.testing import eventually
+from tests.helpers.paths import DOCS
 
-DOCS = Path(__file__).parents[2] / "docs"
 PAGES = ("durable-servers", "saved-tasks", "watching", "rows", "refunds", "process-per-key")
 FILE = re.compile(r"```\w+\n(?:#|--) (\w+\.\w+)(?:, (.*?))?\n(.*?)```", re.DOTALL)
 TIMEOUT = 60  # seconds, for a busy machine

@@ -7,12 +7,12 @@ import ast
 import re
 import tomllib
 from itertools import product
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "architecture.md").read_text(encoding="utf-8")
+from tests.helpers.paths import DOCS, ROOT
+
+PAGE = (DOCS / "architecture.md").read_text(encoding="utf-8")
 PICTURE = re.findall(r"```mermaid\n(.*?)```", PAGE, re.DOTALL)[0]
 BOX = re.compile(r'(\w+)\["(.*?)"\]')
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))

@@ -4,16 +4,16 @@ import re
 import subprocess
 import sys
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from otpy import cron
 from otpy.testing import eventually
 from tests.docs.terminal import Terminal
+from tests.helpers.paths import DOCS
 
 pytestmark = pytest.mark.second_tier
-PAGE = (Path(__file__).parents[2] / "docs" / "cron.md").read_text()
+PAGE = (DOCS / "cron.md").read_text()
 # Only on leap days, so that a test at three o'clock sees no planned run.
 NIGHTLY = re.findall(r"(?s)# nightly.py\n(.*?)```", PAGE)[0].replace("0 3 * * *", "0 3 29 2 *")
 SENDING = "sending the report"

@@ -15,11 +15,12 @@ import pytest
 from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
 from tests.distribution.name_server import NameServer, reply
+from tests.helpers.paths import DOCS
 from tests.helpers.ports import free_port
 from tests.tools.running import Running
 
-PAGE = (Path(__file__).parents[2] / "docs" / "deploy.md").read_text()
-RECIPES = (Path(__file__).parents[2] / "docs" / "where-it-runs.md").read_text()
+PAGE = (DOCS / "deploy.md").read_text()
+RECIPES = (DOCS / "where-it-runs.md").read_text()
 
 
 def block(kind, page=PAGE):

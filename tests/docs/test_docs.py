@@ -20,10 +20,10 @@ import pytest
 
 from otpy.testing import eventually
 from tests.helpers import forking
+from tests.helpers.paths import DOCS, ROOT
 
-ROOT = Path(__file__).parents[2]
-GENERATED = sorted((ROOT / "docs" / "reference").glob("*.md"))
-WRITTEN = sorted({*(ROOT / "docs").rglob("*.md")} - {*GENERATED})
+GENERATED = sorted((DOCS / "reference").glob("*.md"))
+WRITTEN = sorted({*(DOCS).rglob("*.md")} - {*GENERATED})
 PAGES = [ROOT / "README.md", ROOT / "examples" / "README.md", *WRITTEN]
 
 
@@ -70,7 +70,7 @@ def test_a_test_of_the_documentation_passes_or_cannot_run_here(
 @pytest.mark.second_tier
 @pytest.mark.parametrize("text", blocks("counter"))
 def test_a_test_of_the_replicated_counter_passes(text: str, pytester: pytest.Pytester) -> None:
-    program = (ROOT / "docs" / "raft.md").read_text().partition("```python run\n")[2]
+    program = (DOCS / "raft.md").read_text().partition("```python run\n")[2]
     machine = program.partition("with start_node")[0]
     test_a_test_of_the_documentation_passes_or_cannot_run_here(machine + text, pytester)
 
@@ -236,7 +236,7 @@ def settings() -> list[tuple[str, str, str]]:
 
 
 def settings_text() -> str:
-    return (ROOT / "docs" / "architecture.md").read_text().partition("\n## Settings\n")[2]
+    return (DOCS / "architecture.md").read_text().partition("\n## Settings\n")[2]
 
 
 @pytest.mark.parametrize(("setting", "default", "file"), settings())
@@ -269,7 +269,7 @@ def test_each_row_of_the_table_of_settings_is_tested() -> None:
 
 
 def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
-    page = (ROOT / "docs" / "elections.md").read_text()
+    page = (DOCS / "elections.md").read_text()
     section = page.partition("## On each side of a split")[2].partition("\n## ")[0]
     rows = re.findall(r"^- \*\*(.+?)\*\*", section, re.MULTILINE)
     tests = (ROOT / "tests" / "chaos" / "test_splits.py").read_text()
@@ -278,7 +278,7 @@ def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
 
 
 def test_the_table_of_contents_has_each_page() -> None:
-    docs = ROOT / "docs"
+    docs = DOCS
     listed = {*re.findall(r"\]\((\w[^)]*\.md)\)", (docs / "README.md").read_text()), "README.md"}
     listed = {page for page in listed if not page.startswith("reference/")}
     assert listed == {page.relative_to(docs).as_posix() for page in WRITTEN}

@@ -1,9 +1,10 @@
 """The examples teach what the manual teaches, and their index is complete."""
 
 import re
-from pathlib import Path
 
-EXAMPLES = Path(__file__).parents[2] / "examples"
+from tests.helpers.paths import ROOT
+
+EXAMPLES = ROOT / "examples"
 INDEX = (EXAMPLES / "README.md").read_text()
 
 

@@ -6,14 +6,14 @@ import subprocess
 import sys
 import urllib.request
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
+from tests.helpers.paths import DOCS
 
 pytestmark = pytest.mark.second_tier
-PAGE = (Path(__file__).parents[2] / "docs" / "from-asyncio.md").read_text()
+PAGE = (DOCS / "from-asyncio.md").read_text()
 SHOP = "\n".join(re.findall(r"```python shop\n(.*?)```", PAGE, re.DOTALL))
 TEA, MILK = re.findall(r"\$ curl -X POST localhost:8000(\S+)\n(.*)", PAGE)
 PEERS = """

@@ -5,14 +5,13 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 from websockets.sync.client import connect
 
 from otpy.testing import eventually
+from tests.helpers.paths import DOCS
 
-DOCS = Path(__file__).parents[2] / "docs"
 TIMEOUT = 180.0  # seconds; for a busy machine
 
 

@@ -1,9 +1,9 @@
 """The comments on other projects' internals are a checklist: see ``docs/internals.md``."""
 
 import re
-from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests.helpers.paths import ROOT
+
 COMMENT = re.compile(r"^ *# Relies on internals of .*\n(?: *# .*\n)*", re.MULTILINE)
 
 

@@ -5,16 +5,16 @@ import subprocess
 import sys
 from collections import Counter
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
 from tests.docs.terminal import Terminal
 from tests.election.fixtures import servers as servers
+from tests.helpers.paths import DOCS
 
 pytestmark = pytest.mark.second_tier
-PAGE = (Path(__file__).parents[2] / "docs" / "leaders.md").read_text()
+PAGE = (DOCS / "leaders.md").read_text()
 FILES = dict(re.findall(r"(?s)```python ?\w*\n# (\w+)\.py\n(.*?)```", PAGE))
 SINGLETONS = ["report", "voted", "grouped", "horded", "rafted", "stored"]
 

@@ -11,11 +11,12 @@ import pytest
 
 import otpy
 
-ROOT = Path(__file__).parents[2]
-sys.path.append(str(ROOT / "docs" / "site"))
-import reference  # noqa: E402 - the generator of the reference
+sys.path.append(str(DOCS / "site"))
+import reference
 
-PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
+from tests.helpers.paths import DOCS, ROOT
+
+PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((DOCS).rglob("*.md"))]
 PAGES = [page for page in PAGES if page.parent != reference.FOLDER]
 EACH_PAGE = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 FENCED = re.compile(r"^ *```.*?^ *```", re.DOTALL | re.MULTILINE)

@@ -6,15 +6,14 @@ import subprocess
 import sys
 import threading
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 from websockets.sync.server import serve
 
 from tests.docs.terminal import Terminal
+from tests.helpers.paths import DOCS, ROOT
 
-ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "one-job.md").read_text()
+PAGE = (DOCS / "one-job.md").read_text()
 
 
 @pytest.fixture

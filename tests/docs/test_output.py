@@ -1,15 +1,15 @@
 """No output in the tutorial or in the pages on operations goes unchecked."""
 
 import re
-from pathlib import Path
 
 import pytest
 
 from tests.docs.output import BLOCKS, matches
+from tests.helpers.paths import ROOT
 
 
 def test_a_test_checks_each_block_of_output():
-    sources = (file.read_text("utf-8") for file in Path(__file__).parents[1].rglob("test_*.py"))
+    sources = (file.read_text("utf-8") for file in (ROOT / "tests").rglob("test_*.py"))
     checking = "".join(source for source in sources if "tests.docs.output" in source)
     checked = set(re.findall(r'shows\(\s*"([\w-]+)"', checking))
     assert sorted(name for name, _ in BLOCKS) == sorted(checked)

@@ -6,7 +6,6 @@ import pydoc
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -14,9 +13,10 @@ from otpy import BadArgument, GenServer, gen_server, horde
 from otpy.terms._advice import OPTIONAL_CALLBACKS
 from tests.helpers import forking
 
-DOCS = Path(__file__).parents[2] / "docs"
 sys.path.append(str(DOCS / "site"))
-import reference  # noqa: E402 - the generator of the reference
+import reference
+
+from tests.helpers.paths import DOCS
 
 
 def page(name):

@@ -4,15 +4,14 @@ import re
 import sqlite3
 import sys
 from contextlib import closing
-from pathlib import Path
 from types import ModuleType
 
 import pytest
 
 from otpy import CallExit, horde, supervisor
 from otpy.testing import ClusterSimulation
+from tests.helpers.paths import DOCS
 
-DOCS = Path(__file__).parents[2] / "docs"
 PAGE = (DOCS / "save-state.md").read_text()
 
 

@@ -2,16 +2,16 @@
 
 import re
 import sys
-from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
 import pytest
 
 from otpy import horde
+from tests.helpers.paths import DOCS
 from tests.horde.workers import World, work
 from tests.horde.workers import workshop as workshop
 
-PAGE = Path(__file__).parents[2] / "docs" / "saved-tasks.md"
+PAGE = DOCS / "saved-tasks.md"
 
 
 def program(monkeypatch, kind):

@@ -6,11 +6,12 @@ import pytest
 
 import otpy
 from tests.docs import shop
+from tests.helpers.paths import DOCS
 
 SECTION = shop.text_of("README").partition("## The names that you need")[2].partition("\n## ")[0]
 LISTED = {*re.findall(r"`([\w.]+)`", SECTION)}
 IMPORTED = LISTED & {*otpy.__all__}
-TUTORIAL = [f"tutorial/{page.stem}" for page in sorted((shop.DOCS / "tutorial").glob("*.md"))]
+TUTORIAL = [f"tutorial/{page.stem}" for page in sorted((DOCS / "tutorial").glob("*.md"))]
 
 
 def test_the_list_stays_short():

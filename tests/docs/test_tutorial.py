@@ -5,19 +5,18 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
 from tests.docs.output import shows
 from tests.docs.terminal import Terminal
+from tests.helpers.paths import DOCS, ROOT
 
-ROOT = Path(__file__).parents[2]
 PAGES = [
     ROOT / "README.md",
-    *sorted((ROOT / "docs" / "tutorial").glob("*.md")),
-    *(ROOT / "docs" / f"{name}.md" for name in ("servers", "tasks", "state-machines")),
+    *sorted((DOCS / "tutorial").glob("*.md")),
+    *(DOCS / f"{name}.md" for name in ("servers", "tasks", "state-machines")),
 ]
 BLOCKS = [
     block
@@ -64,7 +63,7 @@ def test_a_program_prints_what_its_comments_say(python, block):
 
 
 def program_of(page):
-    text = (ROOT / "docs" / "tutorial" / f"{page}.md").read_text()
+    text = (DOCS / "tutorial" / f"{page}.md").read_text()
     return re.search(r"```python run\n(.*?)```", text, re.DOTALL)[1]
 
 

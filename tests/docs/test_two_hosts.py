@@ -6,16 +6,15 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
 from tests.docs.output import shows
 from tests.docs.terminal import Terminal
+from tests.helpers.paths import DOCS
 
 pytestmark = pytest.mark.second_tier
-DOCS = Path(__file__).parents[2] / "docs"
 PAGES = ("tutorial/7-durable.md", "tutorial/8-deploy.md", "cluster.md")
 TEXT = "".join((DOCS / page).read_text() for page in PAGES)
 FILES = dict(re.findall(r"```python[ \w]*\n# (\w+\.py)\n(.*?)```", TEXT, re.DOTALL))

@@ -1,11 +1,11 @@
 """What users read describes today's otpy. Remarks on other versions belong in the changelog."""
 
 import re
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.helpers.paths import DOCS, ROOT
+
 ABOUT_VERSIONS = (
     "stability",
     "architecture",
@@ -13,7 +13,7 @@ ABOUT_VERSIONS = (
     "internals",
     "upgrading-from-older-releases",
 )
-GUIDES = [page for page in sorted((ROOT / "docs").rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
+GUIDES = [page for page in sorted((DOCS).rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
 # The reference brings the docstrings and the help of the commands into this list. Some problems
 # report a node of another version, and must name it.
 GUIDES.remove(ROOT / "docs/reference/problems.md")

@@ -9,15 +9,14 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
 from tests.election.servers import postgres
+from tests.helpers.paths import ROOT
 
 pytestmark = pytest.mark.second_tier
-ROOT = Path(__file__).parents[2]
 PATIENT = 120.0  # seconds; for a busy machine
 UNCONNECTED = """
 from fastapi import FastAPI

@@ -6,16 +6,15 @@ import socket
 import subprocess
 import sys
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
 from examples.llm_chat.scripted_model import Provider
 from otpy.testing import eventually
+from tests.helpers.paths import ROOT
 from tests.observer import browser
 
 pytestmark = pytest.mark.second_tier
-ROOT = Path(__file__).parents[2]
 PATIENT = 120.0  # seconds; for a busy machine
 STOPPED = "You stopped this answer."
 SCRIPTED_APP = """

@@ -4,15 +4,14 @@ import os
 import subprocess
 import sys
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
+from tests.helpers.paths import ROOT
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.second_tier
-ROOT = Path(__file__).parents[2]
 PATIENT = 60.0  # seconds; for a busy machine
 PROGRAM = """
 import asyncio, socket, sys, time

@@ -19,6 +19,7 @@ from otpy.terms.errors import StoreRefused
 
 pytest.importorskip("psycopg")
 from tests.election.servers import postgres
+from tests.helpers.paths import ROOT
 
 pytestmark = pytest.mark.second_tier
 TIMEOUT = 30.0
@@ -195,7 +196,7 @@ def test_the_scripts_of_cron_serve_a_program_that_relies_on_an_api_role(old, use
 
 
 def test_the_manual_has_the_script_for_the_table_of_keys():
-    manual = (Path(__file__).parents[2] / "docs/stores.md").read_text()
+    manual = (ROOT / "docs/stores.md").read_text()
     assert sql.owners_script(sql.Postgres.schema, "otpy_keys") in manual
 
 

@@ -4,7 +4,6 @@ import re
 import sys
 import time
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
@@ -18,9 +17,10 @@ from otpy.tools.cli import main
 from tests.cron.stored_suite import check_a_role_without_the_right
 from tests.election.servers import ORACLE, module_of
 from tests.election.servers.programs import certificate
+from tests.helpers.paths import FORMATS
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
-FORMAT = Path(__file__).parents[1] / "formats" / "otpy-elections-mysql-1.sql"
+FORMAT = FORMATS / "otpy-elections-mysql-1.sql"
 
 
 @pytest.fixture(scope="module", params=["mariadb", ORACLE])

@@ -8,7 +8,6 @@ import threading
 import time
 from contextlib import closing
 from dataclasses import replace
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -19,6 +18,7 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import postgres as servers
+from tests.helpers.paths import FORMATS
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.second_tier
@@ -27,7 +27,6 @@ if servers.MISSING is not None:
     pytest.skip(servers.MISSING, allow_module_level=True)
 
 now = SystemClock.boottime
-FORMATS = Path(__file__).parents[1] / "formats"
 
 
 @pytest.fixture(scope="module")

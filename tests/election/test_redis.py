@@ -27,10 +27,11 @@ from otpy.testing.suites._elections import now, wait_until_held
 from tests.election.fixtures import Recording
 from tests.election.servers import module_of
 from tests.election.servers.programs import certificate
+from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
-FORMAT = Path(__file__).parents[1] / "formats" / "otpy-elections-redis-1.json"
+FORMAT = FORMATS / "otpy-elections-redis-1.json"
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 import sqlite3
 import time
 from contextlib import closing
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -13,6 +12,7 @@ from otpy.election import _sqlite_store, in_database
 from otpy.election._sqlite_store import Extensions
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually, suites
+from tests.helpers.paths import FORMATS
 
 TTL = 5.0
 BRIEFLY = 0.01  # seconds for which a request waits for a lock
@@ -153,5 +153,5 @@ def test_a_migration_that_locks_the_file_for_longer_than_the_ttl_runs_once(node,
 
 
 def test_an_extension_of_the_first_format_is_found_and_read():
-    database = Path(__file__).parents[1] / "formats" / "otpy-extension-1.db"
+    database = FORMATS / "otpy-extension-1.db"
     assert Extensions(str(database), "billing").until(7) == 1798761600000000

@@ -18,6 +18,7 @@ from otpy.distribution.codec import encode
 from otpy.global_._lease_store import FLOOR, LOCK, Directory, LeaseStore, StoredLeases
 from otpy.global_._machines.lease_granter import FEW_NAMES, Record
 from otpy.global_._machines.lease_messages import Quorum
+from tests.helpers.paths import FORMATS
 
 NAME = "a@127.0.0.1"
 ABC = Quorum.of(("a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"))
@@ -272,7 +273,7 @@ def test_no_flipped_bit_changes_what_a_file_says(tmp_path: Path) -> None:
 
 
 def test_a_stored_file_with_a_checksum_opens_for_ever(tmp_path: Path) -> None:
-    stored = Path(__file__).parents[1] / "formats" / "otpy-lease-checksum-1"
+    stored = FORMATS / "otpy-lease-checksum-1"
     store = LeaseStore(Directory(shutil.copytree(stored, tmp_path / "state")), NAME)
     assert store.load()[1:] == ((record("x", 21),), 20)
     store.close()

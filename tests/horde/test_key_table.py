@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from importlib import import_module
-from pathlib import Path
 from uuid import UUID
 
 import pytest
@@ -30,12 +29,11 @@ from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.election.servers import module_of
+from tests.helpers.paths import DOCS, FORMATS
 from tests.horde import task_sql
 from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
-
-ROOT = Path(__file__).parents[2]
 
 
 class Cart(GenServer):
@@ -511,14 +509,14 @@ def check_rights(table, sql, user, schema):
 
 
 def test_the_manual_has_the_statements_that_create_the_table():
-    manual = (ROOT / "docs" / "stores.md").read_text()
+    manual = (DOCS / "stores.md").read_text()
     assert Postgres.schema in manual
     assert MySQL.schema in manual
 
 
 def test_a_table_of_format_1_opens_whole(db, table):
     name = f"otpy-keys-{db.kind.replace('mariadb', 'mysql')}-1.sql"
-    db.sql(*(ROOT / "tests" / "formats" / name).read_text().split(";")[:-1])
+    db.sql(*(FORMATS / name).read_text().split(";")[:-1])
     assert table.load([of("ann")]) == [Row(b"\x07", "5e" * 16, 1_800_000_000.25, 2)]
     assert table.keys(Cart, None, 9) == [of("ann")]
     assert [one.identity for one in table.due(2e9, None, 9)] == [of("ann")]

@@ -1,7 +1,6 @@
 """Rows with saved tasks and receipts open in every later version, and damaged ones are refused."""
 
 from contextlib import suppress
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -10,12 +9,13 @@ from otpy import StartError
 from otpy.distribution.codec import DecodeError
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._tasks.traces import LINK
+from tests.helpers.paths import FORMATS
 from tests.horde.key_shop import A
 from tests.horde.stored_shop import sql
 from tests.horde.workers import Worker
 from tests.horde.workers import workshop as workshop
 
-SAMPLE = Path(__file__).parents[1] / "formats" / "otpy-saved-tasks-1.sql"
+SAMPLE = FORMATS / "otpy-saved-tasks-1.sql"
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import sys
 import threading
 import urllib.request
 from contextlib import aclosing
-from pathlib import Path
 
 import pytest
 
@@ -23,6 +22,7 @@ from otpy.inspection.details import details
 from otpy.testing import eventually
 from otpy.tools.look.finding import Short
 from otpy.tools.look.inspect import described_process
+from tests.helpers.paths import ROOT
 from tests.horde.meters import AsyncMeter, Meter, ThreadMeter
 
 PATIENT = 60.0  # seconds
@@ -163,6 +163,5 @@ has_value.wait()
 @pytest.mark.parametrize("end", ["", "supervisor.stop(tree)"])
 def test_a_script_ends_quietly_while_it_watches(tmp_path, end):
     command = [sys.executable, "-c", SCRIPT + end, f"sqlite:///{tmp_path}/db"]
-    root = Path(__file__).parents[2]
-    done = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=PATIENT)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=PATIENT)
     assert (done.returncode, done.stderr) == (0, "")

@@ -4,7 +4,6 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -19,6 +18,7 @@ from otpy.runtime import _default
 from otpy.testing import eventually
 from otpy.testing.proxy import Proxy
 from tests.docs.output import shows
+from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
 from tests.joining.databases import LOOPBACK, WAIT, each_store, problems
 
@@ -28,7 +28,6 @@ URL, INSTALLED_APPS = %r, ["otpy.django"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", **%r}}
 OTPY = {"NODE": {"cluster": %s, "cluster_name": "shop", "host": "127.0.0.1"}}
 """
-FORMATS = Path(__file__).parents[1] / "formats"
 
 
 def sees(one, *others):

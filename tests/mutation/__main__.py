@@ -7,15 +7,14 @@ import os
 import signal
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from itertools import islice
-from pathlib import Path
 
+from tests.helpers.paths import ROOT
 from tests.mutation.copies import snapshot
 from tests.mutation.covering import covering, digest, recorded
 from tests.mutation.lines import SUBJECTS
 from tests.mutation.mutants import draw
 from tests.mutation.trials import judge
 
-CHECKOUT = Path(__file__).parents[2]
 CODE = [f"otpy/{subject}/**/*.py" for subject in SUBJECTS]
 TESTS = [
     *(f"tests/{folder}/**/test_*.py" for folder in (*SUBJECTS, "unreadable")),
@@ -60,7 +59,7 @@ def show(mutant, result):
 
 def run(root, options):
     # Records and results name lines, so they are valid for one state of the code.
-    folder = CHECKOUT / "build" / "mutation" / digest(root.glob("otpy/**/*.py"))
+    folder = ROOT / "build" / "mutation" / digest(root.glob("otpy/**/*.py"))
     compileall.compile_dir(root, quiet=2)
     tests = recorded(root, matching(root, options.tests), folder, options.jobs)
     sample = list(islice(draw(root, matching(root, options.code), options.seed), options.count))
@@ -93,5 +92,5 @@ def run(root, options):
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     options = parse_options()
-    with snapshot(CHECKOUT) as root:
+    with snapshot(ROOT) as root:
         run(root, options)

@@ -4,16 +4,15 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
+from tests.helpers.paths import ROOT
 
 pytestmark = pytest.mark.second_tier
 
-ROOT = Path(__file__).parents[2]
 SCRIPT = """
 import logging
 from dataclasses import dataclass

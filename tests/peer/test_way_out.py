@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -13,6 +12,7 @@ from otpy.peer._program import EXIT_TIMEOUT
 from otpy.runtime._ending.term import Term
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
+from tests.helpers.paths import ROOT
 from tests.peer import leavers
 from tests.peer.forks import exists
 from tests.peer.leavers import ALL, Brief, Patient, prepare, written
@@ -84,7 +84,7 @@ pid = supervisor.which_children(top)[0].pid
 def test_the_stop_of_a_node_and_the_end_of_the_program_lose_nothing(tmp_path_factory):
     folders = [tmp_path_factory.mktemp("files") for _ in range(2)]
     command = [sys.executable, "-c", PROGRAM, *folders]
-    output = subprocess.check_output(command, cwd=Path(__file__).parents[2], timeout=120)
+    output = subprocess.check_output(command, cwd=ROOT, timeout=120)
     assert output == b"still there\n"
     assert list(map(written, folders)) == [ALL, ALL]
 

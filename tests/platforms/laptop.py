@@ -8,11 +8,11 @@ import sys
 import threading
 import urllib.request
 from itertools import islice
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.helpers.paths import ROOT
+
 PYTHON = os.environ.get("OTPY_PYTHON", sys.executable)
 IS_WINDOWS = "OTPY_PYTHON" in os.environ or sys.platform == "win32"
 TIMEOUT = 120  # seconds

@@ -9,8 +9,9 @@ import pytest
 
 from otpy.testing import eventually
 from tests.cron.ledgers import postgres
+from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
-from tests.platforms.laptop import IS_WINDOWS, ROOT, Laptop, shows
+from tests.platforms.laptop import IS_WINDOWS, Laptop, shows
 
 __all__ = ["postgres"]
 pytestmark = [

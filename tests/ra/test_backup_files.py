@@ -12,11 +12,12 @@ from otpy.ra._backup import HEADER, Backup
 from otpy.ra._sqlite import SqliteStore
 from otpy.testing import eventually
 from otpy.tools.cli import main
+from tests.helpers.paths import FORMATS
 from tests.ra.clusters import with_election_timeouts
 from tests.ra.programs import NODES, programs  # noqa: F401 - a fixture
 from tests.released.released import each_compatible_release
 
-SAMPLE = Path(__file__).parents[1] / "formats" / "otpy-raft-backup-1"
+SAMPLE = FORMATS / "otpy-raft-backup-1"
 A, B, C = NODES
 SHOP = """
 from otpy import ra

@@ -14,6 +14,7 @@ from otpy.ra._machines.messages import Membership
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
+from tests.helpers.paths import FORMATS
 from tests.ra.clusters import with_election_timeouts, with_timings
 from tests.ra.machines import Counted, Mailbag, value
 
@@ -70,7 +71,7 @@ def test_a_checkpoint_that_cannot_be_read_is_passed_over(tmp_path, harm):
     assert checkpoints.latest("bank", UID).index == 1
 
 
-FORMAT = Path(__file__).parents[1] / "formats" / "otpy-raft-checkpoint-1"
+FORMAT = FORMATS / "otpy-raft-checkpoint-1"
 
 
 def test_rlog_20_a_stored_checkpoint_is_read_for_ever(tmp_path):

@@ -2,7 +2,6 @@
 
 import shutil
 import sqlite3
-from pathlib import Path
 
 import pytest
 
@@ -10,6 +9,7 @@ from otpy.ra._errors import DamagedData, RaftStoreError
 from otpy.ra._machines.state import Identity
 from otpy.ra._sqlite import ACCEPT_LOSS, FILE, SqliteStore
 from otpy.ra._store import MemberConfig
+from tests.helpers.paths import FORMATS
 from tests.ra.stored import ABC, CONFIG, entries, write
 
 WAL, WRITES, ROUND = f"{FILE}-wal", 20, 1 << 18
@@ -162,7 +162,7 @@ def test_a_store_that_closed_after_a_failed_write_opens_again(tmp_path):
 
 def test_stored_files_with_identities_and_progress_open_for_ever(tmp_path):
     """``use`` has written them."""
-    stored = Path(__file__).parents[1] / "formats" / "otpy-raft-progress-1"
+    stored = FORMATS / "otpy-raft-progress-1"
     store = SqliteStore(shutil.copytree(stored, tmp_path / "data"))
     assert store._progress.read() == [(1, 1, 0, WRITES, True)]
     (found,) = store.open("a@h")

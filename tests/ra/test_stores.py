@@ -5,7 +5,6 @@ import random
 import shutil
 import sqlite3
 import threading
-from pathlib import Path
 
 import pytest
 
@@ -17,6 +16,7 @@ from otpy.ra._machines.messages import COMMAND
 from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
 from otpy.ra._store import TRIM_ENTRIES, MemberConfig, MemoryStore
 from otpy.ra._wal import read_wal
+from tests.helpers.paths import FORMATS
 from tests.ra.stored import ABC, CONFIG, entries, write
 
 
@@ -366,9 +366,6 @@ def test_rlog_20_the_data_of_another_node_or_a_newer_format_is_refused(disk):
     db.close()
     with pytest.raises(RaftStoreError, match="has the format 3"):
         disk.open("a@h")
-
-
-FORMATS = Path(__file__).parents[1] / "formats"
 
 
 def write_format(folder):

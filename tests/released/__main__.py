@@ -11,7 +11,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.released.released import LATEST, REPOSITORY, unpack
+from tests.helpers.paths import ROOT
+from tests.released.released import LATEST, unpack
 
 HERE = Path(__file__).parent
 RECORDS = {"surface": "surfaces", "wire_names": "wire_names", "pickles": "pickles"}
@@ -21,13 +22,13 @@ def main(what: str, commit: str = LATEST) -> None:
     """Run the script of that name with a release."""
     with tempfile.TemporaryDirectory() as temporary:
         home = unpack(Path(temporary), "otpy", commit=commit)
-        released = {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{REPOSITORY}"}
+        released = {**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{ROOT}"}
         if what in RECORDS:
             command = [sys.executable, str(HERE / f"{what}.py")]
             record = subprocess.check_output(command, env=released)
             (HERE / RECORDS[what] / f"{commit}.txt").write_bytes(record)
         elif what == "formats":
-            samples = REPOSITORY / "tests" / "formats" / commit
+            samples = ROOT / "tests" / "formats" / commit
             command = [sys.executable, str(HERE / "write_formats.py"), str(samples)]
             subprocess.run(command, env=released, check=True)
         else:

@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.helpers.paths import ROOT
+
 RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe", "4fdd99d1", "59ad14cd")
 FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = RELEASES  # 0.1 to 0.6
 LATEST = RELEASES[-1]
 COMPATIBLE = (FOURTH, FIFTH, SIXTH)  # their running nodes share every subsystem with this version
 OUTDATED = (SECOND, THIRD)  # they have Raft, hordes and stages, in which this version refuses them
-REPOSITORY = Path(__file__).parents[2]
 
 
 class NoHistory(Exception):
@@ -23,7 +24,7 @@ class NoHistory(Exception):
 
 def git(*words: str) -> bytes:
     """The output of a command of git. Raises ``NoHistory``."""
-    done = subprocess.run(["git", "-C", str(REPOSITORY), *words], capture_output=True, check=False)
+    done = subprocess.run(["git", "-C", str(ROOT), *words], capture_output=True, check=False)
     if done.returncode:
         raise NoHistory(f"git {' '.join(words)}: {done.stderr.decode().strip()}")
     return done.stdout

@@ -2,13 +2,11 @@
 
 import re
 import shutil
-from pathlib import Path
 
 import pytest
 
+from tests.helpers.paths import FORMATS
 from tests.released.released import FIFTH, FOURTH, SIXTH, THIRD, releases_since
-
-FORMATS = Path(__file__).parents[1] / "formats"
 
 
 def each_sample(name, *older, since=THIRD):

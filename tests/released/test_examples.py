@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import FIRST, RELEASES, REPOSITORY, unpack_for_tests
+from tests.helpers.paths import ROOT
+from tests.released.released import FIRST, RELEASES, unpack_for_tests
 
 # On a busy machine it looks too early. The test of the same name in this version waits.
 HASTY = (
@@ -22,10 +23,8 @@ HASTY = (
 def changed(released: Path) -> list[str]:
     """Return the examples that have another file in the released version than here."""
     files = [path.relative_to(released) for path in released.glob("examples/*/**/*.*")]
-    same = {path for path in files if (REPOSITORY / path).is_file()}
-    same = {
-        path for path in same if (REPOSITORY / path).read_bytes() == (released / path).read_bytes()
-    }
+    same = {path for path in files if (ROOT / path).is_file()}
+    same = {path for path in same if (ROOT / path).read_bytes() == (released / path).read_bytes()}
     return sorted({str(Path(*path.parts[:2])) for path in files if path not in same})
 
 

@@ -24,17 +24,11 @@ from otpy.distribution._unlisted import UnlistedNodes
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
+from tests.helpers.paths import FORMATS
 from tests.released import mixed_keys
 from tests.released.members import Start, ask_all
 from tests.released.released import FIFTH, FOURTH, SIXTH
-from tests.released.samples import (
-    FORMATS,
-    check_keys,
-    check_ledger,
-    copied,
-    each_sample,
-    succeed_leader,
-)
+from tests.released.samples import check_keys, check_ledger, copied, each_sample, succeed_leader
 
 LEASES = FORMATS / "otpy-lease-1"
 VALUES: dict[str, Any] = json.loads((LEASES / "values.json").read_text())

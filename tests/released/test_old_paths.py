@@ -9,11 +9,11 @@ import sys
 import pytest
 
 from otpy.terms.released_names import MERGED, PRESENT
+from tests.helpers.paths import ROOT
 from tests.released.members import CURRENT, HERE
 from tests.released.pickles import contents, sample
 from tests.released.released import (
     RELEASES,
-    REPOSITORY,
     THIRD,
     is_recorded,
     module_names,
@@ -29,7 +29,7 @@ def modules_in(home):
 
 
 def test_a_new_module_is_in_the_reference_or_has_an_underscore():
-    documented = runpy.run_path(str(REPOSITORY / "docs/site/reference.py"))["public_modules"]()
+    documented = runpy.run_path(str(ROOT / "docs/site/reference.py"))["public_modules"]()
     with needing_history():
         new = modules_in(CURRENT) - modules_of(THIRD)
     assert sorted(name for name in new - {*documented} if "._" not in name) == []

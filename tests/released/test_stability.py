@@ -4,8 +4,8 @@ import re
 import zipfile
 from binascii import unhexlify
 
-from tests.released.released import LATEST, RELEASES, REPOSITORY, git, needing_history
-from tests.released.samples import FORMATS
+from tests.helpers.paths import FORMATS, ROOT
+from tests.released.released import LATEST, RELEASES, git, needing_history
 from tests.released.signatures import RECORD
 
 HEXADECIMAL = re.compile(rb"(?i)(?:\\x|0x|x')((?:[0-9a-f]{2})+)")
@@ -92,7 +92,7 @@ def contents():
 
 
 def test_each_format_of_the_page_has_a_sample_and_each_sample_a_format():
-    table = (REPOSITORY / "docs" / "stability.md").read_text().partition("| format |")[2]
+    table = (ROOT / "docs" / "stability.md").read_text().partition("| format |")[2]
     assert re.findall(r"^\| (.*) \|$", table, re.MULTILINE) == [*SAMPLES]
     found = {one: [*FORMATS.glob(one)] for row in SAMPLES.values() for one in row.split()}
     assert [pattern for pattern, paths in found.items() if not paths] == []
@@ -115,7 +115,7 @@ def test_each_name_of_otpy_in_a_sample_is_recorded_or_listed_as_travelling():
     names = {
         one.decode() for _, data in contents() for one in re.findall(rb"otpy\.[\w.]+:\w+", data)
     }
-    lines = (REPOSITORY / "tests/released/travelling_names.txt").read_text().splitlines()
+    lines = (ROOT / "tests/released/travelling_names.txt").read_text().splitlines()
     marker = "otpy.horde:saved tasks 1"  # begins a row with tasks; no class has this name
     known = (*RECORD, *filter(None, lines), marker)
     assert names

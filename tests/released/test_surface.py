@@ -16,7 +16,8 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.released.released import RELEASES, REPOSITORY
+from tests.helpers.paths import ROOT
+from tests.released.released import RELEASES
 from tests.released.signatures import Parameters, read
 from tests.released.surface import public_modules
 
@@ -107,7 +108,7 @@ def test_the_current_version_has_the_whole_surface_of_each_release() -> None:
 
 
 def test_the_surface_has_each_module_of_the_reference() -> None:
-    documented = runpy.run_path(str(REPOSITORY / "docs/site/reference.py"))["public_modules"]()
+    documented = runpy.run_path(str(ROOT / "docs/site/reference.py"))["public_modules"]()
     assert documented.keys() - public_modules().keys() == set()
 
 

@@ -4,7 +4,6 @@ import re
 import shutil
 import subprocess
 import threading
-from pathlib import Path
 
 import pytest
 from prometheus_client import REGISTRY, CollectorRegistry, generate_latest
@@ -42,8 +41,6 @@ from otpy.runtime.problems import Problem
 from otpy.testing import eventually
 from tests.cluster.nodes import COOKIE
 from tests.telemetry.scraping import needs_promtool
-
-ROOT = Path(__file__).parents[2]
 
 
 class Orders(GenServer):

@@ -22,10 +22,10 @@ import pytest
 from otpy import process, self_pid
 from otpy.terms.errors import NodeError, NotSimulated
 from otpy.testing import ClusterSimulation, Simulation, SimulationFailed, capture_log, simulate
+from tests.helpers.paths import ROOT
 
 START = 1_000_000.0  # what the virtual clock shows first
 DAY = datetime.date(1970, 1, 12)
-ROOT = Path(__file__).parents[2]
 
 
 def in_simulation(fn: Callable[[], Any], seed: int = 1) -> Any:

@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 from functools import partial
-from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -27,12 +26,12 @@ from otpy.simulation.faults import (
 )
 from otpy.terms.errors import BadArgument, NodeStopped
 from otpy.testing import disk, simulate
+from tests.helpers.paths import ROOT
 from tests.testing import cluster_program as program
 from tests.testing.bodies import ticks
 
 A, B, C = NAMES = ("a@sim", "b@sim", "c@sim")
 TICK = 10.0  # seconds after which a silent node is down
-ROOT = Path(__file__).parents[2]
 
 
 def cluster(seed: int = 1, start: Any = None, prevent: bool = True) -> ClusterSimulation:

@@ -1,9 +1,9 @@
 """The commands that ``docs/operations.md`` shows without their output."""
 
 import re
-from pathlib import Path
 
-DOCS = Path(__file__).parents[2] / "docs"
+from tests.helpers.paths import DOCS
+
 PAGE = (DOCS / "operations.md").read_text()
 SCRIPTS = "".join(re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL))
 COMMANDS = dict.fromkeys(

@@ -6,13 +6,12 @@ import subprocess
 import sys
 import zipfile
 from importlib.metadata import version
-from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
+from tests.helpers.paths import ROOT
 
-ROOT = Path(__file__).parents[2]
+pytestmark = pytest.mark.second_tier
 
 
 def metadata(directory, remote):

@@ -9,7 +9,8 @@ import pytest
 
 from otpy import wsgi
 from otpy.runtime._default import default_or_none
-from tests.django.projects import ROOT, WAIT, fetch, soon
+from tests.django.projects import WAIT, fetch, soon
+from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
 
 pytest.importorskip("flask")

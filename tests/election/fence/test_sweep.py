@@ -3,7 +3,6 @@
 import json
 import time
 from functools import partial
-from pathlib import Path
 
 import pytest
 
@@ -13,6 +12,7 @@ from otpy.election._fence.mark import Mark
 from otpy.election.postgres import SCHEMA
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, NUMBERS, inside, leads
+from tests.helpers.paths import FORMATS
 
 
 def open_transaction(shop, leader, url=None):
@@ -43,7 +43,7 @@ def blockade(node):
 
 
 def test_all_versions_must_take_the_same_lock():
-    sample = json.loads((Path(__file__).parents[2] / "formats/otpy-fence-lock.json").read_text())
+    sample = json.loads((FORMATS / "otpy-fence-lock.json").read_text())
     mark = Mark(sample["election"], "anybody", 1, "shop", "public", sample["table_oid"])
     assert mark.lock == sample["lock"]
 

@@ -21,8 +21,8 @@ from pathlib import Path
 import pytest
 
 from otpy.testing import eventually
+from tests.helpers.paths import ROOT
 
-ROOT = Path(__file__).parents[3]
 PROGRAMS = "tests.joining.hosts.programs"
 PATIENCE = 120  # seconds for any event; only a test that fails waits that long
 NAMESPACES = ("--net", "--pid", "--ipc", "--mount")

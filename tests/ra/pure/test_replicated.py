@@ -1,7 +1,5 @@
 """The replicated state: commands in; states, replies and effects out."""
 
-from pathlib import Path
-
 import msgspec
 import pytest
 
@@ -27,6 +25,7 @@ from otpy.ra._machines.user_machine import (
     read_command,
 )
 from otpy.terms.pid import Pid
+from tests.helpers.paths import FORMATS
 
 PID = Pid(1, "a@h", 2, 3)
 
@@ -287,7 +286,7 @@ def test_a_snapshot_has_the_form_of_the_last_release_until_the_format_changes():
 
 def test_a_stored_snapshot_in_format_2_is_read_for_ever():
     bench = Bench()
-    bench.all.load((Path(__file__).parents[2] / "formats" / "otpy-raft-state-2").read_bytes())
+    bench.all.load((FORMATS / "otpy-raft-state-2").read_bytes())
     assert bench.all.state == ["first", ("effects", [Timer("t", 1.0), Monitor(PID)])]
     assert (bench.all.timers, bench.all.monitors) == ({"t": 101.0}, {PID: True})
     assert bench.apply(None, "me", 1).reply == "ok"
