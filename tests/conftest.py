@@ -13,9 +13,9 @@ from hypothesis import settings
 from otpy._system.kernel import usable_cpus
 from otpy.distribution import cookie
 from otpy.runtime._watch.switch_interval import Lateness
+from tests.across.platforms import portable
 from tests.helpers import seeds
 from tests.helpers.tiers import Tier
-from tests.platforms import portable
 
 YOUNG_OBJECTS = 20_000  # between two garbage collections; Python's default costs a tenth of a run
 UNUSED_PLUGINS = ("django", "huggingface_hub", "hypothesispytest", "randomly", "xdist")

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 # Relies on internals of CPython: ``_is_gil_enabled``, and a thread's ``_context``. If the first
 # changes, shortcuts that need the GIL run without it. If the second changes, a thread acts as the
 # asyncio task that started it. Check with tests/runtime/test_free_threads.py and
-# tests/test_new_pythons.py.
+# tests/across/api/test_new_pythons.py.
 #
 # Relies on internals of CPython: the file name in importlib's frames. If that name changes, an
 # error message lacks a hint. Check with tests/behaviours/test_errors_that_lead_on.py.

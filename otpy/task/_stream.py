@@ -56,7 +56,7 @@ from otpy.terms.values import Seconds, is_whole
 
 # Relies on internals of CPython: a destructor runs as soon as the last reference is gone. If that
 # changes, the tasks of a stream keep running after a ``break``. Check with
-# tests/conformance/test_task_stream.py.
+# tests/across/conformance/test_task_stream.py.
 
 A = TypeVar("A")
 T = TypeVar("T")

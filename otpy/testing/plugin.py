@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 # Relies on internals of pytest: a test's ``obj`` and a fixture's ``func`` can be replaced. If that
 # changes, async tests and fixtures run outside the test's process. Check with
-# tests/conformance/test_kit_async.py.
+# tests/across/conformance/test_kit_async.py.
 
 CASE: "pytest.StashKey[Case]" = pytest.StashKey()
 WAITS = ("assert_receive", "refute_receive", "eventually")

@@ -36,7 +36,7 @@ from otpy.election import Leader
 from otpy.runtime._current import current
 from otpy.simulation.scheduler import Simulation
 from otpy.terms.pid import Pid
-from tests.conformance.runner import until
+from tests.across.conformance.runner import until
 
 LONG = 30.0  # seconds; no test that passes waits for them
 KINDS = ("thread", "green", "async", "simulated thread", "simulated green", "simulated async")

@@ -18,7 +18,7 @@ from otpy import (
     process,
 )
 from otpy.testing import eventually
-from tests.conformance.applications import Bare, Calls, load, names, refused, refuses
+from tests.across.conformance.applications import Bare, Calls, load, names, refused, refuses
 
 
 @pytest.fixture

@@ -43,8 +43,8 @@ from otpy import (
     timer,
 )
 from otpy.testing import catch_exit, eventually
-from tests.conformance.machines import Machine
-from tests.conformance.servers import Server
+from tests.across.conformance.machines import Machine
+from tests.across.conformance.servers import Server
 
 
 class Empty(Supervisor):

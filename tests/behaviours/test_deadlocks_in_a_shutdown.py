@@ -17,6 +17,7 @@ from otpy import (
 )
 from otpy.terms.pid import Pid
 from otpy.testing import capture_log
+from tests.across.conformance.runner import until
 from tests.behaviours.finishing import (
     CLASSES,
     KINDS,
@@ -29,7 +30,6 @@ from tests.behaviours.finishing import (
     start_tree,
     stop_during,
 )
-from tests.conformance.runner import until
 
 WAYS = ["top", "top by task", "top by stream", "top by sibling"]
 CIRCLES = [(kind, way) for kind in KINDS for way in WAYS]

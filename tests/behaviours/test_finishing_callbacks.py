@@ -21,6 +21,7 @@ from otpy import (
     task,
 )
 from otpy.testing import capture_log
+from tests.across.conformance.runner import until
 from tests.behaviours.finishing import (
     BASES,
     FOR_ANSWERS,
@@ -34,7 +35,6 @@ from tests.behaviours.finishing import (
     run_as,
     stop_during,
 )
-from tests.conformance.runner import until
 
 TERMINATES = ("trapping", "ticking", "leader", "key")
 CHILDREN = [

@@ -31,10 +31,10 @@ from otpy.application._spec import tables
 from otpy.global_._lease_candidates import SERVER as LEASES
 from otpy.global_._server import SERVER as NAMES
 from otpy.terms.messages import Down, NodeDown, NodeUp
+from tests.across.conformance.applications import Told
+from tests.across.conformance.children import Child, pids
+from tests.across.conformance.remote import Unsendable
 from tests.cluster.nodes import Cluster, cluster
-from tests.conformance.applications import Told
-from tests.conformance.children import Child, pids
-from tests.conformance.remote import Unsendable
 
 __all__ = ["cluster"]
 B = "b@127.0.0.1"

@@ -22,9 +22,9 @@ from otpy import (
 )
 from otpy.behaviours import _calls
 from otpy.testing.plugin import Reports
+from tests.across.conformance.remote import Unsendable
+from tests.across.conformance.servers import GreenServer, Server, async_server, telling
 from tests.cluster.nodes import Cluster, cluster
-from tests.conformance.remote import Unsendable
-from tests.conformance.servers import GreenServer, Server, async_server, telling
 
 __all__ = ["cluster"]
 

@@ -24,9 +24,9 @@ from otpy import (
     sys,
     task,
 )
+from tests.across.conformance.runner import run as run
+from tests.across.conformance.runner import until
 from tests.behaviours.finishing import await_shutdown
-from tests.conformance.runner import run as run
-from tests.conformance.runner import until
 
 
 class Server(GenServer):

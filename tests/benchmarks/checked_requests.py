@@ -9,12 +9,12 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
+from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.benchmarks.load import costs, family
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.released.released import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"

@@ -5,10 +5,10 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from tests.across.released.released import SECOND, NoHistory, unpack
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.benchmarks.worker import worker
-from tests.released.released import SECOND, NoHistory, unpack
 
 
 def _year(size: int) -> list[Figure]:

@@ -6,11 +6,11 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
+from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 from tests.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
-from tests.released.released import FIFTH, NoHistory, unpack
 
 ROW = "last saves, CPU time"
 RELEASED = "0.5"

@@ -6,13 +6,13 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.benchmarks.load import costs
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.benchmarks.worker import worker
 from tests.election.servers.programs import certificate
 from tests.helpers.paths import ROOT
-from tests.released.released import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"

@@ -6,10 +6,10 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
+from tests.across.released.released import FOURTH, NoHistory, unpack
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge
 from tests.benchmarks.worker import worker
-from tests.released.released import FOURTH, NoHistory, unpack
 
 LOCKING, SINGLE = "SELECT FOR UPDATE, UPDATE", "one caller"
 CHECKED = "otpy"

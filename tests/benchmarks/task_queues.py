@@ -11,11 +11,11 @@ from importlib import import_module
 from pathlib import Path
 from uuid import uuid4
 
+from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.benchmarks.plan import Plan, alternate
 from tests.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.benchmarks.worker import at_once, worker
 from tests.helpers.paths import ROOT
-from tests.released.released import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"

@@ -6,11 +6,11 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
+from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.benchmarks.load import costs, family
 from tests.benchmarks.plan import Plan
 from tests.benchmarks.table import Figure, Reach, judge
 from tests.benchmarks.worker import worker
-from tests.released.released import FIFTH, NoHistory, unpack
 
 WITHOUT = "otpy, no row"
 CHANGES = "otpy, the row changes"

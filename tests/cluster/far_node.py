@@ -8,8 +8,8 @@ from otpy import node as nodes
 from otpy import start_node
 from otpy.testing import Cluster, eventually
 from otpy.testing._fork_server import ForkServer
-from tests.conformance import remote
-from tests.conformance.waiting import nothing_more
+from tests.across.conformance import remote
+from tests.across.conformance.waiting import nothing_more
 
 HERE, FAR = "here@127.0.0.1", "a@127.0.0.1"
 

@@ -10,12 +10,12 @@ import pytest
 from otpy import Crash, Down, RemoteError, RemoteTimeout, erpc, process, rpc, self_pid, start_node
 from otpy import node as nodes
 from otpy.testing import Cluster
+from tests.across.conformance.remote import add, fails, for_ever, until_told, where
 from tests.cluster.far_node import (  # noqa: F401 - pytest finds them here
     FAR,
     HERE,
     far,
 )
-from tests.conformance.remote import add, fails, for_ever, until_told, where
 
 
 def test_values_and_exceptions_come_from_another_program(far: Cluster) -> None:

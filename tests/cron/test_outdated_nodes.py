@@ -1,6 +1,6 @@
 """Which rows of the ledger count as a running node of otpy 0.2, in virtual time.
 
-``tests/released/test_cron.py`` has a real node of that release.
+``tests/across/released/test_cron.py`` has a real node of that release.
 """
 
 import pytest

@@ -12,8 +12,8 @@ from otpy.discovery import Entry
 from otpy.distribution.transport import Timings
 from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
+from tests.across.docs.output import shows
 from tests.distribution.meshes import LOG_TIMEOUT, meshed, needs_ipv6
-from tests.docs.output import shows
 from tests.helpers.ports import free_port
 
 pytestmark = pytest.mark.second_tier

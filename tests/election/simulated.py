@@ -1,7 +1,7 @@
 """Each kind of election that needs no server, in a simulated cluster of three nodes."""
 
 from otpy import Global, election, horde, ra
-from tests.exactly_one.play import NODES, RAFT, TTL
+from tests.across.exactly_one.play import NODES, RAFT, TTL
 from tests.helpers.simulations import begin
 
 A, B, C = NODES

@@ -29,8 +29,8 @@ from otpy.gen_stage import (
 )
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation, Simulation, capture_log
-from tests.conformance.runner import run as run
-from tests.conformance.runner import until
+from tests.across.conformance.runner import run as run
+from tests.across.conformance.runner import until
 
 KEPT = {"max_deliveries": 1}
 

@@ -1,4 +1,4 @@
-"""A producer's node turns out to be outdated. ``tests/released`` has the cases with a real one."""
+"""A producer's node turns out to be outdated. ``tests/across/released`` has the cases with a real one."""
 
 from contextlib import closing
 from itertools import count

@@ -5,9 +5,9 @@ import pytest
 from otpy import Down, NotDistributed, global_, process
 from otpy.global_._server import SERVER
 from otpy.testing import eventually
+from tests.across.conformance.global_helpers import everywhere, spawn
+from tests.across.conformance.global_names import two_names
 from tests.cluster.nodes import Cluster, cluster
-from tests.conformance.global_helpers import everywhere, spawn
-from tests.conformance.global_names import two_names
 
 __all__ = ["cluster"]
 

@@ -34,8 +34,8 @@ from otpy.behaviours._singleton.claims import Claims
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.supervisor import ChildInfo
 from otpy.testing import capture_log, eventually
+from tests.across.conformance.servers import Book
 from tests.cluster.nodes import Cluster, cluster
-from tests.conformance.servers import Book
 
 __all__ = ["cluster"]
 A, B, C = NODES = ("a@sim", "b@sim", "c@sim")

@@ -17,7 +17,7 @@ from otpy import (
     gen_stage,
     horde,
 )
-from tests.released.surface import listed, public_modules
+from tests.across.released.surface import listed, public_modules
 
 # Numbers that are no seconds, and seconds that otpy gives rather than takes.
 OTHER_NUMBERS = re.compile(

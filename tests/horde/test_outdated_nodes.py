@@ -1,4 +1,4 @@
-"""Orders of events with an outdated node that real nodes in ``tests/released`` cannot produce."""
+"""Orders of events with an outdated node that real nodes in ``tests/across/released`` cannot produce."""
 
 import pytest
 

@@ -17,7 +17,7 @@ from otpy.inspection.cluster import inspecting
 from otpy.runtime import _default
 from otpy.testing import eventually
 from otpy.testing.proxy import Proxy
-from tests.docs.output import shows
+from tests.across.docs.output import shows
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
 from tests.joining.databases import LOOPBACK, WAIT, each_store, problems

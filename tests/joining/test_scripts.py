@@ -8,8 +8,8 @@ import pytest
 
 from otpy import asgi, global_, start_node
 from otpy.testing import eventually
+from tests.across.released.released import SIXTH, unpack_for_tests
 from tests.joining.databases import LOOPBACK, WAIT
-from tests.released.released import SIXTH, unpack_for_tests
 
 COOKIE = "the cookie of these three nodes"
 SHELL = f"shell@{LOOPBACK}"

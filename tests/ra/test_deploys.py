@@ -5,8 +5,8 @@ import re
 import pytest
 
 from otpy.testing import eventually
+from tests.across.released.released import SECOND, each_compatible_release
 from tests.ra.programs import programs  # noqa: F401 - a fixture
-from tests.released.released import SECOND, each_compatible_release
 
 pytestmark = pytest.mark.second_tier
 

@@ -46,7 +46,7 @@ from otpy.runtime.limits import BYPASSING, REPORT_INTERVAL
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import capture_log
-from tests.conformance.runner import run as run
+from tests.across.conformance.runner import run as run
 from tests.runtime.limited import (
     FULL,
     LIMIT,

@@ -21,9 +21,9 @@ from otpy import sys as sys_
 from otpy.registry import _server as _registry_server
 from otpy.registry._machine import DuplicateEntries, UniqueEntries
 from otpy.testing import eventually
-from tests.conformance.registries import duplicate, keeper, unique
-from tests.conformance.servers import async_server
-from tests.conformance.waiting import gone
+from tests.across.conformance.registries import duplicate, keeper, unique
+from tests.across.conformance.servers import async_server
+from tests.across.conformance.waiting import gone
 from tests.runtime.halting import Halt, killed_at_each_instant
 
 KEYS = 8

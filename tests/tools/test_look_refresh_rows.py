@@ -9,8 +9,8 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
-from tests.docs.output import command_of, shows
-from tests.released.released import FIFTH, unpack_for_tests
+from tests.across.docs.output import command_of, shows
+from tests.across.released.released import FIFTH, unpack_for_tests
 from tests.tools.looking import Shop, Terminal
 
 pytestmark = pytest.mark.second_tier

@@ -13,10 +13,10 @@ from otpy.testing import eventually
 from otpy.tools.look import LOOKS
 from otpy.tools.look.command import COMMANDS
 from otpy.tools.look.top import COLUMNS
+from tests.across.released.members import start_members  # noqa: F401 - a fixture
+from tests.across.released.released import FIRST
 from tests.helpers.ports import free_port
 from tests.helpers.stopping import stop
-from tests.released.members import start_members  # noqa: F401 - a fixture
-from tests.released.released import FIRST
 from tests.tools.looking import rows
 from tests.tools.running import Running
 

@@ -1,0 +1,5 @@
+"""The fixtures that the tests of this folder get without an import."""
+
+from tests.across.conformance.runner import cpus, outcomes, run
+
+__all__ = ["cpus", "outcomes", "run"]

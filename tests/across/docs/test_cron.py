@@ -1,0 +1,64 @@
+"""The nightly job of ``docs/cron.md`` does what the page says, on nodes that share only a URL."""
+
+import re
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from otpy import cron
+from otpy.testing import eventually
+from tests.across.docs.terminal import Terminal
+from tests.helpers.paths import DOCS
+
+pytestmark = pytest.mark.second_tier
+PAGE = (DOCS / "cron.md").read_text()
+# Only on leap days, so that a test at three o'clock sees no planned run.
+NIGHTLY = re.findall(r"(?s)# nightly.py\n(.*?)```", PAGE)[0].replace("0 3 * * *", "0 3 29 2 *")
+SENDING = "sending the report"
+
+
+@pytest.fixture
+def env(own_cluster, postgres_url):
+    return own_cluster | {"DATABASE_URL": postgres_url}
+
+
+@pytest.fixture
+def start(tmp_path, env):
+    """``start(name)`` runs ``nightly.py`` with a cookie of its own, so that no nodes connect."""
+    with ExitStack() as started:
+
+        def start_host(name):
+            terminal = Terminal(
+                tmp_path, "nightly:children", name, env | {"OTPY_COOKIE": name * 32}
+            )
+            started.callback(terminal.end)
+            terminal.prints("runs nightly:children")
+            return terminal
+
+        yield start_host
+
+
+def test_one_of_two_hosts_sends_the_report(start, tmp_path, env):
+    (tmp_path / "nightly.py").write_text(NIGHTLY)
+    hosts = [start("a"), start("b")]
+    run, show, *_ = re.findall(r"(?m)^otpy (cron .*?) +#", PAGE)
+    for line in (run, show):
+        command = [sys.executable, "-m", "otpy.tools.cli", *line.split()]
+        subprocess.run(command, cwd=tmp_path, env=env, check=True, timeout=60)
+    assert sum(host.log.read_text().count(SENDING) for host in hosts) == 1
+
+
+def test_a_report_whose_node_is_killed_is_logged_and_not_repeated(start, tmp_path, postgres_url):
+    endless = NIGHTLY.replace("flush=True)", "flush=True); threading.Event().wait()")
+    impatient = endless.replace('"ledger"', '"claim_time": 2, "ledger"')
+    (tmp_path / "nightly.py").write_text(f"import threading\n{impatient}")
+    a = start("a")
+    cron.run_now("report", ledger=postgres_url)
+    a.prints(SENDING)
+    b = start("b")
+    a.end()
+    b.prints(re.findall(r'an error that ends with "(.*?)"', " ".join(PAGE.split()))[0], 60)
+    eventually(lambda: cron.last_run("report", ledger=postgres_url).state == "interrupted")
+    assert SENDING not in b.log.read_text()

@@ -1,0 +1,89 @@
+"""The programs of the page "Six ways to one leader" do what it says, on real nodes."""
+
+import re
+import subprocess
+import sys
+from collections import Counter
+from contextlib import ExitStack
+
+import pytest
+
+from otpy.testing import eventually
+from tests.across.docs.terminal import Terminal
+from tests.election.fixtures import servers as servers
+from tests.helpers.paths import DOCS
+
+pytestmark = pytest.mark.second_tier
+PAGE = (DOCS / "leaders.md").read_text()
+FILES = dict(re.findall(r"(?s)```python ?\w*\n# (\w+)\.py\n(.*?)```", PAGE))
+SINGLETONS = ["report", "voted", "grouped", "horded", "rafted", "stored"]
+
+
+@pytest.fixture
+def start(tmp_path, own_cluster):
+    """Save the files of the page; ``start(module)`` runs one of them in three terminals."""
+    for module, source in FILES.items():
+        (tmp_path / f"{module}.py").write_text(source)
+    with ExitStack() as started:
+
+        def start_three(module, **variables):
+            terminals = []
+            for name in "abc":
+                terminal = Terminal(tmp_path, f"{module}:children", name, own_cluster | variables)
+                started.callback(terminal.end)
+                terminal.prints(f"runs {module}")
+                terminals.append(terminal)
+            return terminals
+
+        yield start_three
+
+
+def reporting(terminals):
+    return [one for one in terminals if "reporting" in one.log.read_text()]
+
+
+def test_each_program_of_the_page_has_a_test():
+    assert {*FILES} == {"named", *SINGLETONS, "test_report"}
+
+
+def test_a_named_server_runs_on_every_node(start):
+    terminals = start("named")
+    eventually(lambda: reporting(terminals) == terminals)
+
+
+@pytest.mark.parametrize("module", [one for one in SINGLETONS if one != "horded"])
+def test_one_node_reports_and_another_takes_over(start, servers, module):
+    url = servers("postgres").election("any", 5.0).url if module == "stored" else ""
+    terminals = start(module, DATABASE_URL=url)
+    [leader] = eventually(lambda: reporting(terminals))
+    leader.end()
+    terminals.remove(leader)
+    assert len(eventually(lambda: reporting(terminals))) == 1
+
+
+def test_the_nodes_of_a_horde_settle_on_one_leader_and_another_takes_over(start, tmp_path):
+    """A node that has just joined may lead until it hears from the other registries."""
+    (tmp_path / "horded.py").write_text(FILES["horded"].replace("every=60", "every=0.05"))
+    terminals = start("horded")
+
+    def counts():
+        return Counter({one: one.log.read_text().count("reporting") for one in terminals})
+
+    def only_leader():
+        before = counts()
+        eventually(lambda: (counts() - before).total() >= 10)
+        leader, *others = counts() - before
+        return None if others else leader
+
+    leader = eventually(only_leader)
+    leader.end()
+    terminals.remove(leader)
+    assert eventually(only_leader) in terminals
+
+
+def test_the_two_tests_pass(start, tmp_path, own_cluster):
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:randomly", "test_report.py"]
+    done = subprocess.run(
+        command, cwd=tmp_path, env=own_cluster, capture_output=True, text=True, check=False
+    )
+    assert "2 passed" in done.stdout, done.stdout + done.stderr

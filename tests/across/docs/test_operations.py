@@ -1,0 +1,99 @@
+"""Real nodes print what the pages on operations show."""
+
+import re
+import shutil
+import subprocess
+import urllib.request
+from contextlib import ExitStack
+
+import pytest
+
+from otpy.testing import eventually
+from tests.across.docs import troubled_shop
+from tests.across.docs.output import command_of, shows
+from tests.across.docs.terminal import Terminal
+from tests.helpers.ports import free_port
+from tests.tools.looking import CALL, CAST, Shop
+
+pytestmark = pytest.mark.second_tier
+TIMEOUT = 120  # seconds, for a busy machine
+
+
+class Troubled(Shop):
+    """Nodes that run ``troubled_shop.py``, with their logs in files."""
+
+    def __init__(self, folder, cleanup):
+        super().__init__(folder)
+        self.cleanup = cleanup
+        shutil.copy(troubled_shop.__file__, folder / "shop.py")
+
+    def node(self, name, target="shop:children", **variables):
+        terminal = Terminal(self.folder, target, name, self.environment | variables)
+        self.cleanup.callback(terminal.end)
+        terminal.prints(f"runs {target}", TIMEOUT)
+        return terminal
+
+    def do(self, expression, code=0):
+        return self.look("eval", "a", expression, "--timeout", str(TIMEOUT), code=code)
+
+    def shows(self, name, code=0):
+        """Repeat the command of a block until it prints what the block shows."""
+        eventually(lambda: shows(name, self.look(*command_of(name)[1:], code=code)))
+
+
+@pytest.fixture
+def shop(tmp_path):
+    with ExitStack() as cleanup:
+        yield Troubled(tmp_path, cleanup)
+
+
+def test_two_nodes_of_which_one_falls_behind(shop):
+    shop.shows("no-node", code=3)
+    shop.node("a")
+    shop.node("b")
+    shop.shows("names")
+    shop.do(f"[{CAST}('stock', shop.Stock.recount()) for _ in range(1501)][0]")
+    shop.shows("ls", code=1)
+    shop.shows("top")
+    with shop.begin("observer", "--port", "0", stdin=subprocess.DEVNULL) as observer:
+        try:
+            shows("observer", observer.stdout.readline() + observer.stdout.readline())
+        finally:
+            observer.kill()
+
+
+def test_a_crash_and_a_failed_task(shop):
+    address = f"127.0.0.1:{free_port()}"
+    a = shop.node("a", OTPY_OPS=address)
+
+    def scrape():
+        with urllib.request.urlopen(f"http://{address}/metrics", timeout=TIMEOUT) as answer:
+            return answer.read().decode()
+
+    crashed = eventually(lambda: shop.pid("stock"))
+    shop.do(f"{CALL}('stock', shop.Stock.buy('sofa'), None)", code=1)
+    a.shows("crash-log")
+    shop.shows("tree")
+    shop.shows("events")
+    eventually(lambda: shows("inspect-crash", shop.look("inspect", crashed, code=1)))
+    eventually(lambda: shows("scrape", scrape()))
+
+    shop.do("shop.call('ann', shop.Cart.add('lamp'))")
+    shop.shows("stored")
+    task = re.search(r"'(.+)'", shop.do("shop.call('ann', shop.Cart.mail())"))[1]
+    shop.do("shop.call('bob', shop.Cart.mail(after=9000))")
+    a.shows("task-failed")
+    shop.shows("task-counts", code=1)
+    shop.shows("tasks", code=1)
+    eventually(lambda: shows("task-arguments", shop.look("tasks", "--show", task)))
+    eventually(lambda: shows("task-metric", scrape()))
+
+
+def test_an_unrelated_program_and_a_stop_that_cuts_off_a_job(shop):
+    a = shop.node("a", "shop:hanging", OTPY_SHUTDOWN="2")
+    shop.node("blog", "shop:hanging", OTPY_COOKIE="the cookie of another program")
+    a.shows("wrong-cookie")
+    a.prints("the report hangs")
+    a.process.terminate()
+    assert a.process.wait(TIMEOUT) == 4
+    a.shows("cut-off")

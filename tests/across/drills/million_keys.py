@@ -1,0 +1,90 @@
+"""Programs for ``otpy run``: a ``host`` of stored counters, and a ``client`` that adds to them.
+
+Each line of the client's input names a method of ``Traffic``, with its arguments.
+"""
+
+import json
+import os
+import random
+import sys
+import time
+from array import array
+
+from otpy import MaybeHandled, Task, erpc, horde, node, supervisor, task
+from otpy.horde import dynamic_supervisor
+from otpy.testing import eventually
+from tests.across.drills.many_keys import Green
+
+CALLERS = 200
+PHASE_TIMEOUT = 1800.0  # seconds
+
+
+class Traffic:
+    """Callers, each of which draws its keys at random from its own share of all."""
+
+    def __init__(self, keys):
+        self.values = array("l", range(keys))  # the latest answers; a counter begins at its key
+        self.doubtful = []  # the keys of calls that may have been handled
+        self.wrong = []
+        self.calls, self.slowest, self.goes_on = 0, 0.0, True
+        shares = [range(first, keys, CALLERS) for first in range(CALLERS)]
+        self.callers = [task.async_(self.wander, share, green=True) for share in shares]
+
+    def wander(self, keys):
+        choice = random.Random(keys.start).choice
+        while self.goes_on:
+            key, began = choice(keys), time.monotonic()
+            try:
+                value = horde.call("counters", (Green, key), 1)
+            except MaybeHandled:
+                self.doubtful.append(key)
+                continue
+            extra = value - self.values[key] - 1
+            if extra and not 0 < extra <= self.doubtful.count(key):
+                self.wrong.append((key, self.values[key], value))
+            self.values[key] = value
+            self.calls += 1
+            self.slowest = max(self.slowest, time.monotonic() - began)
+
+    def wait(self, calls):
+        """Wait for so many further answers, and return figures."""
+        wanted, began = self.calls + calls, time.monotonic()
+        eventually(lambda: self.calls >= wanted, PHASE_TIMEOUT)
+        slowest, self.slowest = self.slowest, 0.0
+        return {
+            "calls a second": round(calls / (time.monotonic() - began)),
+            "slowest": round(slowest, 1),
+            "running": erpc.call(node.list_()[0], running),
+            "doubtful": len(self.doubtful),
+            "wrong": self.wrong[:10],
+        }
+
+    def stop(self):
+        self.goes_on = False
+        task.await_many(self.callers, None)
+        return self.values.tolist(), self.doubtful, self.wrong
+
+
+def running():
+    return dynamic_supervisor.count_children("counters").active
+
+
+def greet():
+    print(os.getpid(), flush=True)
+
+
+def obey():
+    traffic = Traffic(int(os.environ["KEYS"]))
+    greet()
+    for name, *numbers in map(str.split, sys.stdin):
+        print(json.dumps(getattr(traffic, name)(*map(int, numbers))), flush=True)
+
+
+def host():
+    store, limit = os.environ["STORE"], int(os.environ["LIMIT"])
+    options = {"max_running_keys": limit, "recover_keys": os.environ["RECOVER"] == "True"}
+    return [horde.child_spec(name="counters", store=store, **options), (Task, greet)]
+
+
+def client():
+    return [supervisor.child_spec((Task, obey), restart="permanent")]

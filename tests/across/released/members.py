@@ -1,0 +1,144 @@
+"""Clusters of nodes of released versions and of the current one, each an OS process."""
+
+import json
+import os
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import otpy
+from tests.across.released.released import unpack_for_tests
+from tests.helpers.forking import Forked
+
+Version = str  # "current", or the commit of a release
+HERE = Path(__file__).parent
+CURRENT = Path(otpy.__file__).parents[1]
+COOKIE = "the cookie of both versions"
+SHOWN = 4000  # characters of a node's log that a failure shows
+
+
+class Member:
+    """One node, which runs ``mixed_node``."""
+
+    def __init__(self, short: str, otpy_home: Path, folder: Path, options: dict[str, Any]) -> None:
+        self.name = f"{short}@127.0.0.1"
+        self.version = "current" if otpy_home == CURRENT else otpy_home.name
+        self.folder = folder
+        self._log = folder / f"{short}.log"
+        told = {"cookie": COOKIE, "directory": str(folder / "nodes")}
+        if options.pop("durable", False):
+            told["state_dir"] = str(folder / f"state-{short}")
+        program = f"import {options.pop('imports', 'mixed_node')}, mixed_node; mixed_node.main()"
+        with self._log.open("a") as log:
+            self._process = Forked(
+                ["-c", program, self.name, json.dumps(told | options)],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                cookie=COOKIE,
+                env={
+                    **os.environ,
+                    "PYTHONPATH": f"{otpy_home}{os.pathsep}{HERE}",
+                    "PYTHONSAFEPATH": "1",  # not the otpy of the present directory
+                },
+            )
+        self._home = otpy_home
+
+    def started(self) -> None:
+        """Wait until it runs, and check that it has the right version."""
+        assert self.answer() == str(self._home / "otpy" / "__init__.py")
+
+    def ask(self, function: str, *args: Any) -> Any:
+        """The value of a function of ``mixed_node``, run by this node."""
+        self.tell(function, *args)
+        return self.answer()
+
+    def tell(self, function: str, *args: Any) -> None:
+        """Have the node run a function; ``answer`` gives the value."""
+        assert self._process.stdin is not None
+        print(json.dumps([function, *args]), file=self._process.stdin, flush=True)
+
+    def answer(self) -> Any:
+        """The value of what was told. Raises ``AssertionError`` with what went wrong there."""
+        assert self._process.stdout is not None
+        line = self._process.stdout.readline()
+        good, value = json.loads(line) if line else (False, "the program has ended")
+        assert good, f"{self.name}: {value}\n{self._log.read_text()[-SHOWN:]}"
+        return value
+
+    def complaints(self) -> str:
+        """The warnings and errors that the node has logged."""
+        return self._log.read_text()
+
+    def stop(self) -> None:
+        """Stop the node gracefully, and wait for its end."""
+        assert self._process.stdin is not None
+        self._process.stdin.close()
+        assert self._process.wait(30) == 0, self._log.read_text()[-SHOWN:]
+
+    def kill(self) -> None:
+        """End the OS process at once."""
+        self._process.kill()
+        self._process.wait()
+        for pipe in (self._process.stdin, self._process.stdout):
+            assert pipe is not None
+            pipe.close()
+
+
+Start = Callable[..., list[Member]]
+
+
+def ask_all(members: list[Member], function: str, *args: Any) -> list[Any]:
+    """The values of a function that all these nodes run at the same time."""
+    for member in members:
+        member.tell(function, *args)
+    return [member.answer() for member in members]
+
+
+def home_of(version: Version, folders: pytest.TempPathFactory) -> Path:
+    """The folder that has the ``otpy`` of a version.
+
+    All workers of a run share it, so that Python compiles each module of a release only once.
+    """
+    if version == "current":
+        return CURRENT
+    own = folders.getbasetemp()
+    is_worker = own.name == f"popen-{os.environ.get('PYTEST_XDIST_WORKER')}"
+    home = (own.parent if is_worker else own) / version
+    if not home.exists():
+        unpacked = unpack_for_tests(Path(tempfile.mkdtemp(dir=own)), "otpy", commit=version)
+        try:
+            unpacked.rename(home)  # atomic, so no worker sees a part of the files
+        except OSError:
+            if not home.exists():  # otherwise another worker was faster
+                raise
+    return home
+
+
+@pytest.fixture(scope="module")
+def start_members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Start]]:
+    """Begin a cluster: gives ``start(options of start_node, a=LATEST, b="current")``."""
+    started: list[Member] = []
+
+    def new_cluster() -> Start:
+        folder = tmp_path_factory.mktemp("mixed")
+
+        def start(options: dict[str, Any] | None = None, **versions: Version) -> list[Member]:
+            members = [
+                Member(short, home_of(version, tmp_path_factory), folder, dict(options or {}))
+                for short, version in versions.items()
+            ]
+            started.extend(members)
+            for member in members:
+                member.started()
+            return members
+
+        return start
+
+    yield new_cluster
+    for member in started:
+        member.kill()

@@ -1,0 +1,159 @@
+"""A current node shares a ledger of cron with 0.3 and later, and refuses to with 0.2."""
+
+import os
+import subprocess
+import sys
+from collections import Counter
+from contextlib import contextmanager
+from datetime import UTC, datetime
+
+import pytest
+
+from otpy import cron, process
+from otpy.cron import Cron
+from otpy.testing import eventually
+from tests.across.released.members import home_of
+from tests.across.released.released import SECOND, THIRD, each_release_since
+from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
+
+pytestmark = pytest.mark.second_tier
+
+RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
+WAIT = 30.0  # seconds; a busy machine needs them
+PROGRAM = f"""
+import sys
+from otpy import cron, supervisor
+
+def job(slot):
+    with open(sys.argv[2], "a") as effects:
+        effects.write(slot.id + "\\n")
+
+times = {{"tick": "* * * * * *", "boot": "@reboot", "report": "{RARELY}"}}
+crontab = [(expression, job, {{"name": name}}) for name, expression in times.items()]
+options = {{"crontab": crontab, "ledger": sys.argv[1], "poll": 0.1, "claim_time": 3.0}}
+if hasattr(cron, "add"):
+    options["jobs"] = {{"theirs": job}}
+supervisor.start_link([(cron.Cron, options)], strategy="one_for_one")
+for line in sys.stdin:
+    print(cron.entries()["report"], flush=True)
+"""
+
+
+@contextmanager
+def released_node(home, *arguments):
+    """Run the release; yield a function that returns the expression by which its report runs."""
+    environment = {**os.environ, "PYTHONPATH": str(home), "PYTHONSAFEPATH": "1"}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    command = [sys.executable, "-c", PROGRAM, *arguments]
+    with subprocess.Popen(command, env=environment, **pipes) as program:
+
+        def expression():
+            print(file=program.stdin, flush=True)
+            return program.stdout.readline().strip()
+
+        try:
+            yield expression
+        finally:
+            program.kill()
+
+
+class Effects:
+    """The file in which the jobs of both nodes note their slots."""
+
+    def __init__(self, folder):
+        self.path = folder / "effects"
+        self.path.touch()
+        self.here = []  # the slots that the current version has run
+
+    def job(self, slot):
+        self.here.append(slot.id)
+        with self.path.open("a") as file:
+            file.write(f"{slot.id}\n")
+
+    def slots(self, prefix=""):
+        return Counter(one for one in self.path.read_text().splitlines() if one.startswith(prefix))
+
+    def wait_for_ticks(self, count):
+        seen = len(self.slots("tick"))
+        eventually(lambda: len(self.slots("tick")) >= seen + count, WAIT)
+
+
+@pytest.fixture
+def effects(tmp_path):
+    effects = Effects(tmp_path)
+    yield effects
+    assert set(effects.slots().values()) == {1}
+    assert list(effects.slots("boot")) == ["boot!start 1"]
+
+
+@pytest.fixture
+def canary(ledger, effects):  # noqa: F811
+    """The child that runs the current version, with another schedule and a job of its own."""
+    times = {"tick": "* * * * * *", "boot": "@reboot", "report": DAILY}
+    crontab = [(expression, effects.job, {"name": name}) for name, expression in times.items()]
+    options = {"crontab": crontab, "jobs": {"ours": effects.job}, "ledger": ledger}
+    return Cron, {**options, "poll": 0.1, "claim_time": 3.0}
+
+
+def refusals(node):
+    return [one["text"] for one in node.problems.current() if one["kind"] == "cron_outdated_node"]
+
+
+@pytest.mark.usefixtures("node")
+@pytest.mark.parametrize("ledger", ["sqlite", "postgres", "redis"], indirect=True)
+@each_release_since(THIRD)
+def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
+    release,
+    ledger,  # noqa: F811
+    effects,
+    canary,
+    tmp_path_factory,
+    start_supervised,
+    stop_supervised,
+    caplog,
+):
+    with released_node(home_of(release, tmp_path_factory), ledger, effects.path) as expression:
+        assert expression() == RARELY
+        eventually(lambda: effects.slots("boot"), WAIT)
+        start_supervised(canary, id="canary")
+        eventually(lambda: expression() == DAILY, WAIT)
+        for job in ("ours", "theirs"):
+            cron.add(f"stored {job}", job, at=datetime.now(UTC), ledger=ledger)
+        requested = {cron.run_now("report") for _ in range(5)}
+        effects.wait_for_ticks(3)
+        eventually(lambda: effects.slots().keys() >= requested, WAIT)
+        eventually(lambda: len(effects.slots("stored")) == 2, WAIT)
+        stop_supervised("canary")
+        cron.add("meanwhile", "ours", at=datetime.now(UTC), ledger=ledger)
+        eventually(lambda: expression() == RARELY, WAIT)
+        effects.wait_for_ticks(1)
+        assert cron.get("meanwhile", ledger=ledger).health == "no job"
+        start_supervised(canary, id="again")
+        eventually(lambda: effects.slots("meanwhile"), WAIT)
+        stop_supervised("again")
+    assert "outdated" not in caplog.text
+
+
+def test_no_job_starts_beside_a_node_of_0_2_until_that_is_killed(
+    node,
+    ledger,  # noqa: F811
+    effects,
+    canary,
+    tmp_path_factory,
+    start_supervised,
+):
+    pid = start_supervised(canary)
+    with released_node(home_of(SECOND, tmp_path_factory), ledger, effects.path):
+        (text,) = eventually(lambda: refusals(node), WAIT)
+        cron.add("meanwhile", "ours", at=datetime.now(UTC))
+        effects.wait_for_ticks(1)
+        effects.here.clear()
+        effects.wait_for_ticks(2)
+        old = next(row.holder for row in cron.runs("tick") if row.attempt).partition("/")[0]
+        assert f"because {old} runs an outdated otpy" in text
+        assert text.endswith("Upgrade all nodes to otpy 0.4 first, one release at a time")
+        assert not effects.here
+        assert not effects.slots("meanwhile")
+    eventually(lambda: effects.slots("meanwhile"), WAIT)
+    effects.wait_for_ticks(1)
+    assert (refusals(node), process.whereis("otpy_cron")) == ([], pid)

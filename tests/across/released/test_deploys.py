@@ -1,0 +1,222 @@
+"""A program that uses every subsystem goes from a release to this version, and back.
+
+Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
+answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
+node may meet a value that it cannot read. The shop includes ``mixed_auctions``, from 0.5 on also
+``mixed_orders``, and from 0.6 on ``mixed_shelves``.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Callable
+from itertools import pairwise
+
+import pytest
+
+from tests.across.released.members import Member, Start, Version, ask_all
+from tests.across.released.released import FIFTH, SIXTH, each_compatible_release, releases_since
+from tests.election.fixtures import servers
+
+__all__ = ["servers"]
+
+HARM = re.compile(
+    r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
+)
+
+
+def check_terms(terms: list[list]) -> None:
+    """Check that each term has begun after the end of the last one, with a greater token."""
+    assert terms
+    for (token, _, end), (next_token, start, _) in pairwise(sorted(terms)):
+        assert token < next_token
+        assert end <= start
+
+
+class Deploy:
+    """The nodes of the shop, and what their clients were answered."""
+
+    def __init__(
+        self, start: Start, release: Version, shorts: str, with_raft: str, **node_options: str
+    ) -> None:
+        self.start = start
+        self.has_orders = release in releases_since(FIFTH)
+        self.has_shelves = release in releases_since(SIXTH)
+        self.node_options = {"imports": "mixed_auctions", **node_options}
+        if self.has_orders:
+            self.node_options["imports"] = "mixed_shelves" if self.has_shelves else "mixed_orders"
+        self.names = [f"{short}@127.0.0.1" for short in shorts]
+        self.with_raft = [f"{short}@127.0.0.1" for short in with_raft]
+        self.has_auctioneer = shorts == with_raft
+        self.running: dict[str, Member] = {}
+        self.lives: dict[str, str] = {}  # the name of the present run of each node
+        self.all_lives: list[str] = []
+        self.answered: dict[str, list] = defaultdict(list)
+
+    def join(self, **versions: Version) -> None:
+        first = not self.all_lives
+        new = dict(zip(versions, self.start(self.node_options, **versions), strict=True))
+        self.running |= new
+        members = list(self.running.values())
+        ask_all(members, "sees", [member.name for member in members])
+        folder = members[0].folder
+        ledger = "raft" if self.with_raft == self.names else f"sqlite:///{folder}/cron.db"
+        ask_all(
+            [*new.values()], "mixed_shop:open_shop", str(folder), self.names, self.with_raft, ledger
+        )
+        if first:
+            members[0].ask("mixed_shop:start_clusters", self.with_raft)
+        ask_all([*new.values()], "mixed_auctions:open_auctions", str(folder))
+        if self.has_orders:
+            ask_all([*new.values()], "mixed_orders:open_orders", str(folder))
+        if self.has_shelves:
+            ask_all([*new.values()], "mixed_shelves:open_shelves", str(folder))
+        if self.has_auctioneer:
+            ask_all([*new.values()], "mixed_auctions:start_auctioneer")
+        for short, member in new.items():
+            self.lives[short] = f"{short}{len(self.all_lives)}"
+            self.all_lives.append(self.lives[short])
+            member.ask("mixed_shop:start_requests", self.lives[short])
+        if member.name in self.with_raft:  # each version gets to lead the other
+            member.ask("mixed_shop:lead_raft")
+        member.ask("mixed_shop:add_reminders", self.names)
+        ask_all(members, "mixed_shop:hears", list(self.lives.values()))
+        member.ask("mixed_shop:await_slots")
+        self.check()
+        member.ask("mixed_auctions:back_up_bank", self.with_raft)
+
+    def stop_requests(self, short: str) -> None:
+        member = self.running[short]
+        for what, values in member.ask("mixed_shop:stop_requests").items():
+            self.answered[what] += values
+        if self.has_auctioneer:
+            self.answered["auctioneers"] += member.ask("mixed_auctions:stop_auctioneer")
+        del self.lives[short]
+
+    def leave(self, short: str) -> None:
+        self.stop_requests(short)
+        member = self.running.pop(short)
+        member.ask("mixed_shop:close_shop")
+        member.stop()
+        assert not HARM.search(member.complaints()), member.complaints()
+
+    def replace(self, short: str, version: Version) -> None:
+        self.leave(short)
+        for member in self.running.values():
+            member.ask("mixed_shop:add_reminders", [f"{short}@127.0.0.1"])
+        self.join(**{short: version})
+
+    def check(self) -> None:
+        for member in self.running.values():
+            transfers = member.ask("mixed_shop:in_books")
+            assert len(transfers) == len({*transfers})
+            assert {"config", *self.answered["transfers"]} <= {*transfers}
+            assert "failed" not in transfers
+            items = member.ask("mixed_shop:in_carts", self.all_lives)
+            assert {"first", *self.answered["items"]} <= {*items}
+            if member.name in self.with_raft:
+                assert {*self.answered["bids"]} <= {*member.ask("mixed_auctions:deposits")}
+            if self.has_orders:
+                member.ask("mixed_orders:repeat_orders", self.answered["orders"])
+            assert not HARM.search(member.complaints()), member.complaints()
+
+    def stop_all_requests(self) -> None:
+        ask_all([*self.running.values()], "mixed_shop:await_reminders")
+        for short in list(self.lives):
+            self.stop_requests(short)
+
+    def finish(self) -> None:
+        self.check()
+        answered = self.answered
+        assert all(answered[what] for what in ("transfers", "items", "keys", "reminders"))
+        assert {slot.partition("@")[0] for slot in answered["slots"]} == {"tick", "tock"}
+        assert len(answered["slots"]) == len({*answered["slots"]})
+        assert sorted(answered["reminded"]) == sorted(answered["reminders"])
+        if self.with_raft == self.names:
+            check_terms(answered["terms"])
+        if self.has_auctioneer:
+            check_terms(answered["auctioneers"])
+        members = [*self.running.values()]
+        if self.has_orders:
+            assert answered["orders"]
+            ask_all(members, "mixed_orders:open_warehouse")
+            ask_all(members, "mixed_orders:check_orders", answered["orders"], self.all_lives)
+        if self.has_shelves:
+            assert answered["goods"]
+            folder = str(members[0].folder)
+            for member in members:
+                member.ask("mixed_shelves:check_shelves", folder, answered["goods"])
+            members[0].ask("mixed_shelves:delete_shelves", folder)
+            ask_all(members, "mixed_shelves:await_deletions")
+        for member in self.running.values():
+            member.ask("mixed_keys:check_answers", answered["keys"])
+            member.ask("mixed_auctions:check_lots", answered["bids"])
+        for member in self.running.values():
+            member.kill()
+
+
+@pytest.mark.parametrize(
+    "stages",  # of the nodes a, b and c; a capital letter stands for the current version
+    [
+        "aBC abC AbC ABC",
+        pytest.param("abc Abc ABc aBc aBC ABC", marks=pytest.mark.long),
+        pytest.param("abc abC aBC abC abc", marks=pytest.mark.long),
+    ],
+)
+@each_compatible_release
+def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
+    start_members: Callable[[], Start], servers: Callable, release: Version, stages: str
+) -> None:
+    first, *later = (
+        {letter.lower(): "current" if letter.isupper() else release for letter in stage}
+        for stage in stages.split()
+    )
+    options = {}
+    if release in releases_since(SIXTH):  # the other tests of this file use the local directory
+        options = {"cluster": servers("postgres").url(), "cluster_name": f"{release} {stages}"}
+    deploy = Deploy(start_members(), release, "abc", with_raft="abc", **options)
+    deploy.join(**first)
+    for stage in later:
+        for short, version in stage.items():
+            if deploy.running[short].version != version:
+                deploy.replace(short, version)
+    deploy.stop_all_requests()
+    deploy.finish()
+
+
+@each_compatible_release
+def test_a_released_node_that_joins_later_reads_what_new_nodes_have_made(
+    start_members: Callable[[], Start], release: Version
+) -> None:
+    deploy = Deploy(start_members(), release, "ab", with_raft="a")
+    deploy.join(a="current")
+    deploy.join(b=release)
+    deploy.stop_all_requests()
+    bank = deploy.running.pop("a")
+    bank.ask("mixed_shop:close_shop")  # all carts and keys move to the released node
+    if deploy.has_shelves:
+        bank.ask("mixed_shelves:check_shelves", str(bank.folder), deploy.answered["goods"])
+    deploy.finish()
+    bank.kill()
+
+
+@each_compatible_release
+def test_carts_that_are_started_on_first_use_keep_their_state_between_the_versions(
+    start_members: Callable[[], Start], release: Version
+) -> None:
+    start = start_members()
+    nodes = start({"imports": "first_use"}, a=release, b=release, c="current", d="current")
+    first, second, third, web = nodes
+    ask_all(nodes, "sees", [one.name for one in nodes])
+    ask_all(nodes, "first_use:open_shop")
+    ask_all(nodes, "first_use:await_members", [one.name for one in nodes])
+    first.ask("first_use:fill", first.name)
+    web.ask("first_use:start_shoppers")
+    web.ask("first_use:await_carts")
+    for member in (first, third, second):  # each passes carts to both versions, if it can
+        member.ask("first_use:close_shop")
+        web.ask("first_use:await_carts")
+    assert web.ask("first_use:lost") == []
+    for member in nodes:
+        assert not HARM.search(member.complaints()), member.complaints()
+    for member in nodes:
+        member.kill()

@@ -1,0 +1,112 @@
+"""A program gains the fence in a rolling deploy from 0.6, and loses it on the way back."""
+
+import os
+import signal
+from itertools import groupby
+
+import pytest
+
+from otpy.testing import eventually
+from tests.across.released.members import ask_all
+from tests.across.released.released import SIXTH
+from tests.election.fixtures import servers
+from tests.helpers.stopping import stop
+
+__all__ = ["servers"]
+
+TABLES = """
+DROP TABLE IF EXISTS invoice, otpy_elections;
+CREATE TABLE invoice (number int, token bigint, host text);
+"""
+MARKS = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ShareLock'"
+
+
+class Hosts:
+    """A cluster whose nodes run ``mixed_fence``."""
+
+    def __init__(self, server, start):
+        self.server = server
+        self.start = start
+        self.running = {}
+
+    def join(self, host, version, ttl=300):
+        (member,) = self.start(**{host: version})
+        self.running[host] = member
+        members = [*self.running.values()]
+        ask_all(members, "sees", [one.name for one in members])
+        has_fence = member.ask("mixed_fence:start", self.server.url(), host, ttl)
+        assert has_fence == (version == "current")
+        return member
+
+    def leave(self, host):
+        """Stop a node gracefully, and return its warnings and errors."""
+        self.running[host].ask("mixed_fence:stop")
+        member = self.running.pop(host)
+        member.stop()
+        return member.complaints()
+
+    def await_invoice(self, host):
+        count = "SELECT count(*) FROM invoice WHERE host = %s"
+        before = self.server.sql(count, host)
+        eventually(lambda: self.server.sql(count, host) > before)
+
+    def writers(self):
+        """Check the numbers and tokens of the invoices, and return the hosts that wrote in turn."""
+        invoices = self.server.sql("SELECT * FROM invoice ORDER BY number")
+        numbers, tokens, hosts = map(list, zip(*invoices, strict=True))
+        assert numbers == [*range(1, len(numbers) + 1)]
+        assert tokens == sorted(tokens)
+        return [host for host, _ in groupby(hosts)]
+
+
+@pytest.fixture
+def postgres(servers):
+    return servers("postgres")
+
+
+@pytest.fixture
+def hosts(postgres, start_members):
+    postgres.sql(TABLES)
+    made = Hosts(postgres, start_members())
+    yield made
+    for member in made.running.values():
+        member.kill()
+
+
+def test_invoices_are_numbered_through_a_deploy_and_back(hosts):
+    hosts.join("a", SIXTH)
+    hosts.await_invoice("a")
+    for leader, successor, version in [
+        ("a", "b", "current"),
+        ("b", "c", "current"),
+        ("c", "d", SIXTH),
+    ]:
+        hosts.join(successor, version)
+        hosts.await_invoice(leader)
+        assert hosts.leave(leader) == ""
+        hosts.await_invoice(successor)
+    assert hosts.leave("d") == ""
+    assert hosts.writers() == ["a", "b", "c", "d"]
+
+
+@pytest.mark.parametrize("moment", ["before the write", "before the commit"])
+def test_a_successor_of_06_ends_no_transaction_but_the_former_leader_is_refused(
+    hosts, postgres, moment
+):
+    former = hosts.join("a", "current", ttl=2)
+    hosts.await_invoice("a")
+    former.ask("mixed_fence:hold", moment)
+    (marked,) = postgres.sql(MARKS)
+    hosts.join("b", SIXTH)
+    pid = former.ask("os:getpid")
+    stop(pid)
+    hosts.await_invoice("b")
+    assert postgres.sql(MARKS) == [marked]
+
+    former.tell("mixed_fence:let_go")
+    os.kill(pid, signal.SIGCONT)
+    former.answer()
+    eventually(lambda: "is over, so the fence refuses" in former.complaints())
+    assert "LeaseLost" in former.complaints()
+    eventually(lambda: not postgres.sql(MARKS))
+    assert hosts.writers() == ["a", "b"]

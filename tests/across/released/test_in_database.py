@@ -1,0 +1,82 @@
+"""A program switches to ``election.in_database`` in a rolling deploy from 0.6, and back."""
+
+import os
+import subprocess
+from contextlib import ExitStack
+
+import pytest
+
+from tests.across.released.members import home_of
+from tests.across.released.released import SIXTH
+from tests.election.fixtures import (
+    servers,  # noqa: F401 - a fixture
+    url_of,
+)
+from tests.helpers.forking import Forked
+
+# It prints who leads at its start, and then its own token. It stops at the end of its input.
+CANDIDATE = """
+import queue, sys
+import otpy
+from otpy import election
+
+url, who = sys.argv[1:]
+assert hasattr(election, "in_database") == who.startswith("new")
+if who.startswith("new"):
+    leads = election.in_database("job", url, ttl=60)
+elif url.startswith("sqlite"):
+    from django.conf import settings
+    from otpy.django import DatabaseElection
+
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": url.removeprefix("sqlite:///")}
+    settings.configure(DATABASES={"default": database})
+    leads = DatabaseElection("job", ttl=60)
+else:
+    leads = (otpy.MySQL if url.startswith("mysql") else otpy.Postgres)("job", url, ttl=60)
+tokens = queue.Queue()
+
+class Job(otpy.Leader, election=leads):
+    def elected(self, state, lease):
+        tokens.put(lease.token)
+
+with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
+    otpy.gen_server.start(Job, None)
+    leader = election.leader(Job, 30)
+    print(leader and leader.node, flush=True)
+    print(tokens.get(timeout=30), flush=True)
+    sys.stdin.read()
+"""
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
+def test_the_versions_compete_for_one_row(kind, servers, tmp_path, tmp_path_factory):  # noqa: F811
+    if kind == "sqlite":
+        pytest.importorskip("django")
+    url = url_of(kind, servers, tmp_path)
+
+    def start(version, who):
+        home = home_of(version, tmp_path_factory)
+        program = Forked(
+            ["-c", CANDIDATE, url, who],
+            ("otpy.election.behaviour",),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            cwd=tmp_path,
+            env={**os.environ, "PYTHONPATH": home, "PYTHONSAFEPATH": "1"},
+        )
+        stack.enter_context(program)
+        stack.callback(program.kill)
+        return program
+
+    with ExitStack() as stack:
+        leader = start(SIXTH, "old")
+        leader.stdout.readline()
+        token = int(leader.stdout.readline())
+        for version, who, predecessor in [("current", "new", "old"), (SIXTH, "back", "new")]:
+            follower = start(version, who)
+            assert follower.stdout.readline().strip() == f"{predecessor}@127.0.0.1"
+            leader.stdin.close()
+            later = int(follower.stdout.readline())
+            assert later > token
+            leader, token = follower, later

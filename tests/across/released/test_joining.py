@@ -1,0 +1,84 @@
+"""Services and commands of a release and of this version meet through ``OTPY_CLUSTER`` alone."""
+
+import os
+import subprocess
+
+import pytest
+
+from otpy.testing import eventually
+from tests.across.released.members import home_of
+from tests.across.released.released import SIXTH, each_release_since
+from tests.election.fixtures import servers
+from tests.helpers.forking import Forked
+
+__all__ = ["servers"]
+
+PATIENT = 60.0  # seconds
+SERVICE = """
+from otpy import Global, Leader, Ok, node
+
+def note(event):
+    with open("terms", "a") as terms:
+        print(event, node.self_(), file=terms)
+
+class Job(Leader, election=Global("job")):
+    def init(self, arg):
+        print(node.self_(), flush=True)
+        return Ok(None)
+
+    def elected(self, state, lease):
+        note("elected")
+
+    def surrendered(self, state):
+        note("surrendered")
+
+children = [Job]
+"""
+
+
+@pytest.fixture
+def otpy_of(kind, servers, tmp_path, tmp_path_factory):
+    """A function that starts a command of a version, without a node name or a cookie."""
+    url = servers(kind).url() if kind == "postgres" else servers(kind).url
+    env = {**os.environ, "OTPY_CLUSTER": url, "OTPY_HOST": "127.0.0.1"}
+    env.pop("OTPY_COOKIE", None)
+    (tmp_path / "service.py").write_text(SERVICE)
+    programs = []
+
+    def start(version, *words):
+        own = env | {"PYTHONPATH": home_of(version, tmp_path_factory), "PYTHONSAFEPATH": "1"}
+        program = Forked(["-m", "otpy", *words], env=own, cwd=tmp_path, stdout=subprocess.PIPE)
+        programs.append(program)
+        return program
+
+    yield start
+    for program in programs:
+        program.kill()
+        program.wait()
+        program.stdout.close()
+
+
+@pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=pytest.mark.long)])
+@each_release_since(SIXTH)
+def test_one_service_leads_in_a_deploy_and_a_rollback(otpy_of, release, tmp_path):
+    terms = tmp_path / "terms"
+    terms.touch()
+    names = {}
+
+    def start_service(version):
+        service = otpy_of(version, "run", "service:children")
+        (names[service],) = service.stdout.readline().split()
+        return service
+
+    leader = start_service(release)
+    expected = [f"elected {names[leader]}"]
+    eventually(lambda: terms.read_text().splitlines() == expected, PATIENT)
+    for version in ("current", release):
+        successor = start_service(version)
+        listing = otpy_of(version, "ls").stdout.read()
+        assert all(names[one] in listing for one in (leader, successor)), listing
+        leader.terminate()
+        assert leader.wait(PATIENT) == 0
+        expected.extend([f"surrendered {names[leader]}", f"elected {names[successor]}"])
+        eventually(lambda: terms.read_text().splitlines() == expected, PATIENT)
+        leader = successor

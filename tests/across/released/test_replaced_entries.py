@@ -1,0 +1,30 @@
+"""A release uses a ledger in which slots keep the definitions of replaced entries."""
+
+import pytest
+
+from tests.across.released.released import each_compatible_release
+
+NAMES = [f"{short}@127.0.0.1" for short in "ab"]
+
+
+@pytest.mark.parametrize("store", ["sqlite", "raft"])
+@each_compatible_release
+def test_a_kept_definition_outlives_a_roll_back(start_members, release, store, tmp_path):
+    start = start_members()
+    ledger = "raft" if store == "raft" else f"sqlite:///{tmp_path}/cron.db"
+
+    def boot(short, version):
+        (member,) = start(**{short: version})
+        member.ask("mixed_slots:start", str(member.folder / short), ledger, NAMES)
+        return member
+
+    old, new = boot("a", release), boot("b", "current")
+    new.ask("mixed_slots:replace_with_an_open_slot", ledger, "one")
+    old.ask("mixed_slots:await_state", ledger, "one", "waiting")
+    for version in (release, "current"):
+        new.stop()
+        new = boot("b", version)
+        new.ask("mixed_slots:await_state", ledger, "one", "waiting")
+    new.ask("mixed_slots:serve", ledger)
+    assert new.ask("mixed_slots:await_state", ledger, "one", "done") == ["old"]
+    old.ask("mixed_slots:await_state", ledger, "one", "done")

@@ -1,0 +1,88 @@
+"""Watches between real programs: on each database, without a cluster, and beside a release."""
+
+import pytest
+
+from tests.across.released.members import ask_all
+from tests.across.released.released import FIFTH, SIXTH, each_release_since
+from tests.horde.key_tables import database_servers, db, only
+
+__all__ = ["database_servers", "db"]
+pytestmark = pytest.mark.second_tier
+
+
+@pytest.fixture
+def cluster(start_members, db):
+    started = []
+
+    def start(**versions):
+        members = start_members()({"imports": "mixed_watches"}, **versions)
+        started.extend(members)
+        ask_all(members, "sees", [one.name for one in members])
+        return members
+
+    yield start
+    for member in started:
+        member.kill()
+
+
+def host(db, new, *others):
+    url = f"sqlite:///{db.url}" if db.kind == "sqlite" else db.url
+    new.ask("mixed_keys:open_horde", str(new.folder), {"store": url})
+    ask_all([new, *others], "mixed_keys:has_members", 1 + len(others))
+
+
+def change(writer, watcher, count):
+    writer.ask("mixed_watches:put", count)
+    watcher.ask("mixed_watches:have_seen", [*range(count + 1)])
+
+
+def test_watches_survive_a_deploy_and_a_kill_and_see_another_program(db, cluster):
+    first, second, web = cluster(a="current", b="current", web="current")
+    host(db, first)
+    web.ask("mixed_watches:watch")
+    change(web, web, 1)
+    host(db, second, first)
+    first.stop()
+    change(web, web, 2)
+    assert all("fsync" in line for line in (first.complaints() + web.complaints()).splitlines())
+    host(db, web, second)
+    second.kill()
+    change(web, web, 3)
+
+    (outsider,) = cluster(script="current")
+    host(db, outsider)
+    change(outsider, web, 4)
+    outsider.ask("mixed_watches:delete")
+    web.ask("mixed_watches:have_seen", [0, 1, 2, 3, 4, "deleted"])
+    assert web.ask("mixed_watches:count_rows") == 0
+
+
+@only("sqlite")
+@each_release_since(FIFTH)
+def test_watches_follow_their_keys_from_a_release_and_back(db, cluster, release):
+    old, new, web = cluster(a=release, b="current", web="current")
+    host(db, old)
+    web.ask("mixed_watches:watch")
+    change(web, web, 1)
+    host(db, new, old)
+    change(new, web, 2)
+    old.ask("mixed_keys:close_horde")
+    change(old, web, 3)
+    host(db, old, new)
+    new.stop()
+    change(web, web, 4)
+    if release != FIFTH:  # with 0.5, a watch may miss a deletion
+        old.ask("mixed_watches:delete")
+        web.ask("mixed_watches:have_seen", [0, 1, 2, 3, 4, "deleted"])
+    assert old.complaints() == new.complaints() == web.complaints() == ""
+
+
+@only("sqlite")
+@each_release_since(SIXTH)
+def test_a_released_watcher_sees_a_change_and_a_deletion(db, cluster, release):
+    new, web = cluster(a="current", web=release)
+    host(db, new)
+    web.ask("mixed_watches:watch")
+    change(new, web, 1)
+    new.ask("mixed_watches:delete")
+    web.ask("mixed_watches:have_seen", [0, 1, "deleted"])

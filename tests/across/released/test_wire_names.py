@@ -1,0 +1,138 @@
+"""Functions and classes that can travel or be stored keep their names and their fields.
+
+``wire_names/`` has the record of each release, derived by ``wire_names.py``. Released
+nodes find a class by ``module:qualname`` and read its fields by position and number, and stored
+data has the same form. After a move, add the old place to ``otpy/terms/released_names.py``.
+If a recorded name cannot leave its node, add it to ``local_names.txt`` and renew the records.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.across.released.members import CURRENT, HERE, home_of
+from tests.across.released.released import LATEST, long_unless_latest
+from tests.across.released.signatures import RECORD, RECORDS, Parameters, read
+
+NEW_MODULE = """
+from collections import namedtuple
+Sent, Local = namedtuple("Sent", "a"), namedtuple("Local", "a")
+"""
+
+
+def run(home: Path, *args: str, given: str = "", scripts: Path = HERE) -> dict[str, str]:
+    """Run the script with the version in a folder."""
+    done = subprocess.run(
+        [sys.executable, str(scripts / "wire_names.py"), *args],
+        env={**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{HERE}"},
+        input=given,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    return read(done.stdout)
+
+
+def changes(was: str, now: str | None) -> Iterator[str]:
+    """Why a node or a file that relies on ``was`` fails with ``now``."""
+    if now is None:
+        yield "is not found"
+    elif was.startswith("def ") and now.startswith("def "):
+        breaks = Parameters.read(was[4:]).breaks(Parameters.read(now[4:]))
+        yield from (why for why in breaks if "another default" not in why)  # see the surface
+    elif was.startswith("members ") and now.startswith("members "):
+        yield from (f"has no member {name}" for name in {*was.split()} - {*now.split()})
+    elif was.startswith("fields") and was.partition(" +")[0] == now.partition(" +")[0]:
+        yield from (f"has no field {name}" for name in {*was.split()} - {"+", *now.split()})
+    elif was != now and not (was == "class" and now.startswith(("fields", "members"))):
+        yield f"was {was!r}, and is {now!r}"
+
+
+@pytest.mark.second_tier
+def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> None:
+    now = run(CURRENT, "found", given=" ".join([*RECORD, "otpy:nobody"]))
+    assert "otpy:nobody" not in now
+    assert LATEST in RECORDS
+    assert [
+        f"{name} of {release}: {why}"
+        for release, record in RECORDS.items()
+        for name, was in record.items()
+        for why in changes(was, now.get(name))
+    ] == []
+
+
+@pytest.mark.second_tier
+@pytest.mark.parametrize("release", [*map(long_unless_latest, RECORDS)])
+def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:
+    assert run(home_of(release, tmp_path_factory)) == RECORDS[release]
+
+
+@pytest.mark.long
+def test_of_a_new_internal_module_only_what_is_listed_as_travelling_is_recorded(
+    tmp_path, tmp_path_factory
+) -> None:
+    home = tmp_path / "next"
+    unfinished = shutil.ignore_patterns("*.pyc.*")  # another worker may be compiling a module
+    shutil.copytree(home_of(LATEST, tmp_path_factory), home, ignore=unfinished)
+    for module in ("_internal", "documented"):
+        (home / "otpy" / f"{module}.py").write_text(NEW_MODULE)
+    shutil.copy(HERE / "wire_names.py", tmp_path)
+    shutil.copy(HERE / "local_names.txt", tmp_path)
+    listed = (HERE / "travelling_names.txt").read_text()
+    (tmp_path / "travelling_names.txt").write_text(f"{listed}otpy._internal:Sent\n")
+    added = ("otpy._internal:Sent", "otpy.documented:Sent", "otpy.documented:Local")
+    assert run(home, scripts=tmp_path) == RECORDS[LATEST] | dict.fromkeys(added, "fields a")
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "otpy.terms.messages:Down",
+        "otpy.terms.calls:From",
+        "otpy.behaviours._remote:run",
+        "otpy.behaviours._remote:run_later",
+        "otpy.behaviours._remote:BadRpc",
+        "otpy.behaviours._rex:in_turn",
+        "otpy.behaviours._reqids:RequestId",
+        "otpy.behaviours._task:start_child",
+        "otpy.behaviours._task:Order",
+        "otpy.behaviours._task:Origin",
+        "otpy.behaviours._app_spec:ApplicationSpec",
+        "otpy.behaviours._children:ChildInfo",
+        "otpy.behaviours._stage_loop:Events",
+        "otpy.horde._key_values:Posted",
+        "otpy.horde._key_values:Displaced",
+        "otpy.horde.registry:_start_child",
+        "otpy.machines.cron_ledger:Tables",
+        "otpy.machines.cron_ledger:whole",
+        "otpy.machines.lease_granter:Record",
+        "otpy.machines.replicated:Failure",
+        "otpy.ra._store:Birth",
+    ],
+)
+def test_the_record_has_what_is_known_to_travel(name: str) -> None:
+    assert name in RECORD
+
+
+@pytest.mark.parametrize(
+    ("was", "now"),
+    [
+        ("fields a b", "fields b a"),
+        ("fields a", "fields a b"),
+        ("fields a + b", "fields a + c"),
+        ("fields a", "class"),
+        ("members A B", "members A"),
+        ("def (a)", "def (a, b)"),
+        ("class", "sent as otpy.moved:Class"),
+        ("def ()", "sent as otpy.moved:function"),
+        ("class", None),
+    ],
+)
+def test_a_change_is_found(was: str, now: str | None) -> None:
+    assert list(changes(was, now))

@@ -1,6 +1,0 @@
-"""Turns ``closures`` on for good, in a fork server and so in its children."""
-
-from otpy.distribution.codec import packing
-from tests.conformance.closures import PACKERS
-
-packing._PACKERS.update(PACKERS)

@@ -1,5 +1,0 @@
-"""The fixtures that the tests of this folder get without an import."""
-
-from tests.conformance.runner import cpus, outcomes, run
-
-__all__ = ["cpus", "outcomes", "run"]

@@ -1,4 +1,0 @@
-"""A long run of three nodes that use every subsystem at once, and are killed, paused and cut off.
-
-``python -m tests.endurance --minutes 60`` ends with a table and an exit code.
-"""
