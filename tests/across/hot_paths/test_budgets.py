@@ -28,10 +28,10 @@ from otpy import (
 from otpy.cron import Cron, MemoryLedger
 from otpy.testing import Simulation
 from tests.across.hot_paths.counting import Calls
-from tests.benchmarks.key_costs_ends import Count
-from tests.benchmarks.peers import Async, Green, Thread
-from tests.benchmarks.restarts import Boss, Phoenix
-from tests.benchmarks.stages import DEMAND, Sink, Source
+from tests.devtools.benchmarks.key_costs_ends import Count
+from tests.devtools.benchmarks.peers import Async, Green, Thread
+from tests.devtools.benchmarks.restarts import Boss, Phoenix
+from tests.devtools.benchmarks.stages import DEMAND, Sink, Source
 from tests.helpers.simulations import node_names
 from tests.helpers.simulations import simulated as simulated
 from tests.peer.forks import fork_server as fork_server

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.across.hot_paths.counting import Calls
-from tests.benchmarks.defaults_ends import Callbacks, Methods
+from tests.devtools.benchmarks.defaults_ends import Callbacks, Methods
 
 pytestmark = pytest.mark.otpy_leaves_processes
 

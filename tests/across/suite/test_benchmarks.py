@@ -11,10 +11,10 @@ from dataclasses import replace
 import pytest
 
 from tests.across.released.released import FIRST, unpack_for_tests
-from tests.benchmarks import beam, border, cluster, page, tasks, versions
-from tests.benchmarks.__main__ import ROWS, run
-from tests.benchmarks.plan import TINY
-from tests.benchmarks.table import (
+from tests.devtools.benchmarks import beam, border, cluster, page, tasks, versions
+from tests.devtools.benchmarks.__main__ import ROWS, run
+from tests.devtools.benchmarks.plan import TINY
+from tests.devtools.benchmarks.table import (
     Reach,
     document,
     figures,
