@@ -11,7 +11,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 sys.path.insert(0, str(ROOT))
-from tests.observer.browser import Browser  # noqa: E402 - after the path is set
+from tests.helpers.browser import Browser  # noqa: E402 - after the path is set
 
 WIDTH, HEIGHT = 1440, 490
 SHOP = """

@@ -16,7 +16,7 @@ import pytest
 from examples.headless_service.pod import options, start
 from otpy import Node, node
 from otpy.testing import eventually
-from tests.distribution.name_server import NAME, NameServer, reply
+from tests.helpers.name_server import NAME, NameServer, reply
 from tests.helpers.ports import free_port
 
 ROOT = Path(__file__).parents[2]

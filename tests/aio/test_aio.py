@@ -37,7 +37,7 @@ from otpy import (
 from otpy.runtime.offload import Pool
 from otpy.testing import eventually
 from tests.aio.servers import Counter
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 B, NOWHERE = "b@127.0.0.1", "nowhere@127.0.0.1"

@@ -13,8 +13,8 @@ from itertools import count
 import pytest
 
 from otpy.testing import eventually
-from tests.asgi.web_servers import alone
 from tests.helpers.ports import free_port
+from tests.helpers.web_servers import alone
 
 APP = """
 import os

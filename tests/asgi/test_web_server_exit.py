@@ -9,7 +9,7 @@ import pytest
 
 from otpy import asgi
 from otpy.testing import eventually
-from tests.asgi.web_servers import GUNICORN, UVICORN, alone
+from tests.helpers.web_servers import GUNICORN, UVICORN, alone
 
 HYPERCORN = ("hypercorn", "served:app", "-b", "127.0.0.1:0")
 APP = """

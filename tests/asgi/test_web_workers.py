@@ -11,9 +11,9 @@ import pytest
 
 from otpy import BadArgument, NodeNameTaken, asgi, start_node
 from otpy.testing import eventually
-from tests.asgi.web_servers import GUNICORN, UVICORN, alone
-from tests.distribution.name_server import NameServer, reply
+from tests.helpers.name_server import NameServer, reply
 from tests.helpers.ports import free_port
+from tests.helpers.web_servers import GUNICORN, UVICORN, alone
 
 COOKIE = "the cookie of the web workers"
 HOSTS = ("127.0.0.81", "127.0.0.82")

@@ -34,7 +34,7 @@ from otpy.terms.messages import Down, NodeDown, NodeUp
 from tests.across.conformance.applications import Told
 from tests.across.conformance.children import Child, pids
 from tests.across.conformance.remote import Unsendable
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 B = "b@127.0.0.1"

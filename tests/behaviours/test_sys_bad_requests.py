@@ -24,7 +24,7 @@ from otpy.behaviours import _calls
 from otpy.testing.plugin import Reports
 from tests.across.conformance.remote import Unsendable
 from tests.across.conformance.servers import GreenServer, Server, async_server, telling
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

@@ -4,7 +4,7 @@ import sys
 
 from otpy import start_node
 from tests.cluster.flooding import open_sink
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 
 if __name__ == "__main__":
     name, directory = sys.argv[1:]

@@ -1,6 +1,6 @@
 """The fixtures that the tests of this folder get without an import."""
 
-from tests.cluster.nodes import cluster
 from tests.distribution.ways import both_ways
+from tests.helpers.nodes import cluster
 
 __all__ = ["both_ways", "cluster"]

@@ -9,9 +9,9 @@ import pytest
 from otpy import At, GenServer, NoReply, Ok, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster
 from tests.distribution.ways import await_switch
 from tests.helpers.forking import Forked
+from tests.helpers.nodes import Cluster
 from tests.helpers.paths import ROOT
 from tests.helpers.stopping import stop
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy import At, GenServer, NoReply, Ok, Reply, gen_server
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 LARGE = 20_000_000
 TRANSFER_TIMEOUT = 120.0  # seconds that a machine with much else to do may take

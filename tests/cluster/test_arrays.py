@@ -8,7 +8,7 @@ import pytest
 from otpy import GenServer, Ok, Reply, gen_server, process, self_pid
 from otpy.distribution import lending
 from otpy.distribution.fragments import MIN_FREE_MEMORY
-from tests.cluster.nodes import cluster
+from tests.helpers.nodes import cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

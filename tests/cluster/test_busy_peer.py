@@ -16,7 +16,7 @@ from tests.cluster.flooding import (
     flood,
     freeze,
 )
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 from tests.helpers.stopping import stop
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("both_ways")]

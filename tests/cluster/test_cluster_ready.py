@@ -28,7 +28,7 @@ from otpy import (
     supervisor,
 )
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 A, B, C = "a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"
 COOKIE = "the cookie of these tests"

@@ -10,7 +10,7 @@ import pytest
 from otpy import NotSendable, gen_server, process, self_pid
 from otpy.distribution.fragments import MAX_MESSAGE
 from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

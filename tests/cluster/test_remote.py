@@ -29,7 +29,7 @@ from otpy import (
 )
 from otpy.distribution.start import start_mesh
 from otpy.testing import eventually
-from tests.cluster.nodes import COOKIE, Cluster
+from tests.helpers.nodes import COOKIE, Cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

@@ -34,7 +34,7 @@ from otpy import (
 )
 from otpy import sys as otpy_sys
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

@@ -9,7 +9,7 @@ from otpy import CallExit, GenServer, NoReply, NotSendable, Ok, Pid, gen_server,
 from otpy.runtime.node import Node
 from otpy.terms.messages import Down, Exit
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

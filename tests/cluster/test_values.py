@@ -6,8 +6,8 @@ import pytest
 
 from otpy import CallExit, GenServer, Ok, RemoteError, Reply, Via, erpc, gen_server, registry
 from otpy.distribution.codec import encode
-from tests.cluster.nodes import cluster
 from tests.distribution.releases import release
+from tests.helpers.nodes import cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

@@ -7,7 +7,7 @@ import pytest
 
 from otpy import At, Down, GroupJoin, gen_server, global_, pg, process
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

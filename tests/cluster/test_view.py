@@ -12,7 +12,7 @@ from otpy.runtime.view import NodeView, View, put_together
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 

@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def quiet_log():
 @pytest.fixture(scope="session")
 def postgres(tmp_path_factory):
     """A PostgreSQL server."""
-    module = pytest.importorskip("tests.election.servers.postgres", reason="there is no psycopg")
+    module = pytest.importorskip("tests.helpers.servers.postgres", reason="there is no psycopg")
     if module.MISSING is not None:
         pytest.skip(module.MISSING)
     server = module.Server()

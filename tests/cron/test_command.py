@@ -11,7 +11,7 @@ from otpy.cron import Cron, RaftLedger, SlotRow
 from otpy.testing import eventually
 from otpy.tools import cron as cron_command
 from otpy.tools.cli import main
-from tests.cluster.nodes import COOKIE, cluster  # noqa: F401 - a fixture
+from tests.helpers.nodes import COOKIE, cluster  # noqa: F401 - a fixture
 
 MODULE = """
 import threading

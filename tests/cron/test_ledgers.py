@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from otpy.testing.suites import LedgerSuite
-from tests.election.servers import ORACLE, module_of
+from tests.helpers.servers import ORACLE, module_of
 
 
 class TestSqliteAndPostgres(LedgerSuite):

@@ -20,8 +20,8 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_entries_that_are_over_are_deleted_with_their_runs,
     test_stored_entries_are_found_by_name,
 )
-from tests.election.servers import ORACLE, module_of
 from tests.helpers.paths import FORMATS
+from tests.helpers.servers import ORACLE, module_of
 
 pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-cron-mysql-1.sql"

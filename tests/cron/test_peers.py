@@ -5,8 +5,8 @@ import pytest
 from otpy import gen_server
 from otpy.cron import Cron, MemoryLedger
 from otpy.testing import eventually
-from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.cron.running import RARELY
+from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 
 
 @pytest.mark.second_tier

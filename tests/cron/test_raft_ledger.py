@@ -13,7 +13,6 @@ from otpy.ra._requests import store_errors
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
 from otpy.testing.suites import LedgerSuite
-from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
 from tests.cron.running import RARELY, database, ended, next_slot, start  # noqa: F401 - fixtures
 from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_a_poll_and_a_question_do_not_wait_for_the_lock,
@@ -25,6 +24,7 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_entries_that_are_over_are_deleted_with_their_runs,
     test_stored_entries_are_found_by_name,
 )
+from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 
 
 @pytest.fixture

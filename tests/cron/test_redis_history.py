@@ -22,7 +22,7 @@ from otpy.cron.urls import open_database
 from otpy.testing import eventually
 from tests.cron.redis_rows import GONE, ORDER, ROWS, STATE, finished_runs, write_as_released
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 NAMES = ["a", "a b", 'a","é', "store", "😀"]

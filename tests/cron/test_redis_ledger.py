@@ -21,8 +21,8 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_entries_that_are_over_are_deleted_with_their_runs,
     test_stored_entries_are_found_by_name,
 )
-from tests.election.servers import module_of
 from tests.helpers.paths import FORMATS
+from tests.helpers.servers import module_of
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 FORMAT = FORMATS / "otpy-cron-redis-1.json"

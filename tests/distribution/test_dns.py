@@ -18,7 +18,7 @@ from otpy.terms.pid import Creation
 from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
-from tests.distribution.name_server import NAME, NameServer, no_such_name, reply
+from tests.helpers.name_server import NAME, NameServer, no_such_name, reply
 from tests.helpers.ports import free_port
 
 PORT = free_port()  # one for all, as in a service: each has its own address

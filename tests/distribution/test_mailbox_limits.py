@@ -20,8 +20,8 @@ from otpy.runtime._current import current
 from otpy.runtime.remote_limits import ANSWER_TIMEOUT, FIRST_BURST, MAX_ADDRESSES
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
-from tests.cluster.nodes import cluster as cluster
 from tests.distribution import ways
+from tests.helpers.nodes import cluster as cluster
 from tests.runtime.limited import FULL, LIMIT, SERVERS, Green, Thread, got, paused, until
 
 MANY = list(range(50))

@@ -12,8 +12,8 @@ from urllib.request import Request, urlopen
 import pytest
 
 from otpy.testing import eventually
-from tests.election.servers import module_of
 from tests.helpers.paths import ROOT
+from tests.helpers.servers import module_of
 
 pytest.importorskip("django")
 

@@ -13,9 +13,9 @@ from urllib.error import HTTPError
 import pytest
 
 from tests.django.projects import WAIT, fetch, soon
-from tests.election.servers import ORACLE
 from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
+from tests.helpers.servers import ORACLE
 
 long = pytest.mark.long
 

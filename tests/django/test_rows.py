@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.election.servers import postgres
 from tests.helpers.paths import ROOT
+from tests.helpers.servers import postgres
 
 ROWS = Path(__file__).with_name("rows")
 PATH = f"{ROWS}{os.pathsep}{ROOT}"

@@ -35,7 +35,7 @@ def servers(tmp_path_factory):
 
     def server(name):
         if name not in running:
-            module = importlib.import_module(f"tests.election.servers.{name}")
+            module = importlib.import_module(f"tests.helpers.servers.{name}")
             if module.MISSING is not None:
                 pytest.skip(module.MISSING)
             running[name] = module.Server(tmp_path_factory.mktemp(name))

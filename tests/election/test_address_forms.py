@@ -18,7 +18,7 @@ from otpy.cron.urls import open_database
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.terms.texts import shown
 from otpy.testing import eventually
-from tests.election.servers import mariadb, postgres, redis
+from tests.helpers.servers import mariadb, postgres, redis
 
 sqlalchemy = pytest.importorskip("sqlalchemy")
 URL = sqlalchemy.URL

@@ -18,8 +18,8 @@ from otpy.horde._storage.table import table_at
 from otpy.terms.errors import StoreRefused
 
 pytest.importorskip("psycopg")
-from tests.election.servers import postgres
 from tests.helpers.paths import ROOT
+from tests.helpers.servers import postgres
 
 pytestmark = pytest.mark.second_tier
 TIMEOUT = 30.0

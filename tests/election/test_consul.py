@@ -14,9 +14,9 @@ from otpy.election.consul import VARIABLES, Consul
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from tests.election.servers import consul as servers
-from tests.election.servers.programs import certificate
 from tests.helpers.ports import free_ports
+from tests.helpers.servers import consul as servers
+from tests.helpers.servers.programs import certificate
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.second_tier

@@ -17,7 +17,7 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.election.fixtures import Recording
-from tests.election.servers.etcd import MISSING, Cluster, Server, text
+from tests.helpers.servers.etcd import MISSING, Cluster, Server, text
 from tests.helpers.time_limits import within
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]

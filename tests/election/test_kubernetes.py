@@ -20,9 +20,9 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
 from tests.election.fixtures import Recording
-from tests.election.servers import kubernetes as servers
-from tests.election.servers.programs import Program, certificate
 from tests.helpers.ports import free_ports
+from tests.helpers.servers import kubernetes as servers
+from tests.helpers.servers.programs import Program, certificate
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.second_tier

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 from tests.helpers.stopping import stop
 
 

@@ -15,9 +15,9 @@ from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held
 from otpy.tools.cli import main
 from tests.cron.stored_suite import check_a_role_without_the_right
-from tests.election.servers import ORACLE, module_of
-from tests.election.servers.programs import certificate
 from tests.helpers.paths import FORMATS
+from tests.helpers.servers import ORACLE, module_of
+from tests.helpers.servers.programs import certificate
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 FORMAT = FORMATS / "otpy-elections-mysql-1.sql"

@@ -10,7 +10,7 @@ from otpy.election import _lock
 from otpy.testing import eventually
 from tests.election.migrating import Migration, cause
 from tests.election.migrating import migrations as migrations
-from tests.election.servers import ORACLE, module_of
+from tests.helpers.servers import ORACLE, module_of
 
 pytestmark = pytest.mark.second_tier
 

@@ -17,8 +17,8 @@ from otpy.election.postgres import RIGHTS, SCHEMA, Postgres
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from tests.election.servers import postgres as servers
 from tests.helpers.paths import FORMATS
+from tests.helpers.servers import postgres as servers
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.second_tier

@@ -16,7 +16,7 @@ import pytest
 from tests.horde.key_tables import database_servers as database_servers
 
 pytest.importorskip("psycopg")
-from tests.election.servers.postgres import openssl_certificate
+from tests.helpers.servers.postgres import openssl_certificate
 
 PATIENCE = 60.0  # seconds
 READY_FOR_QUERY = b"Z\0\0\0\5"

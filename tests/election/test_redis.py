@@ -25,10 +25,10 @@ from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually
 from otpy.testing.suites._elections import now, wait_until_held
 from tests.election.fixtures import Recording
-from tests.election.servers import module_of
-from tests.election.servers.programs import certificate
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
+from tests.helpers.servers import module_of
+from tests.helpers.servers.programs import certificate
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
 FORMAT = FORMATS / "otpy-elections-redis-1.json"

@@ -1,5 +1,5 @@
 """The fixtures that the tests of this folder get without an import."""
 
-from tests.cluster.nodes import cluster
+from tests.helpers.nodes import cluster
 
 __all__ = ["cluster"]

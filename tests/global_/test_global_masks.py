@@ -13,7 +13,7 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.messages import Down, Exit
 from otpy.terms.names import Global
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 A, B, C = "a@sim", "b@sim", "c@sim"

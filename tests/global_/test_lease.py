@@ -31,7 +31,6 @@ from otpy.inspection.names import names
 from otpy.inspection.overview import overview
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import capture_log, eventually
-from tests.cluster.nodes import Cluster
 from tests.global_.leaders import (
     LEADER,
     LEASE,
@@ -47,6 +46,7 @@ from tests.global_.leaders import (
     supervised,
     whereis,
 )
+from tests.helpers.nodes import Cluster
 from tests.helpers.time_limits import within
 
 SIMULATED = ("a@sim", "b@sim", "c@sim")

@@ -23,7 +23,6 @@ from otpy import (
 from otpy.global_._lease_candidates import SERVER, Candidacy
 from otpy.runtime.ports import SystemClock
 from otpy.testing import assert_receive, capture_log, eventually
-from tests.cluster.nodes import Cluster
 from tests.global_.leaders import (
     LEADER,
     NODES,
@@ -36,6 +35,7 @@ from tests.global_.leaders import (
     supervised,
     whereis,
 )
+from tests.helpers.nodes import Cluster
 from tests.helpers.time_limits import within
 
 LONG = 5.0  # seconds of a lease that no test waits for

@@ -7,7 +7,7 @@ from otpy.global_._server import SERVER
 from otpy.testing import eventually
 from tests.across.conformance.global_helpers import everywhere, spawn
 from tests.across.conformance.global_names import two_names
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

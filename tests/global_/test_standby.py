@@ -35,7 +35,7 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.supervisor import ChildInfo
 from otpy.testing import capture_log, eventually
 from tests.across.conformance.servers import Book
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 A, B, C = NODES = ("a@sim", "b@sim", "c@sim")

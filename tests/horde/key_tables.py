@@ -8,7 +8,7 @@ from functools import cache, partial
 import pytest
 
 from otpy.horde._storage.table import table_at
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
 

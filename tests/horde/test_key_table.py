@@ -28,8 +28,8 @@ from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from tests.election.servers import module_of
 from tests.helpers.paths import DOCS, FORMATS
+from tests.helpers.servers import module_of
 from tests.horde import task_sql
 from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db

@@ -13,7 +13,7 @@ from otpy.horde._storage import archive, browsing, task_rows
 from otpy.horde._storage.table import LAST_TIME, table_at
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 from tests.horde.key_tables import database_servers as database_servers
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]

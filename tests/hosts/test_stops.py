@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.asgi.web_servers import alone
+from tests.helpers.web_servers import alone
 
 pytestmark = pytest.mark.second_tier
 

@@ -8,7 +8,7 @@ import pytest
 
 from otpy import asgi, global_, start_node
 from otpy.testing import eventually
-from tests.across.released.released import SIXTH, unpack_for_tests
+from tests.helpers.releases import SIXTH, unpack_for_tests
 from tests.joining.databases import LOOPBACK, WAIT
 
 COOKIE = "the cookie of these three nodes"

@@ -3,7 +3,8 @@
 import pytest
 
 from otpy.testing import Cluster
-from tests.observer import browser, shop
+from tests.helpers import browser
+from tests.observer import shop
 from tests.observer.running import Running
 
 

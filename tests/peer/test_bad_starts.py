@@ -13,7 +13,7 @@ from otpy import GenServer, StartError, gen_server, pool, process, self_pid, sup
 from otpy.peer._program import Programs
 from otpy.testing import eventually
 from tests.helpers.os_processes import children_of
-from tests.peer.forks import lasting, use
+from tests.helpers.peer_forks import lasting, use
 from tests.peer.servers import Hasty, Server, Stops, fail, hang, segfault
 
 MODULE = """

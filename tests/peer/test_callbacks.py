@@ -13,8 +13,8 @@ from otpy.peer._forwarding import LOCAL, MODULES
 from otpy.peer._pickling import is_handle
 from otpy.runtime.signatures import annotations
 from otpy.terms.values import ByName, CalledBack
+from tests.helpers.peer_forks import use
 from tests.peer import copied
-from tests.peer.forks import use
 from tests.peer.servers import Server, ask, segfault
 
 

@@ -24,7 +24,7 @@ from otpy.peer._fork_server import OOM_WINDOW, OomKills
 from otpy.peer._program import Programs, explained
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
-from tests.peer.forks import exists
+from tests.helpers.peer_forks import exists
 from tests.peer.servers import (
     MAX_MEMORY,
     Laden,

@@ -24,8 +24,8 @@ from otpy import (
 )
 from otpy.testing import eventually
 from tests.helpers.os_processes import children_of
+from tests.helpers.peer_forks import exists, use
 from tests.peer import servers
-from tests.peer.forks import exists, use
 from tests.peer.servers import Moving, Named, Plain, ask, async_os_pid, fail, os_pid, segfault
 
 

@@ -29,8 +29,8 @@ from otpy import (
 )
 from otpy.simulation.scheduler import Simulation
 from otpy.testing import eventually
+from tests.helpers.peer_forks import exists
 from tests.peer import callers
-from tests.peer.forks import exists
 from tests.peer.servers import (
     Async,
     Named,

@@ -24,8 +24,8 @@ from otpy import (
 from otpy.behaviours.isolation import IsolatedFunction, TimeLimit
 from otpy.testing import eventually
 from tests.helpers.os_processes import children_of
+from tests.helpers.peer_forks import exists
 from tests.peer import jobs
-from tests.peer.forks import exists
 from tests.peer.servers import (
     MAX_MEMORY,
     Job,

@@ -13,8 +13,8 @@ from otpy.runtime._ending.term import Term
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
 from tests.helpers.paths import ROOT
+from tests.helpers.peer_forks import exists
 from tests.peer import leavers
-from tests.peer.forks import exists
 from tests.peer.leavers import ALL, Brief, Patient, prepare, written
 from tests.peer.servers import ask, fail, os_pid
 

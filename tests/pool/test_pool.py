@@ -27,7 +27,7 @@ from otpy import (
 )
 from otpy.testing import eventually
 from tests.helpers.os_processes import children_of
-from tests.peer.forks import exists
+from tests.helpers.peer_forks import exists
 from tests.peer.servers import Plain, Polite, Server, ask, block, fail, hang, os_pid, segfault
 
 

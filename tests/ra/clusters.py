@@ -7,7 +7,7 @@ from otpy import ra
 from otpy.ra._system import Members
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
+from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 from tests.ra.machines import Counter, value
 
 # No stall of a busy machine lasts so long. So the first node leads until the test changes that.

@@ -12,8 +12,8 @@ from otpy.ra._backup import HEADER, Backup
 from otpy.ra._sqlite import SqliteStore
 from otpy.testing import eventually
 from otpy.tools.cli import main
-from tests.across.released.released import each_compatible_release
 from tests.helpers.paths import FORMATS
+from tests.helpers.releases import each_compatible_release
 from tests.ra.clusters import with_election_timeouts
 from tests.ra.programs import NODES, programs  # noqa: F401 - a fixture
 

@@ -11,7 +11,7 @@ from otpy.ra._machines.messages import pack
 from otpy.ra._member import BatchedCommand, CommandBatch
 from otpy.runtime._current import current
 from otpy.testing import eventually
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 from tests.ra.clusters import with_election_timeouts
 from tests.ra.machines import Counter, value
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.released import SECOND, each_compatible_release
+from tests.helpers.releases import SECOND, each_compatible_release
 from tests.ra.programs import programs  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.second_tier

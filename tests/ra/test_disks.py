@@ -4,7 +4,7 @@ import pytest
 
 from otpy import At, RemoteError, node, ra
 from otpy.testing import Cluster, eventually
-from tests.cluster.nodes import cluster  # noqa: F401 - a fixture
+from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 from tests.helpers.time_limits import within
 from tests.ra.clusters import ELECTION_TIMEOUT, RaNodes
 from tests.ra.machines import Counter, add_soon, value

@@ -15,7 +15,7 @@ from otpy.ra._member import Member
 from otpy.ra._store import MemberConfig
 from otpy.ra._system import Create, call_system
 from otpy.testing import eventually
-from tests.cluster.nodes import COOKIE, cluster  # noqa: F401 - a fixture
+from tests.helpers.nodes import COOKIE, cluster  # noqa: F401 - a fixture
 from tests.ra.clusters import PATIENT, RaNodes, with_election_timeouts
 from tests.ra.machines import Counter, value
 

@@ -38,8 +38,8 @@ from otpy.runtime.process_state import Interrupted
 from otpy.runtime.tasks import awaited_result, run_sync
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.signals import CallSignal, CastSignal, Message, ReplySignal
-from tests.cluster.nodes import COOKIE
-from tests.cluster.nodes import cluster as cluster
+from tests.helpers.nodes import COOKIE
+from tests.helpers.nodes import cluster as cluster
 from tests.telemetry import traced
 
 

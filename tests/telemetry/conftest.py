@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.cluster.nodes import Cluster
 from tests.helpers.logs import quiet_log
+from tests.helpers.nodes import Cluster
 
 __all__ = ["quiet_log"]
 

@@ -39,8 +39,8 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.plain import pid_text
 from otpy.testing import eventually
 from tests.cluster.flooding import FAR, far, flood, freeze
-from tests.cluster.nodes import cluster
 from tests.cron.virtual import Ran, World
+from tests.helpers.nodes import cluster
 from tests.horde import children
 from tests.ra.machines import Counter
 from tests.runtime.clocks import ClockAhead

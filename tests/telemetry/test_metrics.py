@@ -39,7 +39,7 @@ from otpy.metrics import _collector as collector
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.testing import eventually
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 from tests.telemetry.scraping import needs_promtool
 
 

@@ -9,7 +9,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from otpy.testing import eventually
-from tests.asgi.web_servers import GUNICORN, UVICORN, alone
+from tests.helpers.web_servers import GUNICORN, UVICORN, alone
 from tests.telemetry.scraping import get
 
 APP = """

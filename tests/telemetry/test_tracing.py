@@ -15,8 +15,8 @@ pytest.importorskip("opentelemetry.sdk", reason="there is no SDK of OpenTelemetr
 
 from otpy import tracing
 from tests.across.released.members import start_members
-from tests.across.released.released import FIRST
 from tests.behaviours.auctions import Auction, TooLow
+from tests.helpers.releases import FIRST
 from tests.telemetry import traced
 from tests.telemetry.traced import TRACER, Async, Buy, Door, Green, Orders, work
 

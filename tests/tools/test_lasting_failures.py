@@ -42,7 +42,7 @@ OF_DATABASE = {"cron_ledger", "election_store"}
 
 @pytest.fixture
 def postgres():
-    module = pytest.importorskip("tests.election.servers.postgres", reason="there is no psycopg")
+    module = pytest.importorskip("tests.helpers.servers.postgres", reason="there is no psycopg")
     if module.MISSING is not None:
         pytest.skip(module.MISSING)
     server = module.Server()

@@ -14,7 +14,7 @@ from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import list_problems
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
-from tests.across.released.released import unpack_for_tests
+from tests.helpers.releases import unpack_for_tests
 
 LOG = logger("otpy.test")
 PROBLEM = (

@@ -10,7 +10,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.docs.output import command_of, shows
-from tests.across.released.released import FIFTH, unpack_for_tests
+from tests.helpers.releases import FIFTH, unpack_for_tests
 from tests.tools.looking import Shop, Terminal
 
 pytestmark = pytest.mark.second_tier

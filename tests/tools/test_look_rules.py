@@ -14,8 +14,8 @@ from otpy.tools.look import LOOKS
 from otpy.tools.look.command import COMMANDS
 from otpy.tools.look.top import COLUMNS
 from tests.across.released.members import start_members  # noqa: F401 - a fixture
-from tests.across.released.released import FIRST
 from tests.helpers.ports import free_port
+from tests.helpers.releases import FIRST
 from tests.helpers.stopping import stop
 from tests.tools.looking import rows
 from tests.tools.running import Running

@@ -9,8 +9,8 @@ import pytest
 from otpy import BadArgument, start_node
 from otpy.testing import eventually
 from otpy.tools.run.options import node_arguments, parse
-from tests.across.released.released import FIFTH, unpack_for_tests
 from tests.helpers.ports import free_port
+from tests.helpers.releases import FIFTH, unpack_for_tests
 from tests.tools.running import Running
 
 CONTAINER = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child")

@@ -30,7 +30,7 @@ from otpy import (
 )
 from otpy._system.clocks import boottime
 from otpy.testing import Cluster, Proxy
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 Make = Callable[..., Cluster]
 A, B, C = NODES = [f"{short}@127.0.0.1" for short in "abc"]

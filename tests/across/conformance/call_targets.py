@@ -12,7 +12,7 @@ from otpy import (
     self_pid,
 )
 from tests.across.conformance.waiting import nothing_more
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 HOW = [(place, green) for place in ("here", "there") for green in (True, False)]
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from otpy import global_, process
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 
 def spawn() -> Any:

@@ -2,7 +2,7 @@
 
 from otpy import Node, Pid, global_
 from tests.across.conformance.global_helpers import spawn
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 
 def two_names(cluster: Cluster) -> tuple[Node, Node, Pid, Pid]:

@@ -11,7 +11,7 @@ from otpy import (
     gen_server,
     process,
 )
-from tests.cluster.nodes import Cluster
+from tests.helpers.nodes import Cluster
 
 
 class Keeper(GenServer[list[Any]], green=True):

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy import GenServer, Node, Ok, Pid, Ref, Reply, node, process, start_node
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 NOBODY = "nonode@nohost"

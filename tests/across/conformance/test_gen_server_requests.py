@@ -28,7 +28,7 @@ from otpy.runtime._current import current
 from tests.across.conformance.runner import Runner, until
 from tests.across.conformance.servers import Book, Server, async_server, cast, kind
 from tests.across.conformance.waiting import gone, nothing_more
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

@@ -16,7 +16,7 @@ from otpy import (
 )
 from otpy.testing import eventually
 from tests.across.conformance.global_helpers import everywhere, spawn, synced
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

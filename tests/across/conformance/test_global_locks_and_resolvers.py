@@ -25,7 +25,7 @@ from otpy.terms.messages import Down, NameFree
 from otpy.terms.names import Global
 from otpy.testing import eventually
 from tests.across.conformance.global_helpers import everywhere, spawn, synced
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 CALLS: list[tuple[Any, Pid, Pid]] = []

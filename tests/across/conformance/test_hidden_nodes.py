@@ -25,7 +25,7 @@ from otpy import (
 )
 from otpy.testing import eventually
 from tests.across.conformance.global_helpers import spawn
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 A, B, H = (f"{short}@127.0.0.1" for short in "abh")

@@ -19,7 +19,7 @@ from otpy.distribution.codec import packing
 from tests.across.conformance.children import Door
 from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Server, ask
-from tests.peer.forks import lasting, use
+from tests.helpers.peer_forks import lasting, use
 
 HERE = Path(__file__).parent
 PATTERNS = ("test_gen_server_*.py", "test_sys*.py", "test_supervisor*.py")

@@ -28,7 +28,7 @@ from otpy.distribution.directory import Directory
 from otpy.testing import eventually
 from otpy.testing.cluster import Cluster as Programs
 from tests.across.conformance.keepers import keeper_on, kept
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 from tests.helpers.time_limits import within
 
 __all__ = ["cluster"]

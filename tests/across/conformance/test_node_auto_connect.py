@@ -15,7 +15,7 @@ from otpy.distribution.start import start_mesh
 from otpy.distribution.transport import Timings
 from otpy.terms.names import At
 from otpy.testing import eventually
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 TICKS = 3  # looks of the discovery

@@ -6,7 +6,7 @@ import pytest
 
 from otpy import gen_server, process, self_pid
 from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

@@ -36,7 +36,7 @@ from otpy.terms.signals import Message
 from otpy.testing import eventually
 from tests.across.conformance.remote import tells, where
 from tests.across.conformance.renamed import NOBODY, A, B, Card, Echo, Nodes, two_nodes
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 from tests.helpers.ports import free_port
 
 LARGE = 200_000  # characters: more than goes in one piece

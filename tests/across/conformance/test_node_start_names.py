@@ -35,7 +35,7 @@ from otpy.runtime.ports import SystemClock
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.renamed import A, B, Nodes, two_nodes
-from tests.cluster.nodes import COOKIE
+from tests.helpers.nodes import COOKIE
 
 LEASE = 1.0
 

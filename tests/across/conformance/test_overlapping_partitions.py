@@ -13,7 +13,7 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.faults import Crash, OneWay, Partition
 from otpy.testing import eventually
 from tests.across.conformance.global_helpers import spawn
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 pytestmark = pytest.mark.search
 

@@ -22,7 +22,7 @@ from otpy.pg._server import Scopes
 from otpy.runtime.dead_pids import MAX_UNHELD_PIDS, DeadPids
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 A, B, C = NAMES = ("a@sim", "b@sim", "c@sim")

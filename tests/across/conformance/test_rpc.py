@@ -24,7 +24,7 @@ from tests.across.conformance.remote import (
     where,
 )
 from tests.cluster.far_node import FAR, far
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 from tests.helpers.time_limits import within
 
 __all__ = ["cluster", "far", "place"]

@@ -18,7 +18,7 @@ from otpy import (
     self_pid,
 )
 from otpy.simulation.cluster import ClusterSimulation
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 NOWHERE = "nowhere@127.0.0.1"

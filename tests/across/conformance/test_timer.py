@@ -25,7 +25,7 @@ from otpy.testing.plugin import Reports
 from tests.across.conformance.runner import Runner, until
 from tests.across.conformance.servers import Book
 from tests.across.conformance.waiting import gone, nothing_more, wait
-from tests.cluster.nodes import Cluster, cluster
+from tests.helpers.nodes import Cluster, cluster
 
 __all__ = ["cluster"]
 

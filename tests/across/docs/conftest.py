@@ -19,7 +19,7 @@ def own_cluster(tmp_path: Path) -> dict[str, str]:
 def postgres_url() -> Iterator[str]:
     """The URL of an empty database on loopback."""
     pytest.importorskip("psycopg")
-    from tests.election.servers import postgres
+    from tests.helpers.servers import postgres
 
     if postgres.MISSING:
         pytest.skip(postgres.MISSING)

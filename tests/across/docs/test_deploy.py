@@ -14,7 +14,7 @@ import pytest
 
 from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
-from tests.distribution.name_server import NameServer, reply
+from tests.helpers.name_server import NameServer, reply
 from tests.helpers.paths import DOCS
 from tests.helpers.ports import free_port
 from tests.tools.running import Running

@@ -18,7 +18,7 @@ PAGE = (DOCS / "one-job.md").read_text()
 
 @pytest.fixture
 def database():
-    postgres = pytest.importorskip("tests.election.servers.postgres", reason="there is no psycopg")
+    postgres = pytest.importorskip("tests.helpers.servers.postgres", reason="there is no psycopg")
     if postgres.MISSING is not None:
         pytest.skip(postgres.MISSING)
     with closing(postgres.Server()) as server:

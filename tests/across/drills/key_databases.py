@@ -8,7 +8,7 @@ import pytest
 from otpy.testing import DrillStore
 from tests.across.drills.postgres import PostgresStore
 from tests.across.drills.stores import MySQLStore
-from tests.election.servers import mariadb, postgres
+from tests.helpers.servers import mariadb, postgres
 
 DATABASES = ("sqlite", "postgres", "mariadb")
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from otpy import MySQL, Postgres, election, node, process, supervisor
 from otpy.runtime._current import current
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 SERVERS = []
 DJANGO = """

@@ -6,7 +6,7 @@ from contextlib import suppress
 import psycopg
 
 from otpy.testing import DrillStore, eventually
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 STREAMING = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"
 

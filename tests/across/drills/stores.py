@@ -1,4 +1,4 @@
-"""The servers of ``tests.election.servers`` as the stores of drills."""
+"""The servers of ``tests.helpers.servers`` as the stores of drills."""
 
 import shutil
 
@@ -6,7 +6,7 @@ from otpy.testing import DrillStore, eventually
 
 
 class ServerStore(DrillStore):
-    """One of the servers of ``tests.election.servers``, and the port that leads to it."""
+    """One of the servers of ``tests.helpers.servers``, and the port that leads to it."""
 
     def __init__(self, server, port):
         self.server, self.port = server, port

@@ -16,7 +16,7 @@ from otpy.testing import eventually
 from tests.across.drills import auctions
 from tests.across.drills.auctions import PATIENT
 from tests.across.drills.key_databases import DATABASES, database
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 
 @dataclass(frozen=True)

@@ -13,8 +13,8 @@ from http.client import HTTPConnection
 import pytest
 
 from otpy.testing import eventually
-from tests.election.servers import postgres
 from tests.helpers.paths import ROOT
+from tests.helpers.servers import postgres
 
 pytestmark = pytest.mark.second_tier
 PATIENT = 120.0  # seconds; for a busy machine

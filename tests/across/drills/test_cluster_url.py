@@ -8,7 +8,7 @@ import pytest
 from otpy import BadArgument, GenServer, Global, Ok, Reply, global_, horde, node, supervisor
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import Drill, eventually
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 URL = "postgresql://postgres@{store}/postgres"
 WAIT = 60.0

@@ -18,7 +18,7 @@ from otpy import RemoteError
 from otpy.testing import eventually
 from tests.across.drills import cron_shop
 from tests.across.drills.stores import FAILING_OVER
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 POSTGRES = ("postgres", "pgbouncer")
 MYSQL = ("mariadb", "mysql")
@@ -52,7 +52,7 @@ def shop(request, drill, tmp_path):
     with ExitStack() as stack:
         store = None
         if ledger in POSTGRES:
-            servers = pytest.importorskip("tests.election.servers.postgres")
+            servers = pytest.importorskip("tests.helpers.servers.postgres")
             if missing := servers.MISSING or (ledger == "pgbouncer" and servers.NO_POOLER):
                 pytest.skip(missing)
             from tests.across.drills.postgres import PooledStore, PostgresStore

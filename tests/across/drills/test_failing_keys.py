@@ -10,7 +10,7 @@ from threading import Event
 import pytest
 
 from otpy import GenServer, NoReply, Ok, OtpyError, Reply, horde, process, self_pid
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 PATIENCE = 60.0  # seconds; for a busy machine
 SETTINGS = {}

@@ -21,8 +21,8 @@ from otpy.testing._drill_node import LOGGED
 from otpy.testing._fork_server import ForkServer
 from tests.across.drills import fenced_invoices as program
 from tests.across.drills.postgres import PostgresStore
-from tests.election.servers import postgres as servers
 from tests.helpers.seeds import seed
+from tests.helpers.servers import postgres as servers
 
 pytestmark = pytest.mark.skipif(servers.MISSING is not None, reason=str(servers.MISSING))
 

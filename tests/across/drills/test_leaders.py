@@ -32,7 +32,7 @@ def skip_if(missing):
 def open_store(name, directory, stack):
     """Return the store of a drill, and the variables that its candidates need."""
     kind = {"pgbouncer": "postgres", "kube-apiserver": "kubernetes"}.get(name, name)
-    servers = importlib.import_module(f"tests.election.servers.{kind}")
+    servers = importlib.import_module(f"tests.helpers.servers.{kind}")
     skip_if(servers.MISSING)
     if name == "postgres":
         return stack.enter_context(

@@ -11,8 +11,8 @@ import pytest
 
 from examples.llm_chat.scripted_model import Provider
 from otpy.testing import eventually
+from tests.helpers import browser
 from tests.helpers.paths import ROOT
-from tests.observer import browser
 
 pytestmark = pytest.mark.second_tier
 PATIENT = 120.0  # seconds; for a busy machine

@@ -11,7 +11,7 @@ import pytest
 from otpy.distribution.codec import decode
 from tests.across.drills.many_keys import PATIENT, TABLE
 from tests.across.drills.programs import answer, otpy_run
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 pytestmark = [
     pytest.mark.long,

@@ -11,7 +11,7 @@ import pytest
 from otpy.election._lock import SILENCE_LIMIT
 from otpy.testing import eventually
 from tests.across.drills import migrations
-from tests.election.servers import module_of
+from tests.helpers.servers import module_of
 
 pytest.importorskip("alembic")
 pytest.importorskip("django")

@@ -19,7 +19,7 @@ from otpy.horde._storage.sql import Postgres
 from otpy.horde._storage.table import Table
 from tests.across.drills.many_keys import PATIENT, Green
 from tests.across.drills.programs import answer, otpy_run
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 pytestmark = [
     pytest.mark.long,

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 pytestmark = pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING))
 WAIT = 90.0  # seconds

@@ -8,7 +8,7 @@ import pytest
 psycopg = pytest.importorskip("psycopg")
 
 from tests.across.drills.postgres import PostgresStore  # noqa: E402
-from tests.election.servers.postgres import MISSING  # noqa: E402
+from tests.helpers.servers.postgres import MISSING  # noqa: E402
 
 
 def children():

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
-from tests.election.servers import module_of, postgres
+from tests.helpers.servers import module_of, postgres
 
 pytestmark = pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING))
 WAIT = 90.0  # seconds

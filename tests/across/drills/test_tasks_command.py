@@ -7,7 +7,7 @@ import pytest
 
 from otpy.horde._storage.sql import Postgres
 from otpy.horde._storage.table import Table
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 from tests.tools.mailing import Mailing
 
 pytestmark = [

@@ -32,10 +32,10 @@ from tests.devtools.benchmarks.key_costs_ends import Count
 from tests.devtools.benchmarks.peers import Async, Green, Thread
 from tests.devtools.benchmarks.restarts import Boss, Phoenix
 from tests.devtools.benchmarks.stages import DEMAND, Sink, Source
+from tests.helpers.peer_forks import fork_server as fork_server
+from tests.helpers.peer_forks import forks as forks
 from tests.helpers.simulations import node_names
 from tests.helpers.simulations import simulated as simulated
-from tests.peer.forks import fork_server as fork_server
-from tests.peer.forks import forks as forks
 from tests.peer.servers import Server
 
 pytestmark = pytest.mark.otpy_leaves_processes

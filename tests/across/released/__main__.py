@@ -11,8 +11,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.across.released.released import LATEST, unpack
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import LATEST, unpack
 
 HERE = Path(__file__).parent
 RECORDS = {"surface": "surfaces", "wire_names": "wire_names", "pickles": "pickles"}

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import otpy
-from tests.across.released.released import unpack_for_tests
 from tests.helpers.forking import Forked
+from tests.helpers.releases import unpack_for_tests
 
 Version = str  # "current", or the commit of a release
 HERE = Path(__file__).parent

@@ -5,8 +5,8 @@ import shutil
 
 import pytest
 
-from tests.across.released.released import FIFTH, FOURTH, SIXTH, THIRD, releases_since
 from tests.helpers.paths import FORMATS
+from tests.helpers.releases import FIFTH, FOURTH, SIXTH, THIRD, releases_since
 
 
 def each_sample(name, *older, since=THIRD):

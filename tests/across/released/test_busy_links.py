@@ -4,7 +4,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import FIFTH, each_release_since
+from tests.helpers.releases import FIFTH, each_release_since
 
 
 @pytest.mark.linux

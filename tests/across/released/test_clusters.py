@@ -8,7 +8,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import Member, Start, Version, ask_all
-from tests.across.released.released import ALL_RELEASES, FIRST, FOURTH, LATEST, SECOND, THIRD
+from tests.helpers.releases import ALL_RELEASES, FIRST, FOURTH, LATEST, SECOND, THIRD
 
 BOTH_WAYS = pytest.mark.parametrize(
     ("near", "far"), [("released", "current"), ("current", "released")]

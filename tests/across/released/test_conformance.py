@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.across.released.released import (
+from tests.helpers.releases import (
     FIRST,
     RELEASES,
     SECOND,

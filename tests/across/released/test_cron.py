@@ -13,8 +13,8 @@ from otpy import cron, process
 from otpy.cron import Cron
 from otpy.testing import eventually
 from tests.across.released.members import home_of
-from tests.across.released.released import SECOND, THIRD, each_release_since
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
+from tests.helpers.releases import SECOND, THIRD, each_release_since
 
 pytestmark = pytest.mark.second_tier
 

@@ -14,8 +14,8 @@ from itertools import pairwise
 import pytest
 
 from tests.across.released.members import Member, Start, Version, ask_all
-from tests.across.released.released import FIFTH, SIXTH, each_compatible_release, releases_since
 from tests.election.fixtures import servers
+from tests.helpers.releases import FIFTH, SIXTH, each_compatible_release, releases_since
 
 __all__ = ["servers"]
 

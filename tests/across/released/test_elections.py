@@ -9,9 +9,9 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import home_of
-from tests.across.released.released import COMPATIBLE, SECOND, THIRD, long_unless_latest
 from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
 from tests.helpers.forking import Forked
+from tests.helpers.releases import COMPATIBLE, SECOND, THIRD, long_unless_latest
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.across.released.released import FIRST, RELEASES, unpack_for_tests
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import FIRST, RELEASES, unpack_for_tests
 
 # On a busy machine it looks too early. The test of the same name in this version waits.
 HASTY = (

@@ -8,8 +8,8 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import SIXTH
 from tests.election.fixtures import servers
+from tests.helpers.releases import SIXTH
 from tests.helpers.stopping import stop
 
 __all__ = ["servers"]

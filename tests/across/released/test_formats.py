@@ -26,7 +26,6 @@ from otpy.distribution.file_lock import FileLock
 from otpy.testing import eventually
 from tests.across.released import mixed_keys
 from tests.across.released.members import Start, ask_all
-from tests.across.released.released import FIFTH, FOURTH, SIXTH
 from tests.across.released.samples import (
     check_keys,
     check_ledger,
@@ -35,6 +34,7 @@ from tests.across.released.samples import (
     succeed_leader,
 )
 from tests.helpers.paths import FORMATS
+from tests.helpers.releases import FIFTH, FOURTH, SIXTH
 
 LEASES = FORMATS / "otpy-lease-1"
 VALUES: dict[str, Any] = json.loads((LEASES / "values.json").read_text())

@@ -14,7 +14,6 @@ from otpy._joining.setting import TABLES, kind_of
 from otpy.distribution.cookie import signing_key
 from otpy.testing import eventually
 from tests.across.released.members import COOKIE
-from tests.across.released.released import FIFTH, FOURTH, SIXTH
 from tests.across.released.samples import (
     check_keys,
     check_ledger,
@@ -23,6 +22,7 @@ from tests.across.released.samples import (
     succeed_leader,
 )
 from tests.election.fixtures import servers
+from tests.helpers.releases import FIFTH, FOURTH, SIXTH
 
 __all__ = ["servers"]
 

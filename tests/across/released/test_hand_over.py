@@ -3,7 +3,7 @@
 import pytest
 
 from tests.across.released.members import ask_all
-from tests.across.released.released import ALL_RELEASES, FIRST, SECOND, each_compatible_release
+from tests.helpers.releases import ALL_RELEASES, FIRST, SECOND, each_compatible_release
 
 
 @pytest.fixture(scope="module", params=ALL_RELEASES)

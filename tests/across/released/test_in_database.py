@@ -7,12 +7,12 @@ from contextlib import ExitStack
 import pytest
 
 from tests.across.released.members import home_of
-from tests.across.released.released import SIXTH
 from tests.election.fixtures import (
     servers,  # noqa: F401 - a fixture
     url_of,
 )
 from tests.helpers.forking import Forked
+from tests.helpers.releases import SIXTH
 
 # It prints who leads at its start, and then its own token. It stops at the end of its input.
 CANDIDATE = """

@@ -9,7 +9,7 @@ import pytest
 from otpy.inspection.cluster import Cluster, inspecting
 from tests.across.released.inspected import NEW, OLD, folder_of
 from tests.across.released.members import Start
-from tests.across.released.released import ALL_RELEASES, FIRST
+from tests.helpers.releases import ALL_RELEASES, FIRST
 
 
 @pytest.fixture(scope="module")

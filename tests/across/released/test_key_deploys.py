@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from tests.across.released.members import ask_all
-from tests.across.released.released import COMPATIBLE, long_unless_latest
+from tests.helpers.releases import COMPATIBLE, long_unless_latest
 
 long = pytest.mark.long
 QUORUM = {"quorum": [f"{short}@127.0.0.1" for short in "abc"]}

@@ -7,7 +7,7 @@ import pytest
 
 from tests.across.released.members import ask_all
 from tests.across.released.mixed_keys import BUSY_KEYS
-from tests.across.released.released import FOURTH, each_compatible_release
+from tests.helpers.releases import FOURTH, each_compatible_release
 
 
 def answers(member, function, *args, kinds=("Moving", "Saved")):

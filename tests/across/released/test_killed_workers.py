@@ -5,7 +5,7 @@ import time
 import pytest
 
 from tests.across.released.members import ask_all
-from tests.across.released.released import SIXTH
+from tests.helpers.releases import SIXTH
 
 TAKEOVER_AFTER = 2.0
 

@@ -11,7 +11,7 @@ from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from tests.across.released.inspected import NEW, OLD, folder_of
 from tests.across.released.members import Start
-from tests.across.released.released import ALL_RELEASES, SIXTH, releases_since
+from tests.helpers.releases import ALL_RELEASES, SIXTH, releases_since
 
 
 @pytest.fixture(scope="module", params=ALL_RELEASES)

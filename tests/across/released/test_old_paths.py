@@ -11,7 +11,8 @@ import pytest
 from otpy.terms.released_names import MERGED, PRESENT
 from tests.across.released.members import CURRENT, HERE
 from tests.across.released.pickles import contents, sample
-from tests.across.released.released import (
+from tests.helpers.paths import ROOT
+from tests.helpers.releases import (
     RELEASES,
     THIRD,
     is_recorded,
@@ -19,7 +20,6 @@ from tests.across.released.released import (
     modules_of,
     needing_history,
 )
-from tests.helpers.paths import ROOT
 
 IMPORT = "import importlib, sys\nfor name in sys.argv[1:]: importlib.import_module(name)"
 

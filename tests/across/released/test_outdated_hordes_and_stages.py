@@ -7,7 +7,7 @@ import pytest
 from otpy.distribution._outdated import refusal
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import OUTDATED, SECOND, releases_since
+from tests.helpers.releases import OUTDATED, SECOND, releases_since
 
 IMPORTS = {"imports": "mixed_hordes, mixed_stages"}
 TIMEOUT = 30.0  # seconds

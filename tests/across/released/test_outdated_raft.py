@@ -4,7 +4,7 @@ import pytest
 
 from otpy.distribution._outdated import refusal
 from otpy.testing import eventually
-from tests.across.released.released import FOURTH, OUTDATED, SECOND, THIRD
+from tests.helpers.releases import FOURTH, OUTDATED, SECOND, THIRD
 from tests.ra.programs import NODES, Programs, programs  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.second_tier

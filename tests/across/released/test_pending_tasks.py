@@ -13,8 +13,8 @@ from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.table import PARTS
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import FIFTH, each_release_since
-from tests.election.servers import postgres
+from tests.helpers.releases import FIFTH, each_release_since
+from tests.helpers.servers import postgres
 
 pytest.importorskip("opentelemetry.trace")
 pytestmark = [

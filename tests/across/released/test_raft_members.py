@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.across.released.released import SECOND, each_compatible_release
+from tests.helpers.releases import SECOND, each_compatible_release
 
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.across.released.released import each_compatible_release
+from tests.helpers.releases import each_compatible_release
 
 NAMES = [f"{short}@127.0.0.1" for short in "ab"]
 

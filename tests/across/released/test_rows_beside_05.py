@@ -6,8 +6,8 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import FIFTH
-from tests.election.servers import postgres
+from tests.helpers.releases import FIFTH
+from tests.helpers.servers import postgres
 
 pytestmark = [
     pytest.mark.long,

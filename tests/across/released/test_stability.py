@@ -4,9 +4,9 @@ import re
 import zipfile
 from binascii import unhexlify
 
-from tests.across.released.released import LATEST, RELEASES, git, needing_history
 from tests.across.released.signatures import RECORD
 from tests.helpers.paths import FORMATS, ROOT
+from tests.helpers.releases import LATEST, RELEASES, git, needing_history
 
 HEXADECIMAL = re.compile(rb"(?i)(?:\\x|0x|x')((?:[0-9a-f]{2})+)")
 TABLES_OF_KEYS = "*/store.db */postgres.sql */mysql.sql"

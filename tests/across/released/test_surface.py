@@ -16,10 +16,10 @@ from pathlib import Path
 import pytest
 
 import otpy
-from tests.across.released.released import RELEASES
 from tests.across.released.signatures import Parameters, read
 from tests.across.released.surface import public_modules
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import RELEASES
 
 HERE = Path(__file__).parent
 CALLABLE = ("def", "async def", "classmethod", "staticmethod", "class")

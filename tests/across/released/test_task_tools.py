@@ -8,7 +8,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import home_of
-from tests.across.released.released import FIFTH, SIXTH, each_release_since
+from tests.helpers.releases import FIFTH, SIXTH, each_release_since
 from tests.tools.mailing import Mailing
 
 pytestmark = pytest.mark.second_tier

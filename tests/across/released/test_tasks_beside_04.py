@@ -7,7 +7,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import FOURTH
+from tests.helpers.releases import FOURTH
 
 pytestmark = pytest.mark.long
 

@@ -6,7 +6,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.across.released.released import (
+from tests.helpers.releases import (
     ALL_RELEASES,
     FIRST,
     FOURTH,

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.across.released.members import ask_all
-from tests.across.released.released import FIFTH, SIXTH, each_release_since
+from tests.helpers.releases import FIFTH, SIXTH, each_release_since
 from tests.horde.key_tables import database_servers, db, only
 
 __all__ = ["database_servers", "db"]

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from tests.across.released.members import CURRENT, HERE, home_of
-from tests.across.released.released import LATEST, long_unless_latest
 from tests.across.released.signatures import RECORD, RECORDS, Parameters, read
+from tests.helpers.releases import LATEST, long_unless_latest
 
 NEW_MODULE = """
 from collections import namedtuple

@@ -24,7 +24,7 @@ from otpy.discovery import Static
 from otpy.distribution.cookie import default_cookie
 from otpy.testing import eventually
 from tests.across.released.members import COOKIE, CURRENT, HERE, Member, ask_all
-from tests.election.servers import consul, etcd, kubernetes, mariadb, postgres, redis
+from tests.helpers.servers import consul, etcd, kubernetes, mariadb, postgres, redis
 
 NAME = "warmer"  # of the elections
 

@@ -10,7 +10,6 @@ from dataclasses import replace
 
 import pytest
 
-from tests.across.released.released import FIRST, unpack_for_tests
 from tests.devtools.benchmarks import beam, border, cluster, page, tasks, versions
 from tests.devtools.benchmarks.__main__ import ROWS, run
 from tests.devtools.benchmarks.plan import TINY
@@ -25,6 +24,7 @@ from tests.devtools.benchmarks.table import (
     show_peer,
 )
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import FIRST, unpack_for_tests
 
 SHORT = (
     "beside_backlog",

@@ -9,12 +9,12 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.devtools.benchmarks.load import costs, family
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -53,7 +53,7 @@ def _measured(plan, database, url, releases, server=None) -> list[Figure]:
 
 def requests(plan: Plan) -> list[Figure]:
     """A thread reads or increments a thread key, and a coroutine an async one."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     made = []
     with tempfile.TemporaryDirectory(prefix="otpy-bench-") as folder:
         releases = {OURS: None}

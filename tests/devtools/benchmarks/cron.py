@@ -5,10 +5,10 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from tests.across.released.released import SECOND, NoHistory, unpack
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
+from tests.helpers.releases import SECOND, NoHistory, unpack
 
 
 def _year(size: int) -> list[Figure]:

@@ -56,7 +56,7 @@ def idle(plan: Plan) -> list[Figure]:
     counts = [count for count in (1, 12, 100) if count * 100 <= plan.crowd]
     for name in LEDGERS:
         row = f"cron add, {name}"
-        if missing := import_module(f"tests.election.servers.{name}").MISSING:
+        if missing := import_module(f"tests.helpers.servers.{name}").MISSING:
             made.append(Figure(row, "otpy", "s", skipped=missing))
             continue
         taken: dict[str, list[float]] = {}

@@ -25,7 +25,7 @@ SAME_COST = 1.3  # the factor within which two figures count as equal
 
 def requests(plan: Plan) -> list[Figure]:
     """A coroutine reads or increments one number of a document. The server has no ``fsync``."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure("durable", CHECKED, "s", skipped=postgres.MISSING)]
     with (

@@ -45,7 +45,7 @@ def _nodes() -> Generator[list[Node], None, None]:
 
 @contextmanager
 def _server(name: str) -> Generator[Any, None, None]:
-    module = importlib.import_module(f"tests.election.servers.{name}")
+    module = importlib.import_module(f"tests.helpers.servers.{name}")
     if missing := getattr(module, "REAL_MISSING", module.MISSING):
         yield str(missing)
         return

@@ -11,7 +11,7 @@ from otpy import At, GenServer, Reply, gen_server
 from otpy.testing import Cluster
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 
 LISTED, COOKIE = "otpy, cluster=", "otpy, a cookie"
 START = """

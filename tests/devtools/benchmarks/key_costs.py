@@ -6,11 +6,11 @@ from collections import defaultdict
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.across.released.released import THIRD, NoHistory, unpack
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_floor
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import THIRD, NoHistory, unpack
 
 THREE, SIX, RELEASED = "otpy, 3 nodes", "otpy, 6 nodes", "0.3, 3 nodes"
 RECOVERED = "otpy, 3 nodes, recovered"

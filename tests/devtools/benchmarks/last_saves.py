@@ -6,11 +6,11 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import FIFTH, NoHistory, unpack
 
 ROW = "last saves, CPU time"
 RELEASED = "0.5"
@@ -28,7 +28,7 @@ def _measure(server, keys: int, release: Path | None) -> float:
 
 def beside_release(plan: Plan) -> list[Figure]:
     """The node's CPU time from the beginning of its stop until all 10,000 keys are saved."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure(ROW, "otpy", "s", skipped=postgres.MISSING)]
     with (

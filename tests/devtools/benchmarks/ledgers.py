@@ -18,7 +18,7 @@ LEDGERS = ("postgres", "mariadb", "redis")
 def empty_ledgers(name: str) -> Generator[list[str], None, None]:
     """Return two empty ledgers on one server."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        module = import_module(f"tests.election.servers.{name}")
+        module = import_module(f"tests.helpers.servers.{name}")
         server = stack.enter_context(closing(module.Server(Path(folder))))
         if name == "postgres":
             server.sql("CREATE DATABASE other")
@@ -33,7 +33,7 @@ def ledgers(plan: Plan) -> list[Figure]:
     """A run by hand, a turn, and the first request of a program without ``Cron``."""
     made: list[Figure] = []
     for name in LEDGERS:
-        if missing := import_module(f"tests.election.servers.{name}").MISSING:
+        if missing := import_module(f"tests.helpers.servers.{name}").MISSING:
             made.append(Figure(f"ledger {name}", "otpy", "s", skipped=missing))
             continue
         with empty_ledgers(name) as urls, worker("cron_ends:Stored", plan.crowd, *urls) as node:

@@ -19,7 +19,7 @@ from tests.devtools.benchmarks.load import costs, post, repeat
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure
 from tests.devtools.benchmarks.worker import worker
-from tests.election.servers import etcd
+from tests.helpers.servers import etcd
 
 
 class Table(ra.Machine):

@@ -34,7 +34,7 @@ def _measure(url: str, unit: str) -> float:
 
 def redis_history(plan: Plan) -> list[Figure]:
     """The rows are those of otpy 0.3, so the very first worker has the server index them."""
-    redis, rows = map(import_module, ["tests.election.servers.redis", "tests.cron.redis_rows"])
+    redis, rows = map(import_module, ["tests.helpers.servers.redis", "tests.cron.redis_rows"])
     if redis.MISSING:
         return [Figure("redis history", "otpy", "s", skipped=redis.MISSING)]
     made: list[Figure] = []

@@ -6,13 +6,13 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.devtools.benchmarks.load import costs
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
-from tests.election.servers.programs import certificate
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import FIFTH, NoHistory, unpack
+from tests.helpers.servers.programs import certificate
 
 OURS = "otpy"
 RELEASED = "0.5"

@@ -6,10 +6,10 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from tests.across.released.released import FOURTH, NoHistory, unpack
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
 from tests.devtools.benchmarks.worker import worker
+from tests.helpers.releases import FOURTH, NoHistory, unpack
 
 LOCKING, SINGLE = "SELECT FOR UPDATE, UPDATE", "one caller"
 CHECKED = "otpy"
@@ -25,7 +25,7 @@ def _seconds(plan: Plan) -> float:
 
 def slow_saves(plan: Plan) -> list[Figure]:
     """One key with 70 callers, where a trigger makes each save take 20 ms."""
-    postgres, made = import_module("tests.election.servers.postgres"), []
+    postgres, made = import_module("tests.helpers.servers.postgres"), []
     if postgres.MISSING:
         return [Figure("slow saves", "otpy", "op", skipped=postgres.MISSING)]
     with (
@@ -44,7 +44,7 @@ def slow_saves(plan: Plan) -> list[Figure]:
 
 def store(plan: Plan) -> list[Figure]:
     """64 callers count up, through running keys or with a transaction for each request."""
-    postgres, made = import_module("tests.election.servers.postgres"), []
+    postgres, made = import_module("tests.helpers.servers.postgres"), []
     if postgres.MISSING:
         return [Figure("store", "otpy", "op", skipped=postgres.MISSING)]
     with (
@@ -73,7 +73,7 @@ def store(plan: Plan) -> list[Figure]:
 
 def row_checks(plan: Plan) -> list[Figure]:
     """The CPU time that a node spends on checking a key's row before each request."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure("row checks", CHECKED, "s", skipped=postgres.MISSING)]
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:

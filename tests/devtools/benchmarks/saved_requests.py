@@ -19,7 +19,7 @@ MANY = "otpy, after 10,000"
 
 def beside_dbos(plan: Plan) -> list[Figure]:
     """Each caller is a thread with keys of its own, so DBOS needs no queue to keep them apart."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure("increments with ids", "otpy", "op", skipped=postgres.MISSING)]
     with closing(postgres.Server(settings=postgres.DEFAULTS)) as server, ExitStack() as stack:
@@ -42,7 +42,7 @@ def beside_dbos(plan: Plan) -> list[Figure]:
 
 def many_ids(plan: Plan) -> list[Figure]:
     """A call with an id to a key that has had many. Each candidate has a database of its own."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure("call with an id", MANY, "op", skipped=postgres.MISSING)]
     with closing(postgres.Server(settings=postgres.DEFAULTS)) as server, ExitStack() as stack:

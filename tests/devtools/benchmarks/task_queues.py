@@ -11,11 +11,11 @@ from importlib import import_module
 from pathlib import Path
 from uuid import uuid4
 
-from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_peer
 from tests.devtools.benchmarks.worker import at_once, worker
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import FIFTH, NoHistory, unpack
 
 OURS = "otpy"
 RELEASED = "0.5"
@@ -39,7 +39,7 @@ def _with_shops(row):
 
     @wraps(row)
     def measure(plan: Plan) -> list[Figure]:
-        postgres = import_module("tests.election.servers.postgres")
+        postgres = import_module("tests.helpers.servers.postgres")
         if postgres.MISSING:
             return [Figure(row.__name__, OURS, "s", skipped=postgres.MISSING)]
         server = postgres.Server(settings=postgres.DEFAULTS)

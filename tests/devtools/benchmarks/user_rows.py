@@ -6,11 +6,11 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from tests.across.released.released import FIFTH, NoHistory, unpack
 from tests.devtools.benchmarks.load import costs, family
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge
 from tests.devtools.benchmarks.worker import worker
+from tests.helpers.releases import FIFTH, NoHistory, unpack
 
 WITHOUT = "otpy, no row"
 CHANGES = "otpy, the row changes"
@@ -20,7 +20,7 @@ RELEASED = "0.5"
 
 def saves(plan: Plan) -> list[Figure]:
     """One caller changes one key. The server has no ``fsync``."""
-    postgres = import_module("tests.election.servers.postgres")
+    postgres = import_module("tests.helpers.servers.postgres")
     if postgres.MISSING:
         return [Figure("save with a row", WITHOUT, "s", skipped=postgres.MISSING)]
     with ExitStack() as stack:

@@ -21,10 +21,10 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from tests.across.released.released import NoHistory, unpack
 from tests.devtools.benchmarks.table import Unit, shown
 from tests.devtools.benchmarks.worker import Talker
 from tests.helpers.paths import ROOT
+from tests.helpers.releases import NoHistory, unpack
 
 TOLERANCE = 1.05  # a figure counts as slower if it is surely more than this many times the old one
 DOUBT = 0.05  # the chance that the true ratio is outside of the printed range

@@ -15,7 +15,7 @@ UNWATCHED = "otpy, no watchers"
 def _with_node(row):
     @wraps(row)
     def measure(plan: Plan) -> list[Figure]:
-        postgres = import_module("tests.election.servers.postgres")
+        postgres = import_module("tests.helpers.servers.postgres")
         if postgres.MISSING:
             return [Figure(row.__name__, WATCHED, "s", skipped=postgres.MISSING)]
         server = postgres.Server(settings=postgres.DEFAULTS)

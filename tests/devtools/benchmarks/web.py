@@ -37,7 +37,7 @@ TARGETS = {  # for a candidate and a number of clients, as multiples of Redis
     ("otpy, remote async key", 1): 1.5,
     ("otpy, new green key", 32): 2.2,
 }
-REDIS_MODULE = "tests.election.servers.redis"
+REDIS_MODULE = "tests.helpers.servers.redis"
 
 
 @contextmanager

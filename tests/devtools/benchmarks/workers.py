@@ -10,9 +10,9 @@ from itertools import pairwise
 from pathlib import Path
 
 from otpy.testing import eventually
-from tests.asgi.web_servers import GUNICORN, UVICORN, alone
 from tests.devtools.benchmarks.plan import Plan, alternate
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge
+from tests.helpers.web_servers import GUNICORN, UVICORN, alone
 
 APP = """
 import os, time

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from tests.election.fence.shop import Shop, turn_off_watches
-from tests.election.servers import postgres as servers
+from tests.helpers.servers import postgres as servers
 
 
 @pytest.fixture(scope="module")

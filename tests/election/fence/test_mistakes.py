@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session
 from otpy import BadArgument, Global, StoreRefused, election, gen_server
 from otpy.election import Memory, MemoryServer
 from tests.election.fence.shop import Clerk, inside, leads, write
-from tests.election.servers.postgres import Server
+from tests.helpers.servers.postgres import Server
 
 
 def test_mysql_is_refused_with_a_pointer_to_the_token():

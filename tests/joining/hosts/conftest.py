@@ -9,7 +9,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from otpy.testing._namespaces import NoNamespaces, check_possible
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 from tests.joining.hosts.database import Database
 from tests.joining.hosts.network import NFT, UNSHARE, Network
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import psycopg
 
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 from tests.joining.hosts.network import until
 
 PASSWORD = "correct-horse"

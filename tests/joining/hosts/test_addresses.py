@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.election.servers import postgres
+from tests.helpers.servers import postgres
 from tests.joining.hosts.checks import GAVE_UP, LS, address_in, formed, job_starts, shown_by
 from tests.joining.hosts.database import AS_POSTGRES, PASSWORD
 from tests.joining.hosts.network import until

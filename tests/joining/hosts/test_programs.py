@@ -6,7 +6,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.election.servers import mariadb
+from tests.helpers.servers import mariadb
 from tests.joining.hosts.checks import LS, address_in, formed, job_starts, shown_by
 from tests.joining.hosts.database import PASSWORD
 from tests.joining.hosts.network import PATIENCE, PROGRAMS, until

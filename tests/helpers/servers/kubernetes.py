@@ -12,8 +12,8 @@ from pathlib import Path
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
-from tests.election.servers.programs import Program, find
 from tests.helpers.ports import free_ports
+from tests.helpers.servers.programs import Program, find
 
 MISSING = None
 FAKE = Path(__file__).with_name("fake_kubernetes.py")

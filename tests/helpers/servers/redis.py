@@ -5,8 +5,8 @@ import time
 from contextlib import closing, suppress
 
 from otpy.election import Redis
-from tests.election.servers.programs import Program, find
 from tests.helpers.ports import free_port
+from tests.helpers.servers.programs import Program, find
 
 try:
     import redis

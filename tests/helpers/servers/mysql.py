@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 
-from tests.election.servers import mariadb
+from tests.helpers.servers import mariadb
 
 PROGRAM = shutil.which("mysqld", path=os.environ.get("OTPY_MYSQL", ""))
 MISSING = None if mariadb.pymysql and PROGRAM else "OTPY_MYSQL names no folder with mysqld"

@@ -9,8 +9,8 @@ import time
 from contextlib import closing, suppress
 
 from otpy.election import MySQL
-from tests.election.servers.programs import Program
 from tests.helpers.ports import free_port
+from tests.helpers.servers.programs import Program
 
 try:
     import pymysql

@@ -8,8 +8,8 @@ import json
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.consul import Consul
 from otpy.terms.errors import StoreError
-from tests.election.servers.programs import Program, find
 from tests.helpers.ports import free_ports
+from tests.helpers.servers.programs import Program, find
 
 CONSUL = find("consul", "OTPY_CONSUL")
 MISSING = None if CONSUL else "no consul on the PATH or in the folder OTPY_CONSUL"
