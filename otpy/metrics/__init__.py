@@ -46,7 +46,7 @@ from otpy.terms.errors import BadArgument
 
 # Relies on internals of prometheus-client: a registry's ``_collector_to_names``. If that attribute
 # changes, the program's metrics appear twice. Check with
-# tests/telemetry/test_metrics_of_workers.py.
+# tests/metrics/test_metrics_of_workers.py.
 
 ALERTS = Path(__file__).with_name("alerts.yml")
 _NESTED = ContextVar("otpy_metrics_nested", default=False)

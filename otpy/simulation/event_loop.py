@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # Relies on internals of CPython: asyncio's ``_set_running_loop`` and ``_log_destroy_pending``, and
 # a handle's ``_run``. If these change, coroutines fail in simulations. Check with
-# tests/testing/test_simulated_coroutines.py.
+# tests/simulation/test_simulated_coroutines.py.
 
 
 LOG = logger("asyncio")

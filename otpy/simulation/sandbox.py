@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 # Relies on internals of CPython: audit events, and the module names in the frames of callers. If
 # these change, real I/O goes unnoticed, or an import is refused. Check with
-# tests/testing/test_sandbox.py.
+# tests/simulation/test_sandbox.py.
 
 
 FILES = frozenset(

@@ -27,8 +27,8 @@ from otpy.simulation.sandbox_threads import (
 
 # Relies on internals of CPython: the sandbox replaces functions of the standard library, including
 # private functions of threading, random and queue. If these change, a simulation fails to start, or
-# uses real time, randomness or threads. Check with tests/testing/test_sandbox.py and
-# tests/testing/test_sandbox_threads.py.
+# uses real time, randomness or threads. Check with tests/simulation/test_sandbox.py and
+# tests/simulation/test_sandbox_threads.py.
 
 Replacement = tuple[Any, str, Any]  # owner, name, new value
 CLOCKS = ("monotonic", "perf_counter", "process_time", "thread_time")

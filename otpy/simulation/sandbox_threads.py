@@ -21,8 +21,8 @@ from otpy.simulation.sandbox import Sandbox, here, refuse
 
 # Relies on internals of CPython: the sandbox replaces functions of the standard library, including
 # private functions of threading, random and queue. If these change, a simulation fails to start, or
-# uses real time, randomness or threads. Check with tests/testing/test_sandbox.py and
-# tests/testing/test_sandbox_threads.py.
+# uses real time, randomness or threads. Check with tests/simulation/test_sandbox.py and
+# tests/simulation/test_sandbox_threads.py.
 
 # Locks of a simulation. A process that waits for a lock is parked, so that the others run.
 #

@@ -22,7 +22,7 @@ from otpy.horde._registry._machines.names import Names
 from otpy.node import list_ as list_nodes
 from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
 from tests.horde.shop import add, close_shop, logged, name, open_shop, running
-from tests.testing.searches import Search, breaks_within
+from tests.simulation.searches import Search, breaks_within
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10")) // 3

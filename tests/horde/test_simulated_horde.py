@@ -21,7 +21,7 @@ from otpy.simulation.faults import Busy, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import CallExit, NotRegistered
 from tests.helpers.tiers import batches
 from tests.horde.children import Worker, running, start
-from tests.testing.searches import Search, breaks_within
+from tests.simulation.searches import Search, breaks_within
 
 pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10"))

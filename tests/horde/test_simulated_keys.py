@@ -25,7 +25,7 @@ from otpy.simulation.faults import KINDS
 from tests.horde.carts import Cart, SavedCart, Store, processes, start
 from tests.horde.stored_shop import URL
 from tests.horde.stored_shop import batches as batches
-from tests.testing.searches import NAMES, Search, breaks_within
+from tests.simulation.searches import NAMES, Search, breaks_within
 
 pytestmark = [pytest.mark.usefixtures("quiet_log", "batches"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_KEYS_SEEDS", "3"))

@@ -24,7 +24,7 @@ from otpy.horde._storage.table_store import TableStore
 from tests.horde.carts import Store, start
 from tests.horde.stored_shop import URL
 from tests.horde.stored_shop import batches as batches
-from tests.testing.searches import Search, breaks_within
+from tests.simulation.searches import Search, breaks_within
 
 pytestmark = [pytest.mark.usefixtures("quiet_log", "batches", "archive_faults"), pytest.mark.search]
 SEEDS = int(os.environ.get("OTPY_TASKS_SEEDS", "3"))

@@ -7,7 +7,7 @@ import pytest
 from otpy import process, ra
 from otpy.testing import simulate
 from otpy.testing.faults import KINDS, Busy
-from tests.testing.raft_clients import NODES, PAUSE, TIMINGS, Clients
+from tests.simulation.raft_clients import NODES, PAUSE, TIMINGS, Clients
 
 SHORT_OF_MEMORY = set()  # nodes, each with the commands that fail there for now
 

@@ -40,7 +40,7 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.signals import CallSignal, CastSignal, Message, ReplySignal
 from tests.helpers.nodes import COOKIE
 from tests.helpers.nodes import cluster as cluster
-from tests.telemetry import traced
+from tests.tracing import traced
 
 
 class Thread(GenServer):

@@ -15,7 +15,7 @@ from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
 from otpy.testing import eventually
 from tests.helpers.ports import free_port
-from tests.telemetry.scraping import get, needs_promtool
+from tests.metrics.scraping import get, needs_promtool
 from tests.tools.looking import COOKIE
 from tests.tools.running import Running
 

@@ -30,7 +30,7 @@ from otpy.tools.run.pipe import (
 from otpy.tools.run.systemd import Notifier
 
 # Relies on internals of CPython: ``threading._register_atexit``. If that function changes, a thread
-# can keep the program from ending after ``otpy.run``. Check with tests/hosts/test_run_function.py.
+# can keep the program from ending after ``otpy.run``. Check with tests/host/test_run_function.py.
 
 STOPS = existing("SIGINT", "SIGTERM", "SIGBREAK", "SIGQUIT")
 POLL_INTERVAL = 0.25  # seconds between two checks of the deadline

@@ -28,7 +28,7 @@ from otpy.pg import _machine as machine
 from otpy.runtime._current import current
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation
-from tests.testing.searches import NAMES, Search, at_rest
+from tests.simulation.searches import NAMES, Search, at_rest
 
 KEYS = ("x", "y", ("z", 1))
 MEMBERS = 3  # on each node

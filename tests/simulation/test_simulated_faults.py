@@ -27,8 +27,8 @@ from otpy.simulation.faults import (
 from otpy.terms.errors import BadArgument, NodeStopped
 from otpy.testing import disk, simulate
 from tests.helpers.paths import ROOT
-from tests.testing import cluster_program as program
-from tests.testing.bodies import ticks
+from tests.simulation import cluster_program as program
+from tests.simulation.bodies import ticks
 
 A, B, C = NAMES = ("a@sim", "b@sim", "c@sim")
 TICK = 10.0  # seconds after which a silent node is down
@@ -320,7 +320,7 @@ def test_one_node_alone_is_never_cut_off() -> None:
 @pytest.mark.usefixtures("quiet_log")
 def test_a_cluster_under_faults_has_the_same_log_in_two_interpreters(seed: int) -> None:
     def log(hash_seed: str) -> str:
-        command = [sys.executable, "-m", "tests.testing.cluster_program", str(seed)]
+        command = [sys.executable, "-m", "tests.simulation.cluster_program", str(seed)]
         env = {**os.environ, "PYTHONHASHSEED": hash_seed}
         done = subprocess.run(
             command, env=env, check=True, capture_output=True, text=True, cwd=ROOT

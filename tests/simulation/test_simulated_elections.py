@@ -19,7 +19,7 @@ from otpy.runtime._current import current
 from otpy.simulation.faults import ClockSkew, Crash, Pause
 from otpy.terms.errors import StoreError
 from otpy.terms.signals import ExitSignal
-from tests.testing.searches import Search, breaks_within
+from tests.simulation.searches import Search, breaks_within
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
 SEEDS = int(os.environ.get("OTPY_ELECTION_SEEDS", "40"))

@@ -14,8 +14,8 @@ from otpy.pg import _machine as pg
 from otpy.pg import _server as driver
 from otpy.pg._machine import Key
 from tests.pg.pure import pg_mistakes
-from tests.testing import pg_cluster
-from tests.testing.searches import breaks_within
+from tests.simulation import pg_cluster
+from tests.simulation.searches import breaks_within
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
 

@@ -10,7 +10,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from otpy.testing import eventually
 from tests.helpers.web_servers import GUNICORN, UVICORN, alone
-from tests.telemetry.scraping import get
+from tests.metrics.scraping import get
 
 APP = """
 from prometheus_client import REGISTRY, Gauge, make_asgi_app

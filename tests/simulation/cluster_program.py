@@ -1,4 +1,4 @@
-"""What a cluster under faults did, as lines: ``python -m tests.testing.cluster_program SEED``.
+"""What a cluster under faults did, as lines: ``python -m tests.simulation.cluster_program SEED``.
 
 Run in an OS process of its own, with another PYTHONHASHSEED, it prints the same.
 """

@@ -16,8 +16,8 @@ from otpy.simulation.faults import Break, ClockSkew, Crash, Fault, OneWay, Parti
 from otpy.simulation.search import smallest
 from otpy.terms.errors import BadArgument
 from otpy.testing import ClusterSimulation, SimulationFailed, simulate
-from tests.testing import lease_cluster
-from tests.testing.cluster_program import start
+from tests.simulation import lease_cluster
+from tests.simulation.cluster_program import start
 
 A, B, C = NAMES = ("a@sim", "b@sim", "c@sim")
 

@@ -12,7 +12,7 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.faults import ClockSkew, Crash, Pause
 from otpy.simulation.scheduler import NodeClock, VirtualClock
 from otpy.terms.errors import BadArgument
-from tests.testing.bodies import ticks
+from tests.simulation.bodies import ticks
 
 A, B = NAMES = ("a@sim", "b@sim")
 

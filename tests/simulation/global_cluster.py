@@ -15,7 +15,7 @@ from otpy.runtime.process_state import Process
 from otpy.simulation.faults import Break, Busy, Crash, Pause
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation
-from tests.testing.searches import NAMES, Search, at_rest
+from tests.simulation.searches import NAMES, Search, at_rest
 
 KEYS = ("x", "y")
 QUIET = 3.0  # virtual seconds without a fault, a session that begins or one that ends

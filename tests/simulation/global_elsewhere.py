@@ -10,7 +10,7 @@ from otpy import Exit, OtpyError, Pid, ProcessExit, erpc, global_, process
 from otpy.global_ import _GlobalNames
 from otpy.simulation.faults import Break, OneWay
 from otpy.testing import ClusterSimulation
-from tests.testing.searches import NAMES, Search
+from tests.simulation.searches import NAMES, Search
 
 KEYS = ("x", "y", "z")
 POOL = 3  # processes of each node that are registered

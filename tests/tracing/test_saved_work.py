@@ -10,7 +10,7 @@ from otpy import horde, metrics, tracing
 from otpy.testing import eventually
 from tests.horde.workers import Worker, World, every_kind, running
 from tests.horde.workers import workshop as workshop
-from tests.telemetry import traced
+from tests.tracing import traced
 
 
 @pytest.fixture

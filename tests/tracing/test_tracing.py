@@ -17,8 +17,8 @@ from otpy import tracing
 from tests.across.released.members import start_members
 from tests.behaviours.auctions import Auction, TooLow
 from tests.helpers.releases import FIRST
-from tests.telemetry import traced
-from tests.telemetry.traced import TRACER, Async, Buy, Door, Green, Orders, work
+from tests.tracing import traced
+from tests.tracing.traced import TRACER, Async, Buy, Door, Green, Orders, work
 
 __all__ = ["start_members"]
 pytestmark = pytest.mark.otpy_leaves_processes
@@ -51,7 +51,7 @@ def only(kind):
 
 
 def name_of(module, request="Buy"):
-    return f"tests.telemetry.traced.{module.__name__}/{request}"
+    return f"tests.tracing.traced.{module.__name__}/{request}"
 
 
 @EXECUTORS

@@ -9,7 +9,7 @@ from otpy import process, ra
 from otpy.ra._disk import Disk
 from otpy.testing import ClusterSimulation, SimulationFailed, simulate
 from otpy.testing.faults import KINDS, Busy, Crash
-from tests.testing.raft_clients import NODES, TIMINGS, Clients
+from tests.simulation.raft_clients import NODES, TIMINGS, Clients
 
 pytestmark = pytest.mark.second_tier
 

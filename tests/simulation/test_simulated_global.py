@@ -21,9 +21,9 @@ from tests.global_.pure.global_mistakes import (
     TellsNobodyOfDeaths,
     TellsNoWatcher,
 )
-from tests.testing import global_elsewhere
-from tests.testing.global_cluster import BUSY, SEARCH, holds, start
-from tests.testing.searches import NAMES, Search, breaks_within
+from tests.simulation import global_elsewhere
+from tests.simulation.global_cluster import BUSY, SEARCH, holds, start
+from tests.simulation.searches import NAMES, Search, breaks_within
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
 

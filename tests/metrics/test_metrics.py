@@ -40,7 +40,7 @@ from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.testing import eventually
 from tests.helpers.nodes import COOKIE
-from tests.telemetry.scraping import needs_promtool
+from tests.metrics.scraping import needs_promtool
 
 
 class Orders(GenServer):
@@ -86,7 +86,7 @@ def sample(node, name, **labels):
 @pytest.mark.linux
 def test_met_01_figures_are_read_when_somebody_scrapes(mesh):
     a = mesh.start("ab").nodes["a"]
-    labels = {"class": "tests.telemetry.test_metrics.Orders"}
+    labels = {"class": "tests.metrics.test_metrics.Orders"}
     release = threading.Event()
     with a.attached():
         pid = gen_server.start(Orders, None)
@@ -200,7 +200,7 @@ def test_met_04_counters_of_what_is_known_begin_with_0(node, start_supervised, q
     start_supervised((Cron, {"crontab": crontab, "ledger": MemoryLedger()}))
     start_supervised((Chief, None))
     pid = start_supervised((Orders, None))
-    child = ("child", "tests.telemetry.test_metrics.Orders")
+    child = ("child", "tests.metrics.test_metrics.Orders")
     restarts = next(key for key in samples(node) if key[:2] == ("otpy_child_restarts_total", child))
     gave_up = ("otpy_supervisor_gave_up_total", restarts[2])
     failed = ("otpy_cron_runs_total", ("entry", "yearly"), ("outcome", "failed"))
@@ -383,7 +383,7 @@ def test_met_06_nodes_of_one_program_do_not_mix(quiet_log):
         assert metrics.registry(a) is metrics.registry(a) is not metrics.registry(b)
         with a.attached(), pytest.raises(CallExit):
             gen_server.call(gen_server.start(Orders, None), 0)
-        crash = {"class": "tests.telemetry.test_metrics.Orders", "error": "ZeroDivisionError"}
+        crash = {"class": "tests.metrics.test_metrics.Orders", "error": "ZeroDivisionError"}
         assert sample(a, "otpy_crashes_total", **crash) == 1
         assert sample(b, "otpy_crashes_total", **crash) is None
         with b.attached():

@@ -10,7 +10,7 @@ from fastapi import FastAPI
 from otpy import asgi, metrics
 from otpy.testing import eventually
 from otpy.tools.run.health import Health, serve
-from tests.telemetry.scraping import get
+from tests.metrics.scraping import get
 
 
 @contextmanager

@@ -450,7 +450,7 @@ def test_modules_imported_for_the_first_time_in_a_simulation_are_as_good_as_any(
         *("threading", "logging", "logging.handlers", "queue", "concurrent.futures.thread"),
         *("asyncio", "multiprocessing", "multiprocessing.pool", "multiprocessing.managers"),
     )
-    program = [sys.executable, "-m", "tests.testing.imports_program", *names]
+    program = [sys.executable, "-m", "tests.simulation.imports_program", *names]
     done = subprocess.run(program, check=False, capture_output=True, text=True, cwd=ROOT)
     assert (done.stdout, done.stderr) == ("done\n", "")
 

@@ -12,9 +12,9 @@ from otpy.runtime._current import current
 from otpy.simulation.faults import ClockSkew, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import BadArgument, NotRegistered, QuorumError
 from otpy.testing import ClusterSimulation
-from tests.testing import lease_cluster
-from tests.testing.lease_cluster import KEY, LEASE, OPTIONS
-from tests.testing.searches import NAMES, Search
+from tests.simulation import lease_cluster
+from tests.simulation.lease_cluster import KEY, LEASE, OPTIONS
+from tests.simulation.searches import NAMES, Search
 
 NODES = (*NAMES, "d@sim")  # the last is no member in the beginning
 

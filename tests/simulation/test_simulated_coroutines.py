@@ -34,7 +34,7 @@ from otpy import (
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.scheduler import Simulation
 from otpy.testing.plugin import Reports
-from tests.testing import coroutines_program as program
+from tests.simulation import coroutines_program as program
 
 Outcome = Callable[..., Any]
 

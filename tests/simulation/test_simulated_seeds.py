@@ -9,8 +9,14 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.testing import global_cluster, global_elsewhere, lease_changes, lease_cluster, pg_cluster
-from tests.testing.searches import Search
+from tests.simulation import (
+    global_cluster,
+    global_elsewhere,
+    lease_changes,
+    lease_cluster,
+    pg_cluster,
+)
+from tests.simulation.searches import Search
 
 CHUNK = 10
 

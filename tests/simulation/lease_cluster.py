@@ -14,7 +14,7 @@ from otpy.runtime._current import current
 from otpy.simulation.faults import SKEW, ClockSkew, Crash, OneWay, Partition, Pause
 from otpy.terms.signals import ExitSignal
 from otpy.testing import ClusterSimulation
-from tests.testing.searches import NAMES, Search
+from tests.simulation.searches import NAMES, Search
 
 LEASE = 2.0  # seconds
 KEY = "x"

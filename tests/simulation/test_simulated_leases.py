@@ -15,9 +15,9 @@ from otpy.global_._machines.lease_granter import Effects as Granting
 from otpy.global_._machines.lease_granter import Granter, Promise, Write
 from otpy.global_._machines.lease_messages import Ask, Granted, Quorum
 from tests.global_.pure import lease_mistakes as mistakes
-from tests.testing.lease_changes import SEARCH as CHANGING
-from tests.testing.lease_cluster import NOT_SKEWED, SEARCH, SKEWED
-from tests.testing.searches import NAMES, breaks_within
+from tests.simulation.lease_changes import SEARCH as CHANGING
+from tests.simulation.lease_cluster import NOT_SKEWED, SEARCH, SKEWED
+from tests.simulation.searches import NAMES, breaks_within
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
 
