@@ -42,13 +42,23 @@ def server_for(preload, variables):
 
 
 class Forked:
-    """Like ``subprocess.Popen([sys.executable, *words], text=True)``, for ``-c`` and ``-m``.
+    """Like ``Popen([sys.executable, *words], text=True)``, for a script, ``-c`` and ``-m``.
 
     ``preload`` names modules that the program would import anyway. ``cookie`` is that of its node,
     by default the one in its environment.
     """
 
-    def __init__(self, words, preload=NODE, *, env=None, cwd=".", cookie=None, **streams):
+    def __init__(
+        self,
+        words,
+        preload=NODE,
+        *,
+        env=None,
+        cwd=".",
+        cookie=None,
+        start_new_session=False,
+        **streams,
+    ):
         env = {name: str(text) for name, text in (os.environ if env is None else env).items()}
         self.args, self.returncode = [*map(str, words)], None
         self.stdin = self.stdout = self.stderr = None
@@ -62,6 +72,7 @@ class Forked:
                 # macOS may break a socket that is closed before its receiver has it.
                 assert control.recv(1), "the forking server has ended; see stderr"
         request = {"words": self.args, "env": env, "cwd": os.path.abspath(cwd)}
+        request["session"] = start_new_session
         request["cookie"] = cookie or env.get("OTPY_COOKIE")
         self._status.sendall(json.dumps(request).encode() + b"\n")
         self.pid = self._read_number(None)
@@ -78,6 +89,9 @@ class Forked:
                 case subprocess.PIPE:
                     ours, theirs = os.pipe() if number else reversed(os.pipe())
                     setattr(self, name, os.fdopen(ours, "r" if number else "w"))
+                    sent.callback(os.close, theirs)
+                case subprocess.DEVNULL:
+                    theirs = os.open(os.devnull, os.O_RDWR)
                     sent.callback(os.close, theirs)
                 case file:
                     theirs = file.fileno()

@@ -29,6 +29,9 @@ def serve(control):
             control.close()
             if pid := os.fork():
                 watch(pid, streams, status)
+            if request["session"]:
+                os.setsid()
+            os.write(status, os.getpid().to_bytes(4))
             os.close(status)
             adopt(request, streams)
             return request["words"]
@@ -48,11 +51,10 @@ def reap():
 
 
 def watch(pid, streams, status):
-    """Be the parent of a program: report its pid and its exit code, and end."""
+    """Be the parent of a program: report its exit code, and end."""
     try:
         for descriptor in streams:
             os.close(descriptor)
-        os.write(status, pid.to_bytes(4))
         code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
         os.write(status, code.to_bytes(4, signed=True))
     finally:
@@ -83,8 +85,22 @@ def run(option, target, *arguments):
         exec(compile(target, "<string>", "exec"), vars(main))
 
 
+def run_script(path, *arguments):
+    """Do what Python does for the path of a script."""
+    sys.argv[:] = sys.orig_argv[1:] = [path, *arguments]
+    path = os.path.abspath(path)
+    if not os.environ.get("PYTHONSAFEPATH"):
+        sys.path.insert(0, os.path.dirname(path))
+    main = sys.modules["__main__"] = types.ModuleType("__main__")
+    main.__file__ = path
+    with open(path, "rb") as file:
+        code = compile(file.read(), path, "exec")
+    exec(code, vars(main))
+
+
 if __name__ == "__main__":
     hashlib.scrypt = functools.cache(hashlib.scrypt)
     for module in sys.argv[2:]:
         importlib.import_module(module)
-    run(*serve(socket.socket(fileno=int(sys.argv[1]))))
+    words = serve(socket.socket(fileno=int(sys.argv[1])))
+    (run if words[0].startswith("-") else run_script)(*words)
