@@ -14,8 +14,11 @@ from otpy._system.kernel import usable_cpus
 from otpy.distribution import cookie
 from otpy.runtime._watch.switch_interval import Lateness
 from tests.across.platforms import portable
-from tests.helpers import seeds
-from tests.helpers.tiers import Tier
+from tests.helpers import budget, seeds
+from tests.helpers.logs import quiet_log
+from tests.helpers.servers.fixtures import database_servers, own_server, servers
+
+__all__ = ["database_servers", "own_server", "quiet_log", "servers"]
 
 YOUNG_OBJECTS = 20_000  # between two garbage collections; Python's default costs a tenth of a run
 UNUSED_PLUGINS = ("django", "huggingface_hub", "hypothesispytest", "randomly", "xdist")
@@ -27,29 +30,25 @@ pytest.register_assert_rewrite("tests.cron.stored_suite", "tests.election.leader
 
 
 def pytest_addoption(parser):
-    parser.addoption(
-        "--tier", choices=("first", "second"), help="run one tier: see tests/helpers/tiers.py"
-    )
+    budget.add_options(parser)
 
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config):
     """Give ``-n auto`` more workers than a small machine has cores, because many tests wait.
 
-    Each worker collects all tests, which takes ten CPU seconds, so the first tier has only a few.
-    A test of the second tier may run several busy nodes, whose leases expire if they are starved.
+    Each worker collects all tests, which takes ten CPU seconds, so a run without servers has only a
+    few. Other tests may run several busy nodes, whose leases expire if they are starved.
     """
     cpus = usable_cpus()
-    workers = {"first": min(cpus + 1, 5), "second": min(2 * cpus, 8)}
-    return workers.get(config.getoption("tier"))
+    return min(cpus + 1, 5) if config.option.without_servers else min(2 * cpus, 8)
 
 
 @pytest.hookimpl(tryfirst=True)  # before the plugin that shuffles the tests and seeds ``random``
 def pytest_configure(config):
     if config.getoption("randomly_seed", None) == "default" and not seeds.ARE_FRESH:
         config.option.randomly_seed = seeds.USUAL
-    if tier := config.getoption("tier", None):
-        config.pluginmanager.register(Tier(tier))
+    budget.configure(config)
     if sys.platform == "win32":
         config.pluginmanager.register(portable)
     gc.set_threshold(YOUNG_OBJECTS)

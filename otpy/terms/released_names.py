@@ -3,7 +3,8 @@
 Nodes send, store and hash a function or class as its name, ``module:qualname``. After a move they
 go on using the released name: nodes of earlier versions know no other, and the members of a Raft
 cluster compare checksums of their snapshots. ``otpy/_old_paths.py`` keeps the old modules
-importable. ``tests/across/released/test_wire_names.py`` compares the names with those of each release.
+importable. ``tests/across/released/test_wire_names.py`` compares the names with those of each
+release.
 """
 
 # Whole modules: the present name, and the released one.

@@ -209,7 +209,6 @@ def test_a_coroutine_that_returns_ends_with_normal(node: Node) -> None:
     process.exit(handler.task.pid, "kill")
 
 
-@pytest.mark.second_tier
 def test_asyncio_still_reports_an_exception_that_nobody_looked_at(node: Node) -> None:
     reported = []
 

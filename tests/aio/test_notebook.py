@@ -7,8 +7,6 @@ import pytest
 
 from tests.helpers.paths import ROOT
 
-pytestmark = pytest.mark.second_tier
-
 jupyter_client = pytest.importorskip("jupyter_client.manager")
 pytest.importorskip("ipykernel")
 COUNTER = """

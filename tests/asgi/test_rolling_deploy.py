@@ -86,7 +86,6 @@ def is_running(pid):
     return True
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("clients", "deploys"), [(3, 1), pytest.param(50, 5, marks=pytest.mark.long, id="long")]
 )

@@ -111,7 +111,6 @@ def serve(tmp_path):
         server.wait()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("command", "more", "last"),
     [
@@ -131,7 +130,6 @@ def test_a_single_process_stops_and_exits_with_1(serve, command, more, last, tmp
     assert "the supervision tree ended" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "command",
     [(*UVICORN, "--workers", "2"), (*GUNICORN, "-w", "2"), (*HYPERCORN, "-w", "2")],
@@ -144,7 +142,6 @@ def test_a_worker_is_replaced_and_the_other_one_goes_on(serve, command):
     assert server.poll() is None
 
 
-@pytest.mark.second_tier
 def test_a_server_that_is_stopped_from_outside_does_not_fail(serve, tmp_path):
     (tmp_path / "first").touch()
     server, _ = serve(UVICORN)

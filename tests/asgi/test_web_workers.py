@@ -91,7 +91,6 @@ def servers(request, tmp_path):
             server.wait()
 
 
-@pytest.mark.second_tier
 def test_workers_of_two_hosts_run_one_job_and_hand_it_over(servers, tmp_path):
     def notes():
         return (tmp_path / "notes").read_text().split("\n")[:-1]
@@ -135,7 +134,6 @@ app = asgi.Lifespan(busy, [(Job, None)], strategy="one_for_one", node="web")
 """
 
 
-@pytest.mark.second_tier
 def test_the_stop_of_the_whole_server_does_not_begin_the_job_again(tmp_path):
     """One worker still answers a request when the job of the other one has ended."""
     (tmp_path / "served.py").write_text(APP.partition("port =")[0] + BUSY)
@@ -168,7 +166,6 @@ def test_the_stop_of_the_whole_server_does_not_begin_the_job_again(tmp_path):
     assert [line.split()[0] for line in notes.read_text().splitlines()] == ["begins", "ends"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("command", "restart"),
     [
@@ -201,7 +198,6 @@ def test_a_restart_of_all_workers_hands_the_job_over(command, restart, tmp_path)
     alternate(notes.read_text().splitlines())
 
 
-@pytest.mark.second_tier
 def test_a_job_goes_on_until_a_new_worker_has_imported_the_application(tmp_path):
     """``kill -HUP`` stops the old workers of gunicorn when the new ones have just been forked."""
     (tmp_path / "served.py").write_text(IMPORTED + APP.partition("port =")[0] + SIMPLE)
@@ -262,7 +258,6 @@ def test_a_worker_takes_the_cookie_that_otpy_run_would_take(source, tmp_path, mo
         eventually(lambda: job.connections.sees(worker.name))
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("own_directory")
 def test_one_worker_warns_if_another_program_has_the_port(caplog):
     with socket.create_server(("127.0.0.1", 0)) as other:

@@ -255,7 +255,6 @@ def test_dist_09_elixir_hears_of_the_end_of_the_node(epmd, elixir):
     assert elixir.run(code) == "{:noconnection, :noconnection}"
 
 
-@pytest.mark.second_tier
 def test_the_node_registers_again_when_epmd_is_back():
     epmd = Epmd()
     with python(epmd):

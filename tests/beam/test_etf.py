@@ -46,7 +46,6 @@ def refused(data):
     return False
 
 
-@pytest.mark.second_tier
 @needs_elixir
 def test_etf_01_every_term_comes_back_identical_from_elixir():
     shown = elixir(
@@ -132,7 +131,6 @@ def test_etf_02_mutated_terms_raise_bad_term_only():
     assert found > 10_000
 
 
-@pytest.mark.second_tier
 def test_etf_02_what_was_decoded_can_be_sent_on():
     chance, sent = random.Random(2), 0
     for _ in range(10_000):

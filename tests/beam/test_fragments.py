@@ -110,7 +110,6 @@ def test_a_message_whose_sender_was_killed_takes_no_memory_for_ever(epmd, caplog
         peer.close()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("size", [1, 60_000])
 def test_unfinished_frames_together_have_a_limit_and_one_that_goes_on_is_kept(size):
     assembly = Assembly(1 << 20)

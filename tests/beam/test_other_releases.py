@@ -41,7 +41,6 @@ PROGRAMS = [
 REMOTE = Path(__file__).with_name("remote.erl")
 USERS = Atom("users")
 pytestmark = [
-    pytest.mark.second_tier,
     pytest.mark.skipif(not PROGRAMS, reason="OTPY_ERL names no program"),
 ]
 

@@ -10,7 +10,7 @@ from otpy.beam._machines.pg import BeamGroups, GroupName, read, term_of
 from otpy.pg._machine import Send
 from otpy.terms.atom import Atom
 from otpy.terms.pid import Pid
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 
 GROUPS = [Atom("users"), "users", (Atom("room"), 1), (Atom("room"), 1.0), [1, {"a": 2}]]
 KEYS = [*map(GroupName, GROUPS)]

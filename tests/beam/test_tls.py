@@ -27,7 +27,7 @@ from tests.beam.nodes import (
 from tests.beam.peer import TICK, Peer, port_of
 
 PY = "py@127.0.0.1"
-pytestmark = [pytest.mark.second_tier, needs_elixir]
+pytestmark = needs_elixir
 
 
 @pytest.fixture(scope="module")

@@ -100,7 +100,6 @@ def errors(caplog, logger):
     return [one for one in caplog.records if one.name == logger and one.levelno >= logging.ERROR]
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize(
     ("cls", "callback"),
     [
@@ -126,7 +125,6 @@ def test_the_first_line_names_the_class_the_callback_and_the_error(sim, caplog, 
     assert "\n" not in line.getMessage()
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize(
     ("options", "flags", "outcome"),
     [

@@ -128,9 +128,7 @@ def start_keys(start):
         pytest.param(lambda start: start(ElectedReport), id="leader"),
         pytest.param(lambda _: pool.start_link(Report, size=1), id="pool"),
         pytest.param(start_keys, id="keys"),
-        pytest.param(
-            lambda start: start(IsolatedReport), id="isolated", marks=pytest.mark.second_tier
-        ),
+        pytest.param(lambda start: start(IsolatedReport), id="isolated"),
     ],
 )
 def test_a_tick_without_an_interval_is_reported_once(start_supervised, caplog, run):

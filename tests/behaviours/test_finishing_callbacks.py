@@ -51,7 +51,7 @@ def cells():
             is_usual = behaviour == "server" or wait in ("call", "await_")
             yield pytest.param(behaviour, kind, wait, marks=() if is_usual else pytest.mark.long)
     for behaviour in ("server", "pool"):
-        yield pytest.param(behaviour, "isolated", "call", marks=pytest.mark.second_tier)
+        yield pytest.param(behaviour, "isolated", "call")
 
 
 def check_finishes(behaviour, job, kind):
@@ -207,7 +207,6 @@ def test_a_green_holder_of_a_name_ends_when_the_thread_of_its_task_does(node):
     task.await_(stopping, LONG)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("job", "words"),
     [("await_, multi_call, retries", ["finished"]), ("call, sleep", []), ("call, top", [])],

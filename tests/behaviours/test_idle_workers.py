@@ -93,7 +93,6 @@ def test_they_do_not_hold_up_a_restart_of_all(simulated):
     assert sim.call(A, process.whereis, "callee") not in (None, queue)
 
 
-@pytest.mark.second_tier
 def test_real_workers_of_every_kind_end(node):
     kinds = (Worker, GreenWorker, AsyncWorker, IsolatedWorker)
     children = [supervisor.child_spec((one, ("callee", [])), shutdown="infinity") for one in kinds]

@@ -20,7 +20,6 @@ from otpy import (
 )
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("child", "wrong", "right"),
     [

@@ -93,7 +93,7 @@ class Writing(Store):
         return super().look(stock, how)
 
 
-ISOLATED = [pytest.param(one, marks=pytest.mark.second_tier) for one in (Isolated, IsolatedAsync)]
+ISOLATED = [Isolated, IsolatedAsync]
 
 
 @pytest.mark.parametrize("cls", [Store, Green, Async, *ISOLATED])
@@ -140,7 +140,6 @@ def test_the_nodes_of_a_cluster_check(cluster):
     assert "Store.look has read_only=True" in made.call(made.nodes[0], outcome_of_change)
 
 
-@pytest.mark.second_tier
 def test_a_program_that_a_test_starts_does_not_check():
     code = f"from {__name__} import outcome_of_change; assert outcome_of_change() == 1"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=120)

@@ -74,10 +74,7 @@ def start(way, kind, start_supervised, folder):
 WAYS = ("pid", "wait", "aio", "pool", "key", "saved key", "aio saved key", "election")
 SERVERS = [(way, kind) for way in WAYS for kind in (Auction, Green, Trapping, Async)]
 SERVERS += [("election", Leading)]
-SERVERS += [
-    pytest.param(way, kind, marks=pytest.mark.second_tier)
-    for way, kind in (("pid", IsolatedAsync), ("pool", Isolated))
-]
+SERVERS += [pytest.param(way, kind) for way, kind in (("pid", IsolatedAsync), ("pool", Isolated))]
 
 
 def hold_an_auction(ask, tell):

@@ -39,7 +39,6 @@ def sim(simulated, quiet_log):
     return simulated(1)
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize("spec", [{}, {"election": Global("job")}])
 def test_three_good_ticks_keep_the_pauses_short(sim, spec):
     starts = []

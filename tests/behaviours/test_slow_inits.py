@@ -46,7 +46,6 @@ def warnings(caplog):
     return [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize(
     ("child", "name"),
     [

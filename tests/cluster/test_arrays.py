@@ -31,7 +31,6 @@ async def send_and_change_on_a_loop(dest, array):
     await asyncio.sleep(0)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", ["thread", "green", "async"])
 @pytest.mark.parametrize("slow", [False, True], ids=["fast peer", "slow peer"])
 def test_the_sender_may_change_an_array_after_the_send(cluster, monkeypatch, kind, slow):

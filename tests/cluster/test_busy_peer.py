@@ -19,7 +19,7 @@ from tests.cluster.flooding import (
 from tests.helpers.nodes import Cluster, cluster
 from tests.helpers.stopping import stop
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("both_ways")]
+pytestmark = pytest.mark.usefixtures("both_ways")
 
 __all__ = ["cluster"]
 

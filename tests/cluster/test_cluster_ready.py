@@ -111,7 +111,6 @@ def test_a_connected_node_without_a_name_server_counts(cluster: Cluster) -> None
     assert waits(a, 2, 10.0) == [A, B]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("way", ["start_node", "cluster_ready", "sync"])
 def test_the_names_are_there_however_many_are_on_their_way(tmp_path: Path, way: str) -> None:
     """So many travel as a large message, which answers to other processes overtake."""

@@ -39,7 +39,6 @@ with start_node("plain@127.0.0.1", cookie=sys.argv[1], directory=sys.argv[2]):
 """
 
 
-@pytest.mark.second_tier
 def test_a_program_that_only_starts_a_node_runs_what_others_ask_for(tmp_path):
     cookie = "cookie of the tests"
     command = [sys.executable, "-c", PROGRAM, cookie, str(tmp_path)]
@@ -54,7 +53,7 @@ def test_a_program_that_only_starts_a_node_runs_what_others_ask_for(tmp_path):
         program.stdin.close()
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_calls_keep_their_order_and_time_outs_leave_nothing(far: Cluster) -> None:
     reqids = erpc.reqids_new()
     for number in range(200):

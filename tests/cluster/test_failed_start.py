@@ -180,7 +180,6 @@ assert len(os.listdir("/proc/self/fd")) - 1 == used
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_too_few_files_are_an_error_and_no_end_of_the_program(tmp_path):
     done = subprocess.run(
         [sys.executable, "-c", FEW_FILES, str(tmp_path)], capture_output=True, text=True, timeout=60
@@ -214,7 +213,6 @@ def test_a_lack_of_threads_is_an_error_of_the_node(tmp_path, monkeypatch):
     assert number > 3
 
 
-@pytest.mark.second_tier
 def test_the_garbage_collector_finds_nothing_to_wait_for(tmp_path, monkeypatch):
     def fail(*_):
         raise KeyboardInterrupt

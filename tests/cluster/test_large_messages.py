@@ -64,7 +64,6 @@ def test_a_message_of_a_program_with_signal_handlers_is_what_it_was_when_sent(
     assert kept == [{"number": number} for number in range(300)]
 
 
-@pytest.mark.second_tier
 def test_what_one_process_sends_keeps_its_order_around_a_large_message(cluster: Cluster) -> None:
     """signals between one pair of processes arrive in the order sent."""
     cluster.start("ab")

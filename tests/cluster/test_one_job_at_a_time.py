@@ -82,7 +82,6 @@ def kill_leader(node, tree):
     process.exit(global_.whereis_name("witnessed"), "kill")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", [stop_tree, crash_sibling, stop_node, kill_leader])
 def test_the_next_run_begins_when_the_last_one_is_over(start, tmp_path, end):
     node, tree = start(NAMES[0])
@@ -94,7 +93,6 @@ def test_the_next_run_begins_when_the_last_one_is_over(start, tmp_path, end):
     assert "two" not in noted(tmp_path)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", [stop_tree, kill_leader])
 def test_a_coroutine_has_ended_before_the_next_one_begins(start, tmp_path, end):
     node, tree = start(NAMES[0], AsyncWorker)
@@ -106,7 +104,6 @@ def test_a_coroutine_has_ended_before_the_next_one_begins(start, tmp_path, end):
     assert "two" not in noted(tmp_path)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", [stop_tree, stop_node, kill_leader])
 @pytest.mark.parametrize(
     "worker", [WithTask, BesideTask, GreenWorker, OnThreadOfPool, InThread, Tree]
@@ -156,7 +153,6 @@ def test_a_name_that_is_released_during_the_report_of_an_orphan_is_reported_too(
             done.set()
 
 
-@pytest.mark.second_tier
 def test_a_leader_that_is_shut_down_has_its_time_for_a_task_as_well(start, tmp_path):
     node, tree = start(NAMES[0], WithTask, orphan_grace=0.01)
     start(NAMES[1], WithTask)
@@ -167,7 +163,6 @@ def test_a_leader_that_is_shut_down_has_its_time_for_a_task_as_well(start, tmp_p
     assert "two" not in noted(tmp_path)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", [stop_tree, kill_leader])
 @pytest.mark.parametrize("worker", [InGather, InWaitFor, InTaskGroup])
 def test_a_successor_waits_for_a_thread_job_that_is_not_awaited_directly(
@@ -182,7 +177,6 @@ def test_a_successor_waits_for_a_thread_job_that_is_not_awaited_directly(
     assert "two" not in noted(tmp_path)
 
 
-@pytest.mark.second_tier
 def test_a_killed_leader_whose_task_has_ended_is_no_orphan(start, tmp_path):
     node, tree = start(NAMES[0], WithTask)
     start(NAMES[1], WithTask)
@@ -193,7 +187,6 @@ def test_a_killed_leader_whose_task_has_ended_is_no_orphan(start, tmp_path):
     assert eventually(lambda: not node.orphans)
 
 
-@pytest.mark.second_tier
 def test_a_rolling_restart_of_three_nodes_has_one_job_all_the_time(start, tmp_path):
     nodes = [start(name)[0] for name in NAMES]
     for place, name in enumerate(NAMES):
@@ -278,7 +271,6 @@ application = asgi.Lifespan(app, [(Worker, folder)], strategy="one_for_one", nod
 """
 
 
-@pytest.mark.second_tier
 def test_a_web_server_that_gets_sigterm_lets_its_job_end_first(tmp_path):
     (tmp_path / "served.py").write_text(APP)
     servers = []

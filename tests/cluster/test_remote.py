@@ -178,7 +178,6 @@ def test_strangers_and_garbage_on_the_port_do_no_harm(cluster: Cluster) -> None:
         assert gen_server.call(pid, "x") == ("x", 0)
 
 
-@pytest.mark.second_tier
 def test_a_wrong_cookie_is_refused_and_said(
     cluster: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:

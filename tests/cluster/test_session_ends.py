@@ -214,7 +214,6 @@ def monitor_and(interrupt: Callable[[], None], after: int, target: Pid) -> bool:
     return calls >= after
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("both_ways", ["zeromq"], indirect=True)  # it is slow, and sends little
 def test_a_monitor_set_as_the_session_ends_hears_of_an_end(
     pair: tuple[Node, Node], server: Pid

@@ -77,7 +77,6 @@ def test_a_node_that_does_not_answer_is_not_waited_for_longer_than_said(tmp_path
             assert not a.peers
 
 
-@pytest.mark.second_tier
 def test_a_node_of_another_cookie_is_not_waited_for(tmp_path: Path) -> None:
     with start_node("a@127.0.0.1", cookie=COOKIE, directory=tmp_path):
         began = time.monotonic()

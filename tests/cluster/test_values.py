@@ -38,7 +38,6 @@ class Echo(GenServer, green=True):
         return Reply(request)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("count", [1, 30_000], ids=["small", "large"])
 def test_a_call_fails_by_itself_until_its_class_is_loaded(cluster, count):
     a, b = cluster.start("ab").nodes.values()

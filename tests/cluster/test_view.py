@@ -61,7 +61,6 @@ def test_hidden_nodes_are_asked_and_miss_nobody(cluster: Cluster) -> None:
     assert mine.sees[A] == {B, H}
 
 
-@pytest.mark.second_tier
 def test_a_node_that_is_paused_is_named_as_silent() -> None:
     with Programs(3) as c:
         c.pause("c")

@@ -40,7 +40,6 @@ class Slow(list):
         return found
 
 
-@pytest.mark.second_tier
 def test_cnt_01_no_addition_is_lost():
     made = counters.new(1)
     made.values = Slow(made.values)
@@ -99,7 +98,6 @@ def test_cnt_04_compare_exchange_returns_the_value_that_was_not_expected():
 TERM = '("cart", 7, b"x", None, frozenset({"a", "b", 2.5}))'
 
 
-@pytest.mark.second_tier
 def test_cnt_08_the_hash_is_the_same_in_every_run():
     """Whatever ``PYTHONHASHSEED`` is."""
     program = f"from otpy import phash2; print(phash2({TERM}), phash2({TERM}, 10))"

@@ -118,7 +118,6 @@ def test_the_next_attempt_waits_for_the_code_of_the_last(
     assert "cron_job_hanging" not in {one["kind"] for one in node.problems.current()}
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "entry",
     [
@@ -147,7 +146,6 @@ def test_it_keeps_its_place_in_the_queue(start_supervised, options, driver, node
     eventually(lambda: driver.calls == 2, PATIENCE)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("how", ["kill", "stop"])
 def test_a_restarted_cron_waits_for_what_its_predecessor_has_left(
     start_supervised, stop_supervised, options, driver, node, how, caplog
@@ -168,7 +166,6 @@ def test_a_restarted_cron_waits_for_what_its_predecessor_has_left(
     assert (driver.calls, driver.most) == (2, 1)
 
 
-@pytest.mark.second_tier
 def test_a_new_slot_waits_for_the_code_that_a_killed_cron_has_left(
     start_supervised, options, driver, node
 ):

@@ -104,7 +104,6 @@ def test_a_node_without_cron_says_that_it_has_none(node):
         cron.last_run("report")
 
 
-@pytest.mark.second_tier
 def test_run_and_list_beside_a_node(otpy, shop, start_supervised):
     start_supervised(shop.children[0])
     eventually(cron.entries)
@@ -132,7 +131,6 @@ def test_run_and_list_beside_a_node(otpy, shop, start_supervised):
         assert why in line
 
 
-@pytest.mark.second_tier
 def test_a_run_waits_for_no_dead_node(otpy, shop):
     pid = Cron.start_link({**shop.children[0][1], "claim_time": 4.0})
     eventually(cron.entries)
@@ -195,7 +193,6 @@ def nodes(cluster, monkeypatch):  # noqa: F811
     return cluster
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("target", ["cron_shop:raft", "raft://jobs"])
 def test_a_ledger_in_a_raft_cluster_is_used_through_its_nodes(otpy, shop, nodes, target):
     def patiently(*words):
@@ -226,7 +223,6 @@ def test_a_raft_cluster_that_is_not_found_is_explained(otpy, shop, nodes):
     eventually(lambda: why in otpy("run", "raft", "report")[1][0], 60.0)
 
 
-@pytest.mark.second_tier
 def test_the_reason_of_a_failure_cannot_control_the_terminal(otpy, shop, start_supervised):
     start_supervised(shop.forging[0])
     eventually(lambda: otpy("run", "cron_shop:forging", "cron_shop:forged")[0] == 1)
@@ -240,7 +236,6 @@ def test_explain_reads_a_zone_in_the_expression_and_names_doubts(otpy):
     assert lines[-1].startswith("otpy cron: minute '*/90' means only 0")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("target", ["cron_shop:storing", "sqlite:///cron.db"])
 def test_a_stored_entry_is_run_shown_paused_and_removed(otpy, shop, start_supervised, target):
     start_supervised(shop.storing[0])

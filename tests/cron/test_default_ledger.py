@@ -87,7 +87,6 @@ def effects(path):
     return file.read_text().split() if file.exists() else []
 
 
-@pytest.mark.second_tier
 def test_two_programs_of_one_folder_run_each_slot_once(tmp_path, home):
     shop = folder(
         tmp_path / "shop",
@@ -108,7 +107,6 @@ def test_two_programs_of_one_folder_run_each_slot_once(tmp_path, home):
     assert set(Counter(effects(shop)).values()) == {1}
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("home")
 def test_two_applications_with_equal_names_run_their_own_jobs(tmp_path):
     folders = [folder(tmp_path / name, app=JOBS + PROGRAM) for name in ("one", "two")]
@@ -119,7 +117,6 @@ def test_two_applications_with_equal_names_run_their_own_jobs(tmp_path):
         eventually(lambda: {*effects(one)} & {*effects(two)}, timeout=60.0)
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("home")
 def test_the_command_finds_the_ledger_of_a_script(tmp_path):
     shop = folder(tmp_path / "shop", app=JOBS + PROGRAM)
@@ -136,7 +133,6 @@ def test_the_command_finds_the_ledger_of_a_script(tmp_path):
     assert re.search(r"app:good .* done$", otpy("list", "app:children")[1], re.MULTILINE)
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("home")
 @pytest.mark.parametrize(
     ("way", "name"), [(["-m", "shop.app"], "shop.app:job"), (["shop/app.py"], "app:job")]

@@ -62,7 +62,6 @@ def test_another_spelling_keeps_a_schedule_that_was_set_by_hand():
     assert world.ask("entries") == {"report": "0 7 * * *"}
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", [World.stop, World.kill])
 def test_a_canary_that_is_taken_back_leaves_no_schedule_behind(end, caplog):
     job, world = Ran(), World()

@@ -95,6 +95,5 @@ assert "django" not in sys.modules
 """
 
 
-@pytest.mark.second_tier
 def test_a_job_does_not_import_django():
     subprocess.run([sys.executable, "-c", WITHOUT_DJANGO], check=True)

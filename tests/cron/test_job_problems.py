@@ -63,7 +63,6 @@ def test_a_success_on_another_node_ends_the_problem():
     assert not problems(world)
 
 
-@pytest.mark.second_tier
 def test_failures_on_different_nodes_count_together():
     world, crontab = World(), [("1 * * * *", sync_prices, {"name": "prices"})]
     world.start(crontab)
@@ -123,7 +122,6 @@ def test_a_pause_ends_the_problem():
     assert not problems(world)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("overlap", ["skip", "queue"])
 def test_a_job_is_reported_while_it_keeps_later_slots_from_running(overlap, caplog):
     world = World()
@@ -137,7 +135,6 @@ def test_a_job_is_reported_while_it_keeps_later_slots_from_running(overlap, capl
     assert not problems(world)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("timeout", [None, 2 * HOUR])
 def test_a_timeout_is_suggested_only_for_an_entry_without_one(timeout):
     world = World()
@@ -146,7 +143,6 @@ def test_a_timeout_is_suggested_only_for_an_entry_without_one(timeout):
     assert ("a timeout" in problems(world)["cron_job_hanging", "export"]) == (timeout is None)
 
 
-@pytest.mark.second_tier
 def test_a_long_job_that_holds_up_nothing_is_no_problem():
     world = World()
     crontab = [("1 0 * * *", Ran(HOUR)), (MINUTELY, Ran(90.0), {"name": "b", "overlap": "allow"})]
@@ -156,7 +152,6 @@ def test_a_long_job_that_holds_up_nothing_is_no_problem():
         assert not problems(world)
 
 
-@pytest.mark.second_tier
 def test_a_full_queue_is_reported_while_slots_wait_for_it():
     def export():
         process.sleep(20 * MINUTE)

@@ -17,7 +17,7 @@ from otpy.cron.ledger import Ledger
 from otpy.cron.urls import open_database
 from tests.cron.workers import EFFECTS_TABLE, ENTRIES
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.search]
+pytestmark = pytest.mark.search
 
 KILLS = int(os.environ.get("OTPY_CRON_KILLS", "3"))
 
@@ -79,7 +79,7 @@ def test_cron_15_at_least_once_loses_nothing(figures):
     assert all(row.attempt > 1 for row in rows if effects[row.id] > 1)
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_cron_16_an_effect_in_the_transaction_happens_exactly_once(figures):
     rows, effects = figures("exactly_once")
     assert effects == Counter(row.id for row in rows)

@@ -20,7 +20,6 @@ def tenants(job, count):
     return [("40 0 0 * * *", job, {"name": f"tenant {number}"}) for number in range(count)]
 
 
-@pytest.mark.second_tier
 def test_thousands_of_entries_that_are_due_at_once(distance):
     job, steady, world = Ran(), Ran(), World()
     world.start([*tenants(job, 3000), ("* * * * * *", steady, {"name": "steady"})])

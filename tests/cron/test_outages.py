@@ -27,7 +27,6 @@ def states(world, node="a@sim"):
     return [(row.state, row.attempt) for row in reversed(world.ask("runs", node=node))]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("promise", PROMISES)
 @pytest.mark.parametrize("first", ["b@sim", "c@sim"], ids=["an idle node", "a new node"])
 def test_an_outage_kills_no_job_whichever_node_is_back_first(faults, promise, first):
@@ -294,7 +293,6 @@ def effects(world):
         return made.rows("SELECT * FROM effect")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("promise", PROMISES)
 def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its_claims(promise):
     beside, world = Ran(2 * MINUTE), World()
@@ -312,7 +310,6 @@ def test_a_job_that_pauses_in_its_transaction_commits_once_and_costs_no_node_its
     assert not any(map(world.problems, world.sim.nodes))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("timeout", "state", "written"), [(None, "done", [1, 1, 2]), (30.0, "failed", [1, 1])]
 )

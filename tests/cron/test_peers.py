@@ -1,7 +1,5 @@
 """Connected nodes that have the same entries, but perhaps not the same ledger."""
 
-import pytest
-
 from otpy import gen_server
 from otpy.cron import Cron, MemoryLedger
 from otpy.testing import eventually
@@ -9,7 +7,6 @@ from tests.cron.running import RARELY
 from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 
 
-@pytest.mark.second_tier
 def test_a_node_with_the_same_entry_and_another_ledger_is_a_problem(cluster, quiet_log):  # noqa: F811
     cluster.start("abcd")
     shared = MemoryLedger()

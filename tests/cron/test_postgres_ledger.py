@@ -23,7 +23,7 @@ psycopg = pytest.importorskip("psycopg")
 from otpy.cron.postgres import LOCK_NUMBER  # noqa: E402
 from tests.helpers.servers.postgres import NO_POOLER, Pooler  # noqa: E402
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
+pytestmark = pytest.mark.usefixtures("node")
 TERMS, ROOM = {"job": Terms("at_least_once")}, {"default": 1}
 
 

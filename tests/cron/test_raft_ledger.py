@@ -90,7 +90,6 @@ def test_a_stop_without_jobs_waits_only_briefly_for_a_ledger_out_of_reach(ledger
     assert timeouts[0] > timeouts[-1] == LAST_SECOND
 
 
-@pytest.mark.second_tier
 def test_each_slot_runs_once_though_the_leader_dies(cluster, tmp_path):  # noqa: F811
     cluster.start("abc")
     with cluster.nodes["c"].attached() as me:
@@ -134,7 +133,6 @@ def test_a_commit_that_arrives_late_does_not_pass_for_a_later_one(database, monk
     assert put(database, 2) == []
 
 
-@pytest.mark.second_tier
 def test_a_copy_that_falls_behind_again_is_brought_up_to_date(database, monkeypatch):  # noqa: F811
     query, other, counts = ra.consistent_query, database.again(), [KEPT_TRANSACTIONS + 1]
     with other.transaction() as made:

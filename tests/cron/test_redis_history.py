@@ -24,7 +24,7 @@ from tests.cron.redis_rows import GONE, ORDER, ROWS, STATE, finished_runs, write
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
 from tests.helpers.servers import module_of
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
+pytestmark = pytest.mark.usefixtures("node")
 NAMES = ["a", "a b", 'a","é', "store", "😀"]
 TIMES = [datetime(year, 1, 1, tzinfo=UTC) for year in range(2031, 2037)]
 WAIT = 60.0  # seconds; a busy machine needs them

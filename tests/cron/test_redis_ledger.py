@@ -24,7 +24,7 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
 from tests.helpers.paths import FORMATS
 from tests.helpers.servers import module_of
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
+pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-cron-redis-1.json"
 
 

@@ -96,7 +96,6 @@ def test_cron_10_a_job_gets_the_id_of_its_slot():
     assert [run[1] for run in job.runs] == ["report@2026-01-01T04:00:00Z"]
 
 
-@pytest.mark.second_tier
 def test_cron_11_one_of_three_nodes_runs_each_slot():
     job, world = Ran(), World()
     for node in world.sim.nodes:
@@ -146,7 +145,6 @@ def test_cron_12_a_slot_is_recorded_once_although_its_entry_has_just_changed(mon
     assert recorded == ["2026-01-01T00:01:00Z"]
 
 
-@pytest.mark.second_tier
 def test_cron_13_a_slot_that_every_node_was_down_for_is_found_afterwards():
     job, world = Ran(), World()
     for node in world.sim.nodes:
@@ -171,7 +169,6 @@ def test_ebet_13_a_job_that_has_run_does_not_run_again_after_a_crash():
     assert len(job.runs) == 1
 
 
-@pytest.mark.second_tier
 def test_cron_17_a_job_longer_than_its_claim_runs_once():
     job, world = Ran(seconds=10 * MINUTE), World()
     crontab = [("1 0 * * *", job, {"promise": "at_least_once"})]
@@ -181,7 +178,6 @@ def test_cron_17_a_job_longer_than_its_claim_runs_once():
     assert len(job.runs) == len(job.ended) == 1
 
 
-@pytest.mark.second_tier
 def test_cron_18_a_new_entry_has_no_past():
     job, world = Ran(), World("2026-01-01T12:00:00.500")
     world.start([("0 0 * * *", job)])
@@ -190,7 +186,6 @@ def test_cron_18_a_new_entry_has_no_past():
     assert not world.rows()
 
 
-@pytest.mark.second_tier
 def test_cron_18_a_changed_expression_counts_from_the_change_on_every_node():
     old, new, world = Ran(), Ran(), World()
     world.start([("30 * * * *", old, {"name": "job"})], "a@sim")
@@ -220,7 +215,6 @@ def test_ebet_14_a_schedule_changes_everywhere_within_a_second_and_without_a_res
         world.ask("reschedule", "job", MINUTELY, "Europe/Berlim")
 
 
-@pytest.mark.second_tier
 def test_cron_19_each_node_claims_what_it_knows():
     old, new, world = Ran(), Ran(), World()
     world.start([(MINUTELY, old, {"name": "old"})], "a@sim")
@@ -260,7 +254,6 @@ class Adjusted:
         )
 
 
-@pytest.mark.second_tier
 def test_cron_21_a_clock_set_back_runs_nothing_again(monkeypatch):
     job, world = Ran(), World()
     clock = Adjusted(monkeypatch, world)
@@ -271,7 +264,6 @@ def test_cron_21_a_clock_set_back_runs_nothing_again(monkeypatch):
     assert job.slots == [f"01-01T00:{minute:02}:00Z" for minute in range(1, 16)]
 
 
-@pytest.mark.second_tier
 def test_cron_21_a_clock_that_was_far_ahead_stops_nothing(monkeypatch):
     job, world = Ran(), World()
     clock = Adjusted(monkeypatch, world)
@@ -297,7 +289,6 @@ def test_cron_21_a_clock_set_forward_is_an_outage(monkeypatch):
     assert len(world.noted("skipped")) == 59
 
 
-@pytest.mark.second_tier
 def test_cron_22_old_rows_are_removed_but_never_the_last_one():
     job, world = Ran(), World()
     crontab = [("0 * * * *", job), ("30 0 1 1 *", job, {"name": "yearly"})]
@@ -372,7 +363,6 @@ def test_cron_24_millions_of_missed_slots_stop_nothing(monkeypatch):
     assert job.slots[-1] == "12-01T00:00:01Z"
 
 
-@pytest.mark.second_tier
 def test_cron_25_a_node_that_dies_a_second_before_the_slot_costs_no_run():
     job, world = Ran(), World()
     crontab = [("0 * * * *", job, {"catch_up": "skip"})]
@@ -398,7 +388,6 @@ def minute(slot):
     return int(slot[-6:-4])
 
 
-@pytest.mark.second_tier
 def test_cron_26_skip_leaves_out_what_comes_during_a_run():
     job, world = overlapping("skip", 90.0, 6)
     assert [minute(slot) for slot in job.slots] == [1, 3, 5]
@@ -409,7 +398,6 @@ def test_cron_26_skip_leaves_out_what_comes_during_a_run():
     ]
 
 
-@pytest.mark.second_tier
 def test_cron_26_queue_lets_one_wait():
     job, world = overlapping("queue", 150.0, 10)
     assert [minute(slot) for slot in job.slots] == [1, 2, 4, 7]
@@ -463,7 +451,6 @@ def test_cron_26_a_dead_holder_does_not_block_the_entry(overlap):
     assert job.runs[1][0] != holder
 
 
-@pytest.mark.second_tier
 def test_cron_27_jitter_delays_a_slot_by_the_same_on_every_node():
     delays = []
     for node in ("a@sim", "b@sim"):
@@ -507,7 +494,6 @@ def test_cron_28_run_now_runs_a_paused_entry():
         world.ask("run_now", "virtual:job")
 
 
-@pytest.mark.second_tier
 def test_cron_29_a_pause_holds_for_the_cluster_and_over_restarts():
     job, world = Ran(), World()
     for node in world.sim.nodes:
@@ -547,7 +533,6 @@ def test_cron_30_a_crash_harms_neither_the_scheduler_nor_the_next_slot():
     assert world.ask("last_run", "bad").reason == "(LookupError) no data"
 
 
-@pytest.mark.second_tier
 def test_cron_30_attempts_with_a_back_off():
     job, world = Ran(), World()
 
@@ -613,7 +598,6 @@ def test_cron_31_a_slot_that_cannot_finish_is_handed_on_at_once(promise):
         assert world.ask("last_run", NAME, node="b@sim").state == "interrupted"
 
 
-@pytest.mark.second_tier
 def test_cron_32_a_year_over_both_changes_of_the_clock():
     zone = ZoneInfo("Europe/Berlin")
     nightly, steady, world = Ran(), Ran(), World("2026-01-01T00:00:00.500")

@@ -72,7 +72,6 @@ def test_a_file_that_was_emptied_between_two_runs_is_warned_of(file, ledger, cap
     assert f"{file} was empty" in caplog.text
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(not os.path.exists("/proc/locks"), reason="only Linux tells")
 def test_the_program_that_keeps_the_file_locked_is_named(file, ledger):
     holds = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); c.execute('BEGIN IMMEDIATE')"

@@ -227,7 +227,6 @@ def test_an_entry_that_is_removed_while_it_runs_gets_no_further_attempt():
     assert (row.attempt, row.state, row.reason) == (1, "skipped", "its entry was removed")
 
 
-@pytest.mark.second_tier
 def test_a_job_adds_entries_while_its_node_stops():
     def job():
         process.sleep(5.0)
@@ -427,7 +426,6 @@ def fill(world, count):
     world.sim.run(copy)
 
 
-@pytest.mark.second_tier
 def test_100_000_entries_that_are_not_due_cost_nothing(distance, monkeypatch):  # noqa: F811
     lines, tick = Counter(), Scheduler.tick
 
@@ -455,7 +453,6 @@ def test_100_000_entries_that_are_not_due_cost_nothing(distance, monkeypatch):  
     assert many_python <= 1.1 * few_python
 
 
-@pytest.mark.second_tier
 def test_thousands_that_are_due_at_once_run_in_steps_beside_other_jobs(distance):  # noqa: F811
     job, steady, world = Ran(), Ran(), World()
     world.ask("add", "model", "job", at=at("2026-01-01T00:00:40"), ledger=world.ledger)
@@ -474,7 +471,6 @@ def test_thousands_that_are_due_at_once_run_in_steps_beside_other_jobs(distance)
     assert len(state.terms) <= 1
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(4))
 def test_the_promises_hold_while_entries_arrive_nodes_die_and_commits_fail(seed, monkeypatch):
     job, world, dice = Ran(1.5), World(seed=seed), random.Random(seed)

@@ -106,7 +106,6 @@ def test_a_bad_entry_is_refused_with_its_cause(node, given, why):
         cron.add(**good | given)
 
 
-@pytest.mark.second_tier
 def test_many_entries_are_checked_before_any_is_stored(node):
     ledger = MemoryLedger()
     entries = [{"name": str(n), "job": "job", "at": LATER, "args": [n]} for n in range(1000)]
@@ -168,7 +167,6 @@ print(*(one.name for one in cron.find(ledger=sys.argv[1])))
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork")
 def test_a_web_server_may_fork_after_it_has_used_the_ledger(ledger):
     command = [sys.executable, "-W", "ignore", "-c", FORKING, ledger]

@@ -116,7 +116,6 @@ def test_a_strategy_that_fails_keeps_what_it_found_and_is_told_of_once(
     eventually(lambda: len(b.got("up")) == 2)
 
 
-@pytest.mark.second_tier
 def test_a_strategy_that_works_again_and_fails_again_is_told_of_again(
     join: Join, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -148,7 +147,6 @@ def test_a_strategy_that_waits_does_not_hold_up_the_mesh(join: Join) -> None:
         let.set()
 
 
-@pytest.mark.second_tier
 def test_who_answers_at_a_wrong_address_is_not_taken_for_the_node(
     join: Join, caplog: pytest.LogCaptureFixture
 ) -> None:

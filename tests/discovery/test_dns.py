@@ -164,7 +164,6 @@ def start(join: Join, server: NameServer, *numbers: int) -> list[FakeNode]:
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_the_nodes_of_a_service_become_a_mesh_though_some_of_its_addresses_are_none(
     join: Join,
 ) -> None:
@@ -197,7 +196,6 @@ def test_answers_that_rotate_make_a_whole_mesh_and_end_no_session(join: Join) ->
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 @pytest.mark.parametrize(("fate", "number"), [("dropped", 41), ("no such name", 43)])
 def test_a_resolver_that_fails_costs_no_session_and_is_told_of_once(
     join: Join, fate: str, number: int, caplog: pytest.LogCaptureFixture

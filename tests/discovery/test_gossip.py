@@ -48,7 +48,6 @@ def test_nodes_that_hear_each_other_become_a_mesh(join: Join, air: Gossip) -> No
     eventually(lambda: meshed(*nodes))
 
 
-@pytest.mark.second_tier
 def test_nodes_of_two_cookies_share_the_air_and_nothing_else(join: Join, air: Gossip) -> None:
     ours = [join(name, discovery=[air]) for name in (A, B)]
     theirs = [
@@ -75,7 +74,6 @@ def test_garbage_does_no_harm(join: Join, air: Gossip, ear: socket.socket) -> No
     assert sorted(a.router.connections) == [B]
 
 
-@pytest.mark.second_tier
 def test_a_dead_node_is_forgotten_and_its_words_repeated_bring_it_nowhere(
     join: Join, air: Gossip, ear: socket.socket
 ) -> None:
@@ -176,6 +174,5 @@ def steps_of_a_packet(count: int) -> float:
     return work.steps / len(packets)
 
 
-@pytest.mark.second_tier
 def test_a_packet_costs_no_more_among_many_nodes_than_among_few() -> None:
     assert steps_of_a_packet(200) < 1.5 * steps_of_a_packet(20)

@@ -405,7 +405,6 @@ def expected(writer, reader, values, exact):
     return None if exact and lost else found
 
 
-@pytest.mark.second_tier
 @pytest.mark.search
 def test_a_value_of_a_randomly_changed_class_is_right_or_refused():
     outcomes = []

@@ -89,7 +89,6 @@ class Unshown:
         raise ValueError("no repr")
 
 
-@pytest.mark.second_tier
 @given(values)
 def test_a_value_comes_back_as_it_was_with_its_type(value: Any) -> None:
     data = encode(value)
@@ -256,7 +255,6 @@ def test_what_another_node_could_not_read_is_refused_by_the_sender(value: Any, p
         encode(value)
 
 
-@pytest.mark.second_tier
 def test_data_classes_of_a_module_that_runs_as_the_program_can_be_sent(tmp_path: Path) -> None:
     (tmp_path / "shop.py").write_text(
         "import dataclasses\n"
@@ -294,7 +292,6 @@ def test_random_bytes_give_a_decode_error_or_a_value_and_nothing_else(data: byte
             continue
 
 
-@pytest.mark.second_tier
 @given(values, st.data())
 def test_mutated_bytes_never_raise_anything_but_a_decode_error(value: Any, data: Any) -> None:
     raw = bytearray(encode(value))

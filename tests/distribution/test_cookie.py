@@ -104,7 +104,6 @@ def test_nodes_with_another_spelling_of_the_cookie_meet(join, caplog, one, other
     assert [r.getMessage() for r in caplog.records if r.levelno >= logging.WARNING] == []
 
 
-@pytest.mark.second_tier
 def test_nodes_with_another_spelling_of_the_cookie_hear_each_other(join):
     air = discovery.Gossip("127.255.255.255", 45893, interval=0.05)
     a = join(A, cookie=SECRET, discovery=[air])

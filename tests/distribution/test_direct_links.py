@@ -140,7 +140,6 @@ def test_both_directions_keep_their_order_across_the_switch(stream, back):
         list(threads.map(talk, (stream, back)))
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize("is_full", [False, True])
 def test_the_socket_does_not_overtake_what_waits_in_zeromq(stream, is_full):
     switch_to, taken = stream.link.switch_to, Future()
@@ -388,7 +387,6 @@ def make_slow(node):
     wire.clock = Mock(now=lambda: now() + len(node.log) * 4 * READ_TURN_TIME)
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize("is_mutual", [False, True])
 @pytest.mark.parametrize(("end", "reason"), [("stop", "bye"), ("crash", "connection_closed")])
 def test_a_slow_reader_gets_the_last_messages_and_the_reason(stream, back, is_mutual, end, reason):

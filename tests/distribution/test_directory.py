@@ -45,7 +45,6 @@ def test_a_name_in_use_is_refused(tmp_path: Path) -> None:
         table.add(entry("a@127.0.0.1", 2))
 
 
-@pytest.mark.second_tier
 def test_a_dead_process_holds_no_name(tmp_path: Path) -> None:
     table = Directory(tmp_path)
     table.add(entry("a@127.0.0.1", 1, dead_pid()))
@@ -87,7 +86,6 @@ def test_a_change_that_does_not_show_in_the_time_is_seen(tmp_path: Path) -> None
     assert [found.name for found in table.all()] == ["a@127.0.0.1", "b@127.0.0.1"]
 
 
-@pytest.mark.second_tier
 def test_a_node_that_died_since_the_files_were_read_is_not_listed(tmp_path: Path) -> None:
     table = Directory(tmp_path)
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child:
@@ -99,7 +97,6 @@ def test_a_node_that_died_since_the_files_were_read_is_not_listed(tmp_path: Path
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.second_tier
 def test_an_entry_of_a_dead_node_that_cannot_be_removed_is_ignored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -250,7 +247,6 @@ def give_pid(file, pid):
         same.truncate()
 
 
-@pytest.mark.second_tier
 def test_the_entry_of_a_killed_node_is_not_taken_for_who_has_its_number_now(tmp_path):
     with run_holder(tmp_path) as holder:
         holder.kill()
@@ -263,7 +259,6 @@ def test_the_entry_of_a_killed_node_is_not_taken_for_who_has_its_number_now(tmp_
     table.add(entry("a@127.0.0.1", 2))
 
 
-@pytest.mark.second_tier
 def test_a_node_whose_number_cannot_be_seen_from_here_keeps_its_name(tmp_path):
     """It runs in another container, which shares the directory."""
     with run_holder(tmp_path) as holder:
@@ -274,7 +269,6 @@ def test_a_node_whose_number_cannot_be_seen_from_here_keeps_its_name(tmp_path):
         holder.communicate()
 
 
-@pytest.mark.second_tier
 def test_what_a_killed_node_has_forked_does_not_keep_its_name(tmp_path):
     with run_holder(tmp_path, "fork") as holder:
         holder.kill()

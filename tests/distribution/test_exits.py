@@ -101,7 +101,6 @@ def fork():
     return pid
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("has_child", [False, True])
 def test_the_witness_of_a_kill_tells_the_others(cluster, has_child):
     """A forked child keeps the connections of the killed node open, and they never time out."""

@@ -49,7 +49,6 @@ def test_the_members_of_a_set_are_sorted_alike_in_both_releases():
     assert common_fingerprint(decode(data)) == before
 
 
-@pytest.mark.second_tier
 def test_a_graph_keeps_its_digest_when_it_is_stored():
     digests = set()
     for seed in range(40):
@@ -103,7 +102,6 @@ def test_an_atom_equals_the_text_as_which_it_is_stored():
     assert common_fingerprint(value) == common_fingerprint(again(value))
 
 
-@pytest.mark.second_tier
 def test_a_graph_keeps_its_digest_when_parts_of_it_are_copied():
     for seed in range(20):
         value = random_graph(Random(seed))
@@ -121,7 +119,6 @@ def test_a_value_that_doubles_sixty_times_is_not_unfolded(double):
     assert digest(1) == digest(1) != digest(2)
 
 
-@pytest.mark.second_tier
 def test_a_large_constant_is_read_once():
     constants = ["x" * 2**20, bytearray(2**20), [*range(200_000)]]
     value = [[Job(constant)] * 100_000 for constant in constants]

@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 # The annotation of ``Inner`` lets a second thread convert while ``Outer`` is analysed.
 PROGRAM = """
 import threading, msgspec
@@ -31,6 +29,5 @@ assert others, "the class was analysed at its first use"
 """
 
 
-@pytest.mark.second_tier
 def test_a_converter_has_analysed_its_class_before_the_first_use():
     subprocess.run([sys.executable, "-c", PROGRAM], check=True, timeout=60)

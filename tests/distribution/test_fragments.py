@@ -31,7 +31,6 @@ def first(number: int, *sizes: int, piece: bytes = b"x") -> memoryview:
 sizes = st.sampled_from([1, 7, PIECE_BYTES - 1, PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES + 5])
 
 
-@pytest.mark.second_tier
 @given(st.lists(sizes, min_size=1, max_size=4), st.randoms(use_true_random=False))
 def test_messages_arrive_whole_however_their_pieces_mix(drawn: list[int], random: Random) -> None:
     sent = {n: [bytes([n]) * size, b"%d" % n, b"end" * size] for n, size in enumerate(drawn)}

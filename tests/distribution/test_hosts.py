@@ -110,7 +110,6 @@ exec "$@"
 """
 
 
-@pytest.mark.second_tier
 def test_nodes_meet_whose_names_have_ipv6_addresses_only(tmp_path):
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.1 localhost\nfd00::7 six.test\n")

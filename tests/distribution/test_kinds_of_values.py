@@ -254,7 +254,6 @@ def test_arrays_that_hold_more_than_their_memory_are_refused():
         decode(encode(np.zeros(1, "<i8")).replace(b"<i8", b"|O8"))
 
 
-@pytest.mark.second_tier
 def test_no_library_is_imported_because_of_a_value():
     np = pytest.importorskip("numpy")
     program = (

@@ -209,7 +209,6 @@ def test_a_node_that_only_a_peer_names_is_found_at_its_new_address(join: Join) -
         eventually(lambda: meshed(a, c))
 
 
-@pytest.mark.second_tier
 def test_a_wrong_cookie_is_refused_and_said_once(
     join: Join, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -302,7 +301,6 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.second_tier
 def test_a_killed_process_is_seen_through_its_closed_connection(join: Join, tmp_path: Path) -> None:
     a = join(A)
     with subprocess.Popen(
@@ -328,7 +326,6 @@ print(node.log, node.router.nodes())
 """
 
 
-@pytest.mark.second_tier
 def test_a_node_of_another_protocol_is_refused_and_said_so_on_both_sides(
     join: Join, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

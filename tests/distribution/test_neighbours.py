@@ -70,7 +70,6 @@ def value(random: Random, depth: int = 0) -> Any:
     return random.choice(shapes)()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(5))
 def test_a_value_arrives_as_it_was_or_is_refused_and_the_others_arrive(
     seed: int, join: Join

@@ -16,7 +16,6 @@ from tests.across.docs.output import shows
 from tests.distribution.meshes import LOG_TIMEOUT, meshed, needs_ipv6
 from tests.helpers.ports import free_port
 
-pytestmark = pytest.mark.second_tier
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 TICK = 0.5  # seconds
 

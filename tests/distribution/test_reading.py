@@ -36,7 +36,6 @@ class Access(enum.Flag):
     WRITE = 2
 
 
-@pytest.mark.second_tier
 @given(values)
 def test_a_value_read_in_steps_is_the_value_that_was_sent(value: Any) -> None:
     back, _ = read(encode(value))
@@ -83,7 +82,6 @@ def test_numbers_of_every_length_are_read_whatever_stands_beside_them() -> None:
         assert [*map(type, back)] == [*map(type, value)]
 
 
-@pytest.mark.second_tier
 @given(st.binary(max_size=300))
 def test_random_bytes_give_a_value_or_an_exception_and_come_to_an_end(data: bytes) -> None:
     try:
@@ -92,7 +90,6 @@ def test_random_bytes_give_a_value_or_an_exception_and_come_to_an_end(data: byte
         return
 
 
-@pytest.mark.second_tier
 @given(values, st.data())
 def test_so_do_bytes_that_were_cut_or_changed(value: Any, data: Any) -> None:
     raw = bytearray(encode([value] * 40))

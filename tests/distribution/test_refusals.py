@@ -20,7 +20,6 @@ def lines(caplog):
     return [record.getMessage() for record in caplog.records if record.name == "otpy.mesh"]
 
 
-@pytest.mark.second_tier
 def test_both_sides_of_a_wrong_cookie_say_so_once(join, caplog):
     caplog.set_level(logging.WARNING, "otpy.mesh")
     a = join(A, discovery=[])
@@ -36,7 +35,6 @@ def test_both_sides_of_a_wrong_cookie_say_so_once(join, caplog):
     assert other.endswith("both may run a job of one Global name without a quorum")
 
 
-@pytest.mark.second_tier
 def test_a_stranger_without_curve_is_said_to_be_one(join, caplog):
     a = join(A, discovery=[])
     greeting = b"\xff" + bytes(8) + b"\x7f\x03\x01" + b"NULL".ljust(20, b"\0") + bytes(32)
@@ -75,7 +73,6 @@ def test_who_does_not_answer_in_time_is_busy(join, caplog):
     assert "cookie" not in line
 
 
-@pytest.mark.second_tier
 def test_a_monitor_that_nobody_reads_holds_up_no_socket(join):
     """More refusals than a monitor usually holds, while the I/O thread does something else."""
     a, b = join(A), join(B)

@@ -57,7 +57,6 @@ def structure(root):
     return rows
 
 
-@pytest.mark.second_tier
 @pytest.mark.search
 def test_a_random_graph_comes_back_with_its_structure():
     for seed in range(150 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))):
@@ -161,7 +160,6 @@ def test_only_mutable_objects_count_as_shared():
     assert not shares_objects([pair, pair, Job(), Job()])
 
 
-@pytest.mark.second_tier
 def test_a_fingerprint_is_the_same_under_every_hash_seed():
     program = (
         "from tests.distribution.test_sharing import *\n"

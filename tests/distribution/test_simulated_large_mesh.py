@@ -13,7 +13,6 @@ from otpy.testing import ClusterSimulation
 from tests.distribution.large_mesh import bytes_for_a_death, names, traffic
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("count", [30, pytest.param(100, marks=pytest.mark.long)])
 def test_a_death_costs_a_few_bytes_for_each_pair_of_nodes(count):
     assert bytes_for_a_death(count) < 15 * count**2
@@ -34,7 +33,6 @@ def test_nodes_that_agree_send_no_lists():
     assert sizes["M"] == sizes["V"] == 0
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(4))
 def test_failed_links_leave_only_whole_groups_and_all_meet_again(seed, monkeypatch):
     draw, nodes = random.Random(seed), names(11)

@@ -58,7 +58,6 @@ def maker(random, depth, odd):
     return lambda: second() if random.random() < odd else usual()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("first", range(0, 200, 50))
 def test_slices_give_what_packing_item_by_item_gives(first):
     for seed in range(first, first + 50):

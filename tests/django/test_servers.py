@@ -76,7 +76,7 @@ def test_the_tree_starts_before_any_request_and_stops_gracefully(probe, server):
     assert "Traceback" not in probe.log
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_an_unknown_server_starts_the_tree_with_its_first_request(probe):
     (script := probe.home / "serve.py").write_text(UNKNOWN_SERVER)
     port, path = free_port(), f"{probe.env['PYTHONPATH']}{os.pathsep}{probe.folder}"

@@ -67,7 +67,6 @@ def answers(request):
         return True
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("module", "kind", "rotate", "options"),
     [

@@ -21,7 +21,6 @@ pytest.importorskip("psycopg")
 from tests.helpers.paths import ROOT
 from tests.helpers.servers import postgres
 
-pytestmark = pytest.mark.second_tier
 TIMEOUT = 30.0
 RELATIONS = {*TABLES, "otpy_election_tokens"}
 

@@ -19,8 +19,6 @@ from tests.helpers.servers import consul as servers
 from tests.helpers.servers.programs import certificate
 from tests.helpers.time_limits import within
 
-pytestmark = pytest.mark.second_tier
-
 now = SystemClock.boottime
 UNKNOWN = "00000000-0000-0000-0000-000000000000"
 

@@ -20,7 +20,7 @@ from tests.election.fixtures import Recording
 from tests.helpers.servers.etcd import MISSING, Cluster, Server, text
 from tests.helpers.time_limits import within
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
+pytestmark = [pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
 now = SystemClock.boottime
 VARIABLES = ("ENDPOINTS", "USER", "PASSWORD", "CACERT", "CERT", "KEY")
 

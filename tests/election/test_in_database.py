@@ -237,7 +237,6 @@ class Isolated(GenServer, isolated=True):
         return Reply((AT_IMPORT.name, election.leader(in_database("job", request)).node))
 
 
-@pytest.mark.second_tier
 def test_an_isolated_child_imports_a_module_with_an_election(node, start_supervised, tmp_path):
     url = f"sqlite:///{tmp_path}/shop.db"
     leads = in_database("job", url, TIMEOUT)

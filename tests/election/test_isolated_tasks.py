@@ -19,7 +19,7 @@ from otpy import (
 from otpy.election.memory import MemoryServer
 from otpy.testing import eventually
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.otpy_leaves_processes]
+pytestmark = pytest.mark.otpy_leaves_processes
 
 
 class Failing(MemoryServer):

@@ -25,8 +25,6 @@ from tests.helpers.servers import kubernetes as servers
 from tests.helpers.servers.programs import Program, certificate
 from tests.helpers.time_limits import within
 
-pytestmark = pytest.mark.second_tier
-
 now = SystemClock.boottime
 OLD = "1999-12-31T23:59:59.000000Z"
 

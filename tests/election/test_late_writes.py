@@ -35,7 +35,6 @@ def start(tmp_path, url):
         one.wait()
 
 
-@pytest.mark.second_tier
 def test_elec_19_the_write_of_a_paused_leader_is_refused(start):
     old = start("a")
     assert old.stdout.readline() == "looked\n"

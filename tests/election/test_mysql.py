@@ -19,7 +19,7 @@ from tests.helpers.paths import FORMATS
 from tests.helpers.servers import ORACLE, module_of
 from tests.helpers.servers.programs import certificate
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
+pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-elections-mysql-1.sql"
 
 

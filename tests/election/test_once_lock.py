@@ -12,8 +12,6 @@ from tests.election.migrating import Migration, cause
 from tests.election.migrating import migrations as migrations
 from tests.helpers.servers import ORACLE, module_of
 
-pytestmark = pytest.mark.second_tier
-
 LONG = pytest.mark.long
 only_postgres = pytest.mark.parametrize("server", ["postgres"], indirect=True)
 

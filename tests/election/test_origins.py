@@ -10,7 +10,7 @@ from otpy.election import Memory, MemoryServer
 from otpy.runtime._current import current
 from otpy.runtime._ending.origins import current_terms
 
-pytestmark = [pytest.mark.otpy_leaves_processes, pytest.mark.first_tier]
+pytestmark = pytest.mark.otpy_leaves_processes
 
 
 class Job(Leader):

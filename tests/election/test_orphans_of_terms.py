@@ -30,7 +30,7 @@ from otpy import (
 )
 from otpy.testing import eventually
 
-pytestmark = [pytest.mark.otpy_leaves_processes, pytest.mark.second_tier]
+pytestmark = pytest.mark.otpy_leaves_processes
 LONG = 30.0  # seconds
 
 
@@ -132,7 +132,7 @@ def check_goes_on(job):
 @pytest.mark.parametrize(
     "loop",
     [
-        pytest.param("own_loop", marks=pytest.mark.first_tier),
+        "own_loop",
         "catching_loop",
         "library_loop",
         "c_loop",

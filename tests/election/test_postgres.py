@@ -21,8 +21,6 @@ from tests.helpers.paths import FORMATS
 from tests.helpers.servers import postgres as servers
 from tests.helpers.time_limits import within
 
-pytestmark = pytest.mark.second_tier
-
 if servers.MISSING is not None:
     pytest.skip(servers.MISSING, allow_module_level=True)
 

@@ -30,7 +30,7 @@ from tests.helpers.ports import free_port
 from tests.helpers.servers import module_of
 from tests.helpers.servers.programs import certificate
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
+pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-elections-redis-1.json"
 
 

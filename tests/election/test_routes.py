@@ -160,7 +160,6 @@ def test_a_name_keeps_its_addresses_while_the_resolver_fails_and_follows_it_othe
     assert [thread.name for thread in started].count("otpy-resolver") == 1
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("make", [Etcd, Consul, KubernetesLease])
 def test_a_replaced_certificate_is_used_from_the_next_request_on(make, tmp_path):
     """The server judges the certificate at each request, and keeps the connection."""

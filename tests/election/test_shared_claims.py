@@ -64,7 +64,6 @@ def test_one_class_an_observer_and_a_replacement_get_no_warning(simulated, caplo
     assert warnings(caplog) == []
 
 
-@pytest.mark.second_tier
 def test_names_that_never_return_are_forgotten(simulated):
     sim = simulated(1)
 

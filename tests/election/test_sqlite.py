@@ -39,7 +39,6 @@ class Server(suites.StoreServer):
             database.execute("DELETE FROM otpy_elections WHERE name = ?", (name,))
 
 
-@pytest.mark.second_tier
 class TestStore(suites.ElectionSuite):
     @pytest.fixture
     def server(self, file):
@@ -133,7 +132,6 @@ def test_a_missing_folder_is_named(tmp_path):
         store.acquire(None, BRIEFLY)
 
 
-@pytest.mark.second_tier
 def test_a_migration_that_locks_the_file_for_longer_than_the_ttl_runs_once(node, file):
     kept_its_term = []
 

@@ -118,7 +118,6 @@ def deploy(sim, child, **flags):
     return before
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", SINGLETONS)
 def test_the_nodes_stay_up_report_it_and_recover(sim, release, kind):
     assert deploy(sim, SINGLETONS[kind](release), max_restarts=0) == webs(sim)

@@ -122,7 +122,6 @@ def test_crons_tables_are_created_again_and_the_problem_stays(node, db, start_su
     assert vanished(node) == (set(CRON_TABLES) if is_first else {"otpy_cron_number"})
 
 
-@pytest.mark.second_tier
 def test_autogenerate_drops_only_the_users_tables(db, tmp_path):
     def alembic(*words):
         preload = ("alembic.config", "psycopg", "pymysql", "otpy._stores.tables")

@@ -167,7 +167,6 @@ def test_ets_04_the_rows_of_a_dead_owner_are_freed(node, green):
     assert node.own(Owners).named == {}
 
 
-@pytest.mark.second_tier
 def test_ets_04_readers_see_the_whole_table_or_none():
     rows = [(number, 0) for number in range(50)]
     reads = (
@@ -388,7 +387,6 @@ def test_ets_14_one_and_one_point_zero_are_the_same_key_only_in_an_ordered_table
 # Counters.
 
 
-@pytest.mark.second_tier
 @KINDS
 def test_ets_15_no_update_of_a_counter_is_lost(green):
     table = ets.new("t", access="public", named_table=True)
@@ -840,7 +838,6 @@ def test_exb_01_a_taken_name_is_reported_by_the_start():
         supervisor.start_link([(Table, {"name": "t"})], strategy="one_for_one")
 
 
-@pytest.mark.second_tier
 def test_ets_19_and_exb_02_update_loses_no_write():
     table = ets.new("t", access="public")
 
@@ -969,7 +966,6 @@ def interrupted_at(nth, work):
     return False
 
 
-@pytest.mark.second_tier
 @TYPES
 def test_a_writer_that_is_interrupted_leaves_the_table_whole_and_free(kind):
     table = ets.new("t", type=kind, access="public")

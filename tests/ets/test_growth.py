@@ -49,7 +49,6 @@ STEPS = {
 }
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("name", STEPS)
 def test_the_cost_does_not_grow_with_the_table(name):
     kind, row, step = STEPS[name]

@@ -1,4 +1,4 @@
-"""A producer's node turns out to be outdated. ``tests/across/released`` has the cases with a real one."""
+"""A producer's node turns out to be outdated. ``tests/across/released`` has real ones."""
 
 from contextlib import closing
 from itertools import count

@@ -111,7 +111,6 @@ def play(seed):
     Simulation(seed=seed).run(lambda: Pipeline(seed).run())
 
 
-@pytest.mark.second_tier
 def test_exb_12_and_13_no_crash_stalls_a_pipeline_or_loses_an_event():
     for seed in range(SEEDS):
         try:

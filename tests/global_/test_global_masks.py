@@ -77,7 +77,6 @@ def registered(name: Any, hears: Any) -> Pid:
     return pid
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("hears", WAYS)
 def test_whereis_after_a_down_never_gives_the_dead_pid(cluster: Cluster, hears: Any) -> None:
     a, b = cluster.start("ab").nodes.values()
@@ -88,7 +87,6 @@ def test_whereis_after_a_down_never_gives_the_dead_pid(cluster: Cluster, hears: 
             one_round(("x", number), hears, pid)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("hears", WAYS)
 def test_whereis_after_a_down_never_gives_the_dead_pid_in_the_simulator(hears: Any) -> None:
     for seed in range(40):
@@ -112,7 +110,6 @@ def takes_over(name: str, holder: Pid) -> bool:
     return global_.register_name(name, process.spawn(waits, green=True))
 
 
-@pytest.mark.second_tier
 def test_who_has_heard_of_the_holders_death_may_register_at_once() -> None:
     """``register_name`` treats a holder known to be dead as free."""
     for seed in range(40):

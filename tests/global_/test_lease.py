@@ -52,7 +52,6 @@ from tests.helpers.time_limits import within
 SIMULATED = ("a@sim", "b@sim", "c@sim")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("module", [OnThread, Leader, Async])
 def test_the_minoritys_holder_steps_down_and_the_majority_elects(
     cluster: Cluster, module: Any
@@ -85,7 +84,6 @@ def test_the_minoritys_holder_steps_down_and_the_majority_elects(
         assert gen_server.call(Global("leader"), "valid") is True
 
 
-@pytest.mark.second_tier
 def test_a_leader_that_ends_gives_its_lease_back(cluster: Cluster) -> None:
     """So the next one need not wait until it has run out."""
     nodes = cluster.start("abc", lease_time=3.0).nodes
@@ -101,7 +99,6 @@ def test_a_leader_that_ends_gives_its_lease_back(cluster: Cluster) -> None:
     assert not lease.valid()
 
 
-@pytest.mark.second_tier
 def test_tokens_grow_from_leader_to_leader_and_through_restarts(
     tmp_path: Path, cluster: Cluster
 ) -> None:
@@ -141,7 +138,6 @@ def test_without_a_state_dir_or_members_there_is_no_token(cluster: Cluster) -> N
         assert refused.value.reason == "no_members"
 
 
-@pytest.mark.second_tier
 def test_members_change_through_the_old_majority(cluster: Cluster) -> None:
     nodes = cluster.start("abcd", lease_time=3 * LEASE, durable=True).nodes
     supervised(nodes["a"])
@@ -366,7 +362,6 @@ def test_garbage_does_not_end_the_lease_server(node: Node) -> None:
     assert gen_server.call(SERVER, ("members", "x")) is None
 
 
-@pytest.mark.second_tier
 def test_a_name_that_is_not_granted_for_good_tells_what_each_side_has(cluster: Cluster) -> None:
     nodes = cluster.start("ab", lease_time=0.3).start("c", lease_time=0.4).nodes
     with nodes["c"].attached(), capture_log() as log:

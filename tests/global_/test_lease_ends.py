@@ -74,7 +74,6 @@ def watch() -> None:
 # The lease server is killed.
 
 
-@pytest.mark.second_tier
 def test_when_its_lease_server_is_killed_a_holder_is_demoted_and_the_name_is_free_at_once(
     cluster: Cluster,
 ) -> None:
@@ -98,7 +97,6 @@ def test_when_its_lease_server_is_killed_a_holder_is_demoted_and_the_name_is_fre
     assert winner in (held.pid, held.standby), "demoted in place, uncounted: max_restarts is 0"
 
 
-@pytest.mark.second_tier
 def test_a_standby_waits_on_when_its_lease_server_was_killed(cluster: Cluster) -> None:
     nodes = cluster.start("abc", lease_time=LONG).nodes
     supervised(nodes["a"])
@@ -123,7 +121,6 @@ def test_a_standby_waits_on_when_its_lease_server_was_killed(cluster: Cluster) -
     eventually(lambda: led([*nodes.values()]) == stands_by)
 
 
-@pytest.mark.second_tier
 def test_when_the_keeper_of_the_lease_server_is_killed_nothing_is_held_any_more(
     cluster: Cluster,
 ) -> None:
@@ -163,7 +160,6 @@ def test_a_lease_server_that_cannot_read_its_disk_is_started_when_it_can(tmp_pat
 # The node stops.
 
 
-@pytest.mark.second_tier
 def test_a_node_that_stops_gives_its_leases_back_when_their_holders_have_ended(
     cluster: Cluster,
 ) -> None:

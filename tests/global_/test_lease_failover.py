@@ -12,8 +12,6 @@ from otpy.testing import Cluster
 from tests.global_ import lease_witness
 from tests.global_.lease_witness import NAMES, Term, Witness, first_term, now
 
-pytestmark = pytest.mark.second_tier
-
 LEASE = 2.0
 SLACK = 1.5  # seconds that a busy machine may add
 # A promise by the slowest clock, one attempt that finds it in place, and a random wait.

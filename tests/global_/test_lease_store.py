@@ -132,7 +132,6 @@ def elsewhere(directory: Path) -> str:
         return pool.apply(attempt, (directory,))
 
 
-@pytest.mark.second_tier
 def test_one_directory_is_used_by_one_at_a_time_whatever_others_try(tmp_path: Path) -> None:
     store = LeaseStore(Directory(tmp_path), NAME)
     store.load()
@@ -213,7 +212,6 @@ signal.pause()
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
 def test_a_forked_child_neither_gives_the_directory_back_nor_keeps_it(tmp_path: Path) -> None:
     with subprocess.Popen(
@@ -253,7 +251,6 @@ def test_a_floor_that_cannot_be_read_is_not_taken_for_none(
         LeaseStore(Directory(tmp_path), NAME).load()
 
 
-@pytest.mark.second_tier
 def test_no_flipped_bit_changes_what_a_file_says(tmp_path: Path) -> None:
     store = LeaseStore(Directory(tmp_path), NAME)
     incarnation = store.load().incarnation
@@ -297,7 +294,6 @@ def test_a_record_of_another_kind_is_refused(tmp_path: Path) -> None:
         LeaseStore(Directory(tmp_path), NAME).load()
 
 
-@pytest.mark.second_tier
 def test_a_node_keeps_few_files_of_names_that_come_and_go_and_its_tokens_grow(
     tmp_path: Path,
 ) -> None:

@@ -59,7 +59,6 @@ def test_what_was_refused_does_not_count(few: Node) -> None:
     assert told == []
 
 
-@pytest.mark.second_tier
 def test_without_a_number_it_is_never_told(tmp_path: Path) -> None:
     options: dict[str, Any] = {"cookie": COOKIE, "directory": tmp_path}
     with start_node("a@127.0.0.1", names_per_minute=None, **options) as node:
@@ -68,7 +67,6 @@ def test_without_a_number_it_is_never_told(tmp_path: Path) -> None:
         assert told == []
 
 
-@pytest.mark.second_tier
 def test_by_default_it_is_told_above_six_hundred(tmp_path: Path) -> None:
     with start_node("a@127.0.0.1", cookie=COOKIE, directory=tmp_path) as node:
         told = told_of(node)

@@ -129,7 +129,6 @@ class Simulated:
         return found
 
 
-@pytest.mark.second_tier
 def test_a_standby_is_an_ordinary_child_that_has_not_run_init() -> None:
     for seed in SEEDS:
         it = Simulated(seed)
@@ -230,7 +229,6 @@ def test_the_holder_that_is_shown_is_the_present_one() -> None:
     assert it.sim.call(A, ask, it.row(B).pid) == ("standby", other)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(("reason", "promoted"), [("normal", False), ("boom", True)])
 def test_a_transient_standby_ends_with_a_holder_that_ended_normally(
     reason: Any, promoted: bool
@@ -259,7 +257,6 @@ def test_a_transient_standby_ends_with_a_holder_that_ended_normally(
             assert it.logs[other] == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("reason", ["normal", "shutdown", "boom"])
 def test_a_permanent_standby_takes_over_for_every_reason(reason: Any) -> None:
     for seed in SEEDS:
@@ -399,7 +396,6 @@ def split_and_heal(it: Simulated) -> tuple[Pid, Pid]:
     return winner, loser
 
 
-@pytest.mark.second_tier
 def test_a_demotion_is_not_counted_and_leaves_siblings_alone() -> None:
     """``one_for_all`` and ``max_restarts`` 0: anything counted would end the supervisor."""
     for seed in SEEDS:

@@ -1,6 +1,5 @@
 """The released versions, taken out of git."""
 
-import os
 import subprocess
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -9,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.helpers import needs
 from tests.helpers.paths import ROOT
 
 RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe", "4fdd99d1", "59ad14cd")
@@ -36,9 +36,7 @@ def needing_history() -> Iterator[None]:
     try:
         yield
     except (NoHistory, FileNotFoundError) as error:
-        if os.environ.get("CI"):
-            raise
-        pytest.skip(f"the released version cannot be taken out of git: {error}")
+        needs.lack(f"the released version cannot be taken out of git: {error}")
 
 
 def unpack(folder: Path, *paths: str, commit: str = LATEST) -> Path:

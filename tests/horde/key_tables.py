@@ -10,7 +10,7 @@ import pytest
 from otpy.horde._storage.table import table_at
 from tests.helpers.servers import module_of
 
-POOLED = pytest.param("pgbouncer", marks=pytest.mark.second_tier)
+POOLED = "pgbouncer"
 
 
 def only(*kinds):

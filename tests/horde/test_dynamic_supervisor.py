@@ -242,7 +242,6 @@ def test_hsup_16_17_restart(sim, restart, request_, comes_back):
     assert len(children(sim, C)) == comes_back
 
 
-@pytest.mark.second_tier
 def test_hsup_18_hbet_04_a_child_that_always_crashes_harms_no_other(sim):
     pids = {add(sim, A, (Worker, n)) for n in range(30)}
     add(sim, A, (Crashing, "x"))
@@ -272,7 +271,6 @@ def _add_slowly(node):
     dynamic_supervisor.start_child("jobs", (Odd, "slow"), node=node)
 
 
-@pytest.mark.second_tier
 def test_hsup_22_23_24_hbet_05_children_of_a_killed_node_start_elsewhere_once(sim):
     for n in range(60):
         restart = ("permanent", "transient", "temporary")[n % 3]
@@ -296,7 +294,6 @@ def test_hbet_01_a_short_loss_of_connections_moves_nothing(sim):
     assert sum(running(sim).values()) == 60
 
 
-@pytest.mark.second_tier
 def test_hbet_02_03_07_hsup_31_32_after_a_split_one_of_each_remains(sim):
     for n in range(60):
         add(sim, A, (Worker if n % 2 else Nameless, n))
@@ -312,7 +309,6 @@ def test_hbet_02_03_07_hsup_31_32_after_a_split_one_of_each_remains(sim):
     assert children(sim) == children(sim, B) == children(sim, C)
 
 
-@pytest.mark.second_tier
 def test_hsup_15_25_hbet_26_an_orderly_stop_hands_over(sim):
     for n in range(30):
         pid = add(sim, A, (Worker, n))
@@ -342,7 +338,6 @@ def test_hsup_27_28_redistribution_is_passive_unless_it_is_asked_for(sim):
     assert running(sim) == {"Worker": 30}
 
 
-@pytest.mark.second_tier
 def test_hbet_27_active_redistribution_moves_a_few_at_a_time(simulated):
     sim = simulated(process_redistribution="active")
     sim.kill(C)
@@ -355,7 +350,6 @@ def test_hbet_27_active_redistribution_moves_a_few_at_a_time(simulated):
     assert running(sim) == {"Worker": 60}
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("redistribution", ["passive", "active"])
 def test_hbet_27_a_child_may_refuse_to_be_redistributed(simulated, redistribution):
     sim = simulated(process_redistribution=redistribution)
@@ -452,7 +446,6 @@ def test_hmem_03_06_hsup_39_members_that_are_down_get_children_when_they_are_up(
     assert {add(sim, B, (Worker, n)).node for n in range(20, 40)} == {A, C}
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(5))
 def test_hbet_06_hsup_36_37_hmem_08_09_the_minority_has_stopped_before_the_majority_starts(
     simulated, seed
@@ -505,7 +498,6 @@ def test_a_short_split_stops_nothing_with_a_quorum(simulated):
     assert running(sim) == {"Nameless": 20}
 
 
-@pytest.mark.second_tier
 def test_hbet_22_sixteen_nodes_that_start_at_once_are_all_members():
     nodes = tuple(f"n{number}@sim" for number in range(16))
     sim = ClusterSimulation(1, nodes, start=start)
@@ -574,7 +566,6 @@ def test_hbet_08_hmem_01_02_a_node_that_is_taken_off_the_list_gives_its_children
         sim.call(A, dynamic_supervisor.set_members, "jobs", 3)
 
 
-@pytest.mark.second_tier
 def test_hsup_09_transient_children_that_end_at_once_run_once(sim):
     RUNS.clear()
     for n in range(200):

@@ -34,7 +34,6 @@ def kill(sim, user):
     return pid
 
 
-@pytest.mark.second_tier
 def test_every_child_is_there_after_the_database_was_away_for_half_a_minute(shop, quiet_log):
     sim = shop()
     for user in range(6):

@@ -178,7 +178,6 @@ def test_casts_wait_through_the_errors_of_callers(shop, how):
     assert s.call(node, "items") == [1, 2]
 
 
-@pytest.mark.second_tier
 def test_a_cast_that_never_finds_a_process_is_logged(shop, caplog):
     s = shop(Session, idle_timeout=IDLE)
     s.cast(leave(s, "loss")[0], 1)
@@ -384,7 +383,6 @@ class Busy(Session):
         EVENTS.append("alarm")
 
 
-@pytest.mark.second_tier
 @each_way
 @pytest.mark.parametrize("work", ["alarm", "task"])
 def test_an_alarm_or_a_saved_task_starts_a_key_whose_restarts_have_ended(shop, caplog, how, work):

@@ -8,7 +8,6 @@ from contextlib import closing
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
 SHOP = """
 import sys
 from dataclasses import dataclass, field

@@ -36,7 +36,6 @@ def test_children_that_end_in_the_last_minute_of_their_node_are_forgotten(shop):
     assert {pid.node for pid in children.map.vector} == {B, C}
 
 
-@pytest.mark.second_tier
 def test_a_dead_node_leaves_nothing_behind_even_on_nodes_that_never_met_it(shop):
     sim = shop(open_on=(A, B))
     sim.ask(A, "terminate_child", sim.cart("ended", A))
@@ -59,7 +58,6 @@ def hold_key():
     process.receive()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seconds", [3 * REMEMBERED_TIME, 2 * ABSENCE_TIMEOUT])
 def test_a_child_that_ended_on_one_side_of_a_long_split_does_not_come_back(shop, seconds):
     sim = shop(1, (A, B))

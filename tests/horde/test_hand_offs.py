@@ -89,7 +89,6 @@ def test_after_hand_off_timeout_a_child_is_shut_down_without_its_state(
     assert len(logged(caplog, "busy after hand_off_timeout")) == (0 if items else 1)
 
 
-@pytest.mark.second_tier
 def test_hand_offs_that_block_run_side_by_side(shop):
     sim = shop()
     for user in range(40):
@@ -147,7 +146,6 @@ def test_hand_off_may_be_a_coroutine_function(shop):
     assert sim.items("ann") == ["tea"]
 
 
-@pytest.mark.second_tier
 def test_a_stop_costs_a_few_messages_and_wakes_no_runner(shop, monkeypatch):
     sim, woken, sent = shop(open_on=(A, B)), [], []
     for user in range(60):

@@ -82,7 +82,6 @@ def electors():
     return [pid for pid in process.list_() if "Elector" in str(process.info(pid, "initial_call"))]
 
 
-@pytest.mark.second_tier
 def test_a_leader_that_was_paused_hears_of_its_successor_at_any_time():
     """Its watcher may just begin to wait anew when the node continues."""
     for seconds in range(10, 80, 10):

@@ -99,7 +99,7 @@ def test_a_blip_moves_nothing_and_a_split_leaves_one_of_each(three):
     assert process_count == CHILDREN
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_hbet_24_an_early_kill_loses_nothing_and_an_orderly_stop_hands_over(three):
     three.call("a", add, 0, CHILDREN)
     three.kill("c")

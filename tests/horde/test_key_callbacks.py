@@ -72,7 +72,6 @@ def test_save_state_sees_each_cast_once_through_an_outage(shop, moves):
     assert s.call(other, "items") == SAVED == [*range(450)]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("caller", [A, B])
 @pytest.mark.parametrize("pause", [0.01, 0.004])
 def test_an_overloaded_key_goes_on_answering(shop, caplog, caller, pause):
@@ -134,7 +133,6 @@ def test_in_an_outage_a_change_outlasts_its_caller(shop):
     assert s.call(A, "items") == [1, 2]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("interval", [None, 1.0])
 @pytest.mark.parametrize(
     ("minutes", "others_save", "items"), [(5, True, [1]), (7, False, [1]), (7, True, [])]
@@ -233,7 +231,6 @@ def stop_with_unsaved(shop, keys, seconds, **options):
     return stop(s, A), len(stored(s))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seconds", [0.25, 2.0, 4.0])
 def test_the_default_limit_does_not_cost_a_stop_its_saves(shop, seconds):
     assert stop_with_unsaved(shop, 600, seconds) == ([], 600)

@@ -207,7 +207,6 @@ def test_a_sender_waits_through_a_fault_and_loses_nothing(shop, quiet_log, event
     assert s.call(others[0], "items") == [*range(40)]
 
 
-@pytest.mark.second_tier
 def test_a_sender_goes_on_when_casts_are_given_up(shop, caplog):
     s = shop(Waits, hosts="")
     _, sent = produce(s, B, range(LIMIT + 1))

@@ -38,7 +38,6 @@ def add(s, node, item):
     return [s.outcome(s.begin(node, item, key)) for key in KEYS]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", [Device, Counting, SavedDevice])
 @pytest.mark.parametrize("options", [{}, {"max_children": 50}], ids=["plain", "entries"])
 def test_all_keys_tick_after_a_split(shop, cls, options):
@@ -117,7 +116,6 @@ def test_a_recovered_key_shows_what_its_old_node_has_saved_since(shop, cls):
     assert s.call(others[0], "items") == [1, 2]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", [Cart, SavedCart])
 def test_keys_are_recovered_after_an_outage_and_need_no_entries_meanwhile(shop, cls):
     s = shop(cls, store=URL)

@@ -85,7 +85,6 @@ def test_all_releases_agree_on_the_owner_of_a_key():
     assert min(Counter(owners).values()) > 300
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("count", [8, pytest.param(30, marks=pytest.mark.long)])
 def test_a_key_that_is_not_recovered_costs_as_much_traffic_on_many_nodes_as_on_three(count):
     def bytes_sent(count):
@@ -266,7 +265,6 @@ def test_after_a_split_each_key_keeps_the_copy_that_was_used_or_else_the_later_o
     assert [s.call(A, "items", key) for key in (both, *one_side)] == [[2]] + [[1]] * len(one_side)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(3))
 def test_the_state_of_a_minority_does_not_return_after_a_takeover(shop, caplog, seed):
     s = shop(seed=seed, quorum=NODES)
@@ -486,7 +484,6 @@ def test_a_key_that_is_slow_to_stop_has_an_entry_only_meanwhile(shop, is_killed)
     assert (s.call(other, 2), entries(s, other)) == ([1, 2], is_killed)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("options", [{}, {"distribution": lambda spec, nodes: min(nodes)}])
 def test_a_node_that_lacks_the_class_passes_new_and_moved_keys_on(shop, monkeypatch, options):
     def lacking(decode, data):
@@ -537,7 +534,6 @@ def count_in_a_coroutine():
     return task.await_(task.async_(count), 30.0)
 
 
-@pytest.mark.second_tier
 def test_a_coroutine_may_still_call_the_plain_listings(cluster):
     nodes = cluster(2, modules=[__name__])
     for name in nodes.nodes:
@@ -553,7 +549,6 @@ def running(s):
     return sorted(key for key, _ in processes(s.sim))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("interval", [None, 60.0])
 def test_the_least_recently_used_keys_stop_and_lose_nothing(shop, interval):
     s = shop(SavedCart, hosts="a", max_running_keys=3, save_interval=interval)
@@ -582,7 +577,6 @@ def test_the_limit_stops_no_key_that_would_lose_something(shop):
     assert (running(s), Store.rows) == ([0, 2, 3], {1: ([1], 1)})
 
 
-@pytest.mark.second_tier
 def test_a_saved_key_that_stops_is_freed_without_a_garbage_collection(node, tmp_path):
     dynamic_supervisor.start_link(name="carts", store=f"sqlite:///{tmp_path}/keys.db")
     gc.disable()

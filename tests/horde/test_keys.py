@@ -308,7 +308,6 @@ def test_a_node_delivers_its_casts_before_it_stops(shop):
     assert s.call(A, "items") == [1, 2, 3]
 
 
-@pytest.mark.second_tier
 def test_casts_that_are_given_up_are_logged(shop, caplog):
     s = shop(hosts="")
     s.cast(A, 1, 2)
@@ -512,7 +511,6 @@ class Unsteady(SavedCart, every=1.0):
             raise RuntimeError("crash")
 
 
-@pytest.mark.second_tier
 def test_ticks_go_on_after_a_crash_without_a_request(shop, caplog):
     s = shop(Unsteady)
     s.call(A, "items")
@@ -555,7 +553,6 @@ def test_stop_ends_the_process_after_earlier_casts_and_starts_none(shop):
     assert s.call(B, 3) == [1, 2, 3]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", [SavedCart, SavedAsyncCart])
 def test_no_request_is_lost_to_an_idle_stop(shop, cls):
     s = shop(cls, idle_timeout=1.0, save_interval=float("inf"))
@@ -609,7 +606,6 @@ def test_with_an_interval_changes_are_saved_together(shop):
     assert Store.rows == {"ann": ([1, 2, 3, 4], 2)}
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("cls", SAVED)
 def test_calls_wait_while_the_store_is_away(shop, cls):
     s = shop(cls)

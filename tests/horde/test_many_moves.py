@@ -23,7 +23,6 @@ def keys_on(sim, node):
     return sum(place == node for _, place in processes(sim))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("hosts", ["a", "ab"])
 def test_no_further_keys_stop_while_many_are_slow_to_send_their_exits(
     shop, monkeypatch, caplog, hosts
@@ -44,7 +43,6 @@ def test_no_further_keys_stop_while_many_are_slow_to_send_their_exits(
     assert (keys_on(s.sim, A), errors(caplog)) == (0, [])
 
 
-@pytest.mark.second_tier
 def test_keys_that_stop_one_after_another_are_passed_on_in_batches(shop, monkeypatch):
     s, batches, take_over = shop(Staggered, hosts="a"), [], moves.Moves.take_over
     for key in range(3 * moves.AT_ONCE):

@@ -1,12 +1,9 @@
 """How many children move at a time, and how many a node takes."""
 
-import pytest
-
 from otpy.horde._children import moves
 from tests.horde.shop import A, B, C
 
 
-@pytest.mark.second_tier
 def test_children_move_in_groups_and_slow_ones_do_not_hold_up_the_next(shop):
     sim = shop(open_on=(A, B))
     for user in range(moves.AT_ONCE + 1):

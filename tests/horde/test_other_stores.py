@@ -69,7 +69,6 @@ def test_each_database_gets_only_the_keys_of_its_own_nodes(shop, databases, capl
     s.sim.wait(lambda: not s.problems())
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("fault", ["away", "hangs"])
 @pytest.mark.parametrize("options", [{}, {"max_children": 100}])
 @pytest.mark.parametrize("seed", range(3))
@@ -90,7 +89,6 @@ def test_members_that_met_in_an_outage_part_afterwards(shop, databases, fault, o
     assert s.call(A, "items", astray[0]) == ["early"]
 
 
-@pytest.mark.second_tier
 def test_an_unsaved_change_stays_on_its_side(shop, databases):
     s = shop(store=URL, hosts="ab", save_interval=1.0)
     for key in KEYS:
@@ -122,7 +120,6 @@ def test_one_side_that_can_write_is_enough(shop, databases):
     assert_apart(shop(store=URL))
 
 
-@pytest.mark.second_tier
 def test_nodes_share_a_database_that_none_can_write(shop, databases, caplog):
     databases[C] = databases[A]
     databases[A].fault = "read-only"

@@ -1,4 +1,4 @@
-"""Orders of events with an outdated node that real nodes in ``tests/across/released`` cannot produce."""
+"""Orders of events with an outdated node that the real nodes of a release cannot produce."""
 
 import pytest
 

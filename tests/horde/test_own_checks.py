@@ -197,7 +197,6 @@ def test_a_slow_query_is_continued_on_its_connection(node, db, is_comparison_due
 
 
 @only("postgres")
-@pytest.mark.second_tier
 def test_a_frozen_database_is_noticed(db, queue, attempts):
     checks = RowChecks(queue, 0.0)
     db.server.pause()

@@ -132,7 +132,6 @@ class Large(Worker):
         return notes
 
 
-@pytest.mark.second_tier
 def test_the_repeats_of_many_senders_do_not_swamp_a_slow_receiver(workshop, caplog):
     s = workshop(hosts="a")
 

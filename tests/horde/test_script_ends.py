@@ -9,7 +9,6 @@ import pytest
 
 from otpy.distribution.codec import decode
 
-pytestmark = pytest.mark.second_tier
 PRELUDE = """
 import asyncio, atexit, multiprocessing, os, sys, threading, time
 from otpy import GenServer, NoReply, Ok, Reply, aio, horde, node, start_node, supervisor

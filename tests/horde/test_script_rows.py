@@ -8,7 +8,6 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
 CART = """
 import enum, multiprocessing, subprocess, sys, threading
 from dataclasses import dataclass, field

@@ -24,7 +24,7 @@ from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
 from tests.horde.shop import add, close_shop, logged, name, open_shop, running
 from tests.simulation.searches import Search, breaks_within
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.search]
+pytestmark = pytest.mark.search
 SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "10")) // 3
 USERS = range(4)
 CUTS = (Partition, OneWay, Break)

@@ -19,7 +19,7 @@ from otpy.horde._hosting.horde import find
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.simulation.faults import Busy, Crash, OneWay, Partition, Pause
 from otpy.terms.errors import CallExit, NotRegistered
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 from tests.horde.children import Worker, running, start
 from tests.simulation.searches import Search, breaks_within
 

@@ -323,7 +323,6 @@ KILLS = Search(
 QUORUM = Search(with_a_quorum_no_key_runs_twice, partial(start, quorum=NAMES, takeover_after=1), 5)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "search",
     [FAULTS, STORED, DEPLOYS, SPLITS, CHURN, KILLS, QUORUM],

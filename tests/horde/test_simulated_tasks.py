@@ -263,7 +263,6 @@ SEARCHES = {
 }
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("name", SEARCHES)
 def test_the_promises_hold(name):
     SEARCHES[name].run(range(SEEDS))

@@ -16,7 +16,7 @@ from otpy.testing import eventually
 from tests.helpers.servers import module_of
 from tests.horde.key_tables import database_servers as database_servers
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("node")]
+pytestmark = pytest.mark.usefixtures("node")
 
 
 class Counter(GenServer):

@@ -204,7 +204,6 @@ def test_a_key_that_is_slow_to_start_keeps_its_place(workshop, monkeypatch):
     assert (begun(), Counted.starts.total()) == ([0, 1, 2, 3], 4)
 
 
-@pytest.mark.second_tier
 def test_keys_that_wait_on_other_nodes_are_no_problem(workshop, caplog):
     s = workshop(idle_timeout=1, max_running_tasks=1)
     for_keys(s, range(10), lambda key: horde.start_task(mail, key, 280))
@@ -351,7 +350,6 @@ def test_a_long_wait_gets_one_warning_and_is_no_problem(workshop, caplog):
 # The waker.
 
 
-@pytest.mark.second_tier
 def test_the_newest_alarm_does_not_wait_until_a_backlog_is_read(workshop, monkeypatch):
     s = workshop(hosts="a", max_running_tasks=1)
     for_keys(s, range(2 * PAGE), lambda key: horde.start_task(mail, key, 100, after=1000))

@@ -115,7 +115,6 @@ def test_coroutines_need_no_threads_and_go_on_after_a_cancelled_wait(node, carts
     asyncio.run(main())
 
 
-@pytest.mark.second_tier
 def test_a_client_that_leaves_a_stream_of_events_ends_its_watch(node, carts, caplog):
     uvicorn = pytest.importorskip("uvicorn")
     fastapi = pytest.importorskip("fastapi")
@@ -159,7 +158,6 @@ has_value.wait()
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", ["", "supervisor.stop(tree)"])
 def test_a_script_ends_quietly_while_it_watches(tmp_path, end):
     command = [sys.executable, "-c", SCRIPT + end, f"sqlite:///{tmp_path}/db"]

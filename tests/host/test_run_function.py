@@ -14,8 +14,6 @@ from otpy import Static
 from otpy.tools.run.options import OPTIONS, parse, parse_keywords
 from tests.tools.running import Running
 
-pytestmark = pytest.mark.second_tier
-
 ISOLATED = "class Apart(Worker, isolated=True): pass"
 
 
@@ -75,7 +73,7 @@ def test_the_exit_code_and_the_last_line_are_the_commands(script, call, code, la
     assert last_line in program.lines[-1]
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_keywords_win_over_variables_and_take_python_values(tmp_path):
     variables = {"OTPY_SHUTDOWN": "1", "OTPY_DRAIN": "2", "OTPY_NAME": "a"}
     given = {
@@ -92,7 +90,7 @@ def test_keywords_win_over_variables_and_take_python_values(tmp_path):
     assert (expected.shutdown, expected.drain, expected.name) == (60, 2, "a")
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_each_option_is_a_keyword_and_discovery_takes_texts_or_objects():
     defaults = {option.attribute: option.default for option in OPTIONS}
     assert parse_keywords("app", defaults, {}) == parse(["app"], {})

@@ -13,8 +13,6 @@ import pytest
 
 from tests.helpers.web_servers import alone
 
-pytestmark = pytest.mark.second_tier
-
 COMMANDS = {
     "run": "-m otpy run hosted:for_run",
     "function": "hosted.py run_function",

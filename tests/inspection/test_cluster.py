@@ -74,7 +74,7 @@ def test_cli_04_a_node_that_dies_while_it_answers_is_out_of_reach(start):
     assert found == {A: None, B: "noconnection"}
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_cli_03_a_member_finds_the_others_by_itself(start):
     looked = start()
     options = {"cookie": looked.nodes.cookie, "directory": looked.nodes.directory}
@@ -113,7 +113,6 @@ with Node("bare@127.0.0.1") as node:
 """
 
 
-@pytest.mark.second_tier
 def test_cli_02_a_node_without_names_answers(tmp_path):
     cookie = "a cookie that is long enough"
     command = [sys.executable, "-c", BARE, cookie, str(tmp_path)]

@@ -2,8 +2,6 @@
 
 from functools import partial
 
-import pytest
-
 from otpy import GenServer, agent, erpc, gen_server, process, supervisor, task
 from otpy.inspection.processes import processes
 from otpy.testing import assert_receive
@@ -52,7 +50,6 @@ def test_a_function_that_otpy_calls_belongs_to_the_user(node):
         process.send(pid, "end")
 
 
-@pytest.mark.second_tier
 def test_agents_and_isolated_servers_belong_to_the_user(node):
     pids = [agent.start_link(dict), gen_server.start_link(IsolatedStock, None)]
     assert classes(node, internal="hide") == [THREAD, "Agent", f"{__name__}.IsolatedStock"]

@@ -200,7 +200,6 @@ def test_tel_02_a_term_without_an_end_has_no_seconds_left(node):
     assert elected.data["seconds_left"] is None
 
 
-@pytest.mark.second_tier
 def test_cli_14_a_lease_has_its_fencing_token(node):
     start_lease()
     (item,) = names(node, kind="lease")["items"]

@@ -274,7 +274,6 @@ def slices_of(look, node):
     return [end - start for start, end in pairwise([*pauses, work.steps])]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("many", [20_000, pytest.param(100_000, marks=pytest.mark.long)])
 def test_cli_07_and_obet_01_a_look_at_many_processes_is_cheap_and_in_slices(many):
     with crowded(many) as node:

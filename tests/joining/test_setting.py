@@ -85,7 +85,6 @@ def test_a_bad_option_fails_before_the_database_is_asked(options, text):
     assert "hunter2" not in "".join(traceback.format_exception(raised.value))
 
 
-@pytest.mark.second_tier
 def test_a_database_that_stays_away_fails_the_start_and_a_command(monkeypatch, capsys):
     pytest.importorskip("psycopg")
     url = URL.replace(":1/", f":{free_port()}/")
@@ -98,7 +97,6 @@ def test_a_database_that_stays_away_fails_the_start_and_a_command(monkeypatch, c
     assert "hunter2" not in said
 
 
-@pytest.mark.second_tier
 def test_a_signal_to_a_web_server_ends_its_wait_for_the_database(caplog):
     pytest.importorskip("psycopg")
 
@@ -121,7 +119,6 @@ def test_a_signal_to_a_web_server_ends_its_wait_for_the_database(caplog):
         signal.signal(signal.SIGTERM, before)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("url", "remedy"), [(URL.replace("nt", "%Bb"), "as %25"), (f"{URL}?ssl=require", "as sslmode=")]
 )
@@ -208,7 +205,6 @@ def test_with_none_each_name_and_the_default_ledger_get_one_warning(
     eventually(lambda: caplog.text.count("runs on every host") == warnings, WAIT)
 
 
-@pytest.mark.second_tier
 def test_pytest_ignores_an_inherited_variable_but_not_that_of_a_conftest(tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_it.py").write_text(

@@ -2,10 +2,7 @@
 
 import pytest
 
-from tests.helpers.logs import quiet_log
 from tests.helpers.nodes import Cluster
-
-__all__ = ["quiet_log"]
 
 
 @pytest.fixture

@@ -137,7 +137,6 @@ def test_met_02_the_table_of_events_names_these_metrics():
         assert metrics.METRICS[name].labels == tuple(labels.split(",") if labels else ()), text
 
 
-@pytest.mark.second_tier
 @needs_promtool
 def test_met_02_promtool_finds_nothing(node, start_supervised):
     start_supervised((Orders, None))
@@ -281,7 +280,6 @@ def tree():
     process.sleep(float("inf"))
 
 
-@pytest.mark.second_tier
 @needs_promtool
 def test_met_05_the_rules_say_nobody_leads_two_lead_and_a_problem_lasts(tmp_path):
     shutil.copy(metrics.ALERTS, tmp_path / "alerts.yml")

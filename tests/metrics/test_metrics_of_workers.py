@@ -40,7 +40,6 @@ def series(address, name):
     return [sample for one in families for sample in one.samples if sample.name == name]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "command", [(*UVICORN, "--workers", "3"), (*GUNICORN, "-w", "3")], ids=lambda words: words[0]
 )

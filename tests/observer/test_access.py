@@ -103,7 +103,7 @@ def test_obs_01_a_wrong_cookie_of_the_cluster_is_told_once(observe, two):
     assert "handshake" not in told
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_obs_02_it_changes_nothing_by_default(observer, two):
     pid = two.call("a", shop.pid_of, "orders")
     assert observer.act("stop", of=pid)[0] == 403

@@ -14,8 +14,6 @@ from otpy.observer.pages import BUSIEST_SHOWN, PAGES
 from tests.observer.running import Running
 from tests.observer.webshop import ORDER
 
-pytestmark = pytest.mark.second_tier
-
 COOKIE = "a cookie for the tests of the webshop"
 NAMES = [f"webshop-checkout-7d9f8b6c5d-x2k4{end}" for end in "pqr"]  # as Kubernetes names pods
 LAPTOPS = (1440, 1261, 1009)  # pixels: wide, the least for two columns, 1,024 less a scroll bar

@@ -40,7 +40,6 @@ def test_a_task_begins_with_the_variables_that_can_be_copied(caplog):
     assert caplog.text.count("'session' cannot be copied") == 1
 
 
-@pytest.mark.second_tier
 def test_isolated_code_continues_the_trace_of_each_request(request):
     trace = pytest.importorskip("opentelemetry.trace")
     from otpy import tracing
@@ -78,7 +77,6 @@ def test_the_record_of_a_crash_ends_with_the_users_frame(caplog):
     assert traceback.extract_tb(record.exc_info[2])[-1].name == "bid"
 
 
-@pytest.mark.second_tier
 def test_structlog_formats_a_record_of_a_child(caplog):
     structlog = pytest.importorskip("structlog")
     isolated(copied.log_with_structlog)
@@ -89,7 +87,6 @@ def test_structlog_formats_a_record_of_a_child(caplog):
     assert "raise TooLow" in event["exception"]
 
 
-@pytest.mark.second_tier
 def test_a_task_has_what_its_starter_has_bound_in_structlog():
     variables = pytest.importorskip("structlog.contextvars")
     with variables.bound_contextvars(request=7, lock=threading.Lock()):

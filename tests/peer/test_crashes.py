@@ -189,7 +189,6 @@ def test_a_status_or_a_crash_report_does_not_copy_a_large_state(forks, kind):
     assert failed.value.reason == Crash("ValueError", "broken")
 
 
-@pytest.mark.second_tier
 def test_the_limit_of_a_start_shows_where_it_hangs_and_spares_a_server_that_runs(forks):
     running = gen_server.start(Limited, None)
     with pytest.raises(StartError) as failed:

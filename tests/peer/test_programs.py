@@ -11,8 +11,6 @@ from otpy.testing import eventually
 from tests.helpers.os_processes import runs
 from tests.helpers.paths import ROOT
 
-pytestmark = pytest.mark.second_tier
-
 SCRIPT = """
 import logging
 from dataclasses import dataclass

@@ -88,7 +88,6 @@ def run(folder, source, **variables):
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_a_child_has_the_present_settings_and_the_release_of_its_parent(tmp_path):
     write(tmp_path, {"old/release.py": "NAME = 'old'", "new/release.py": "NAME = 'new'"})
     (tmp_path / "current").symlink_to("old")
@@ -97,14 +96,12 @@ def test_a_child_has_the_present_settings_and_the_release_of_its_parent(tmp_path
     run(tmp_path, CHANGES, PYTHONPATH=os.pathsep.join(filter(None, path)))
 
 
-@pytest.mark.second_tier
 def test_a_child_of_a_django_test_has_its_database_mailbox_and_settings(tmp_path):
     pytest.importorskip("django")
     write(tmp_path, {"settings.py": SETTINGS})
     assert "LOCK cannot be sent" in run(tmp_path, DJANGO, DJANGO_SETTINGS_MODULE="settings")
 
 
-@pytest.mark.second_tier
 def test_a_module_that_calls_settings_configure_gets_those_of_the_test(tmp_path, monkeypatch):
     pytest.importorskip("django")
     monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
@@ -148,6 +145,5 @@ except ProcessExit:
 """
 
 
-@pytest.mark.second_tier
 def test_a_failed_stream_raises_once_in_the_main_thread(tmp_path):
     assert "ValueError" in run(tmp_path, STREAMS)

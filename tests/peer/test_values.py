@@ -170,7 +170,6 @@ def test_the_codec_neither_writes_nor_makes_what_would_be_unpickled():
         decode(encode(Packed(data))).open()
 
 
-@pytest.mark.second_tier
 def test_a_peer_takes_pickles_only_from_its_own_node(tmp_path):
     options = {"cookie": "a cookie for this test alone", "directory": tmp_path}
     with start_node("a@127.0.0.1", **options) as a, start_node("b@127.0.0.1", **options) as b:
@@ -187,7 +186,6 @@ def test_a_peer_takes_pickles_only_from_its_own_node(tmp_path):
             assert gen_server.call(pid, request, 60)[0] is False
 
 
-@pytest.mark.second_tier
 def test_a_pool_fits_models_on_data_frames_and_returns_them():
     pandas = pytest.importorskip("pandas")
     pytest.importorskip("sklearn")

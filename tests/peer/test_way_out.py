@@ -18,7 +18,7 @@ from tests.peer import leavers
 from tests.peer.leavers import ALL, Brief, Patient, prepare, written
 from tests.peer.servers import ask, fail, os_pid
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.usefixtures("forks")]
+pytestmark = pytest.mark.usefixtures("forks")
 
 
 def interrupt(pid):

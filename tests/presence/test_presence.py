@@ -118,7 +118,6 @@ def test_pres_04_each_change_is_reported(users):
     ]
 
 
-@pytest.mark.second_tier
 def test_pres_11_and_exb_10_an_error_in_handle_diff_ends_neither_users_nor_tracker(
     users, quiet_log
 ):
@@ -262,7 +261,7 @@ def changes(cluster, node):
     return joins, [key for _, left in found for key, _ in left]
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_pres_02_04_05_all_nodes_see_and_report_who_is_on_any(three):
     for node in "abc":
         three.call(node, join, "ann", node)
@@ -284,7 +283,6 @@ def len_of_leaves():
     return sum(len(diff[ROOM][1]) for diff in trackers.DIFFS if ROOM in diff)
 
 
-@pytest.mark.second_tier
 def test_pres_06_each_side_of_a_split_keeps_its_own_and_all_agree_afterwards(three):
     pids = {node: three.call(node, join, node, 1) for node in "abc"}
     agree(three, {"a": [1], "b": [1], "c": [1]})
@@ -299,7 +297,6 @@ def test_pres_06_each_side_of_a_split_keeps_its_own_and_all_agree_afterwards(thr
     agree(three, {"a": [2], "c": [1], "new": [3]})
 
 
-@pytest.mark.second_tier
 def test_pres_07_a_connection_lost_for_a_moment_causes_no_leave(three):
     three.call("b", join, "ann")
     agree(three, {"ann": [None]})
@@ -316,7 +313,6 @@ def joined_keys():
     return [dict(diff[ROOM][0]) for diff in trackers.DIFFS if ROOM in diff]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("end", ["kill", "stop"])
 def test_pres_08_09_10_and_exb_07_a_node_that_ends_takes_its_users_with_it(three, end):
     for node in "abc":
@@ -332,7 +328,6 @@ def test_pres_08_09_10_and_exb_07_a_node_that_ends_takes_its_users_with_it(three
     agree(three, {"a": [None], "b": [None], "again": [None]})
 
 
-@pytest.mark.second_tier
 def test_pres_09_a_tracker_that_stops_takes_its_users_with_it_until_it_starts_again(three):
     for node in "abc":
         three.call(node, join, node)
@@ -357,7 +352,6 @@ def test_exb_07_only_a_silent_node_has_a_grace_period(cluster):
     two.wait_for(lambda: two.call("a", present) == {"ann": [None]})
 
 
-@pytest.mark.second_tier
 def test_exb_08_lists_are_read_while_the_tracker_is_busy(three):
     three.call("a", join, "ann")
     three.call("a", sys.suspend, Users)
@@ -368,7 +362,6 @@ def test_exb_08_lists_are_read_while_the_tracker_is_busy(three):
     agree(three, {"ann": [None], "bob": [None]})
 
 
-@pytest.mark.second_tier
 def test_exb_10_a_tracker_restarts_with_all_its_entries(three):
     for node in "abc":
         three.call(node, join, node)

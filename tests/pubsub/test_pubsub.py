@@ -163,7 +163,7 @@ def joined(cluster, name):
     return all(len(cluster.call(node, inboxes.servers, name)) == 3 for node in "abc")
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_pubsub_01_03_04_broadcasts_reach_all_nodes_or_some(three):
     cluster, name, inbox = three
     cluster.call("a", ask, inbox, pubsub.broadcast, name, TOPIC, "all")
@@ -186,7 +186,6 @@ def test_pubsub_01_03_04_broadcasts_reach_all_nodes_or_some(three):
         assert cluster.call(node, pubsub.node_name, name) == cluster.name(node)
 
 
-@pytest.mark.second_tier
 def test_pubsub_05_each_subscriber_gets_the_messages_of_a_sender_in_order(three):
     cluster, name, inbox = three
     cluster.call("a", inboxes.numbers, name, 5000)
@@ -195,7 +194,6 @@ def test_pubsub_05_each_subscriber_gets_the_messages_of_a_sender_in_order(three)
         assert cluster.call(node, received, inbox) == list(range(5000))
 
 
-@pytest.mark.second_tier
 def test_pubsub_06_a_broadcast_crosses_the_network_once_for_each_node(three):
     cluster, name, inbox = three
     cluster.call("b", inboxes.start_subscribers, name, 100)
@@ -207,7 +205,6 @@ def test_pubsub_06_a_broadcast_crosses_the_network_once_for_each_node(three):
     assert 50_000 < sent < 100_000
 
 
-@pytest.mark.second_tier
 def test_pubsub_07_a_node_out_of_reach_misses_messages_until_it_is_back(three):
     cluster, name, inbox = three
     cluster.partition({"a"}, {"b", "c"})
@@ -221,7 +218,6 @@ def test_pubsub_07_a_node_out_of_reach_misses_messages_until_it_is_back(three):
     assert cluster.call("a", received, inbox) == ["during the split", "after it"]
 
 
-@pytest.mark.second_tier
 def test_pubsub_10_broadcasts_reach_the_only_other_node_while_the_server_restarts(three):
     cluster, name, inbox = three
     cluster.partition({"a", "b"}, {"c"})
@@ -232,7 +228,6 @@ def test_pubsub_10_broadcasts_reach_the_only_other_node_while_the_server_restart
     cluster.heal()
 
 
-@pytest.mark.second_tier
 def test_exb_11_a_frozen_node_delays_nobody_and_an_event_reports_what_it_missed(three):
     cluster, name, inbox = three
     cluster.call("a", inboxes.limit_backlog, name, 10_000_000)
@@ -260,7 +255,6 @@ def count_of_missed(cluster):
     return sum(event["count"] for event in cluster.call("a", inboxes.missed))
 
 
-@pytest.mark.second_tier
 def test_a_message_that_cannot_be_sent_is_refused_where_it_was_made(three):
     cluster, name, inbox = three
     assert cluster.call("a", refused, name)

@@ -87,7 +87,6 @@ def test_rbet_01_what_fails_on_the_leader_has_failed_everywhere(nodes):
         nodes.add("new", once=("me", 1))
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("no_repeats")
 def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
     bank(nodes)
@@ -107,7 +106,6 @@ def test_rbet_23_a_member_on_which_alone_apply_raises_stops_until_it_can(nodes):
     assert not stopped(nodes, "c")
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_a_member_that_has_stopped_hands_leadership_over(nodes):
     bank(nodes)
@@ -148,7 +146,6 @@ def lose_the_leader_after(nodes, monkeypatch, command):
     monkeypatch.setattr(_applier.Applying, "propose", propose)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_the_next_leader_with_the_same_code_finishes_a_failure(nodes, monkeypatch):
     bank(nodes)
@@ -156,7 +153,6 @@ def test_the_next_leader_with_the_same_code_finishes_a_failure(nodes, monkeypatc
     assert nodes.add("one", "b", timeout=30.0).reply == 1
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes, monkeypatch):
     bank(nodes)
@@ -170,7 +166,6 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_without_memory(nodes
         has(nodes, short, ["new"])
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(nodes, monkeypatch):
     CODES["a"] = b"newer"
@@ -182,7 +177,6 @@ def test_an_answered_command_is_not_failed_by_a_next_leader_with_other_code(node
     assert nodes.add("one", timeout=30.0) == (2, nodes.name("a"))
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_a_leader_that_stops_gracefully_says_that_it_has_not_answered(nodes, monkeypatch):
     CODES["a"] = b"older"
@@ -198,7 +192,6 @@ def test_a_leader_that_stops_gracefully_says_that_it_has_not_answered(nodes, mon
     assert nodes.add("one", timeout=30.0).reply == 1
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_an_operator_decides_what_no_member_can(nodes, monkeypatch):
     CODES["a"] = b"older"
@@ -235,14 +228,12 @@ def test_failures_among_pipelined_commands_leave_the_others_applied_once(nodes):
         assert nodes.value(short) == [command for command in commands if command != "refuse"]
 
 
-@pytest.mark.second_tier
 def test_rbet_23_states_are_compared_while_commands_arrive(nodes):
     bank(nodes)
     nodes.add("random")
     eventually(lambda: nodes.add("one") and sum(bool(differed(nodes, one)) for one in "abc") >= 2)
 
 
-@pytest.mark.second_tier
 def test_a_majority_that_ignores_a_new_command_takes_the_leaders_state(nodes, caplog):
     CODES.update(b=b"older", c=b"older")
     bank(nodes)
@@ -253,7 +244,6 @@ def test_a_majority_that_ignores_a_new_command_takes_the_leaders_state(nodes, ca
     assert "with other code than the leader that answered" in caplog.text
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("leader", "ab")
 @with_election_timeouts
 def test_members_that_ignored_a_command_lose_after_they_have_got_the_new_code(
@@ -293,7 +283,6 @@ class Shared(ra.Machine):
         return state, None
 
 
-@pytest.mark.second_tier
 def test_an_object_that_format_1_splits_is_reported_and_named_as_the_cause(nodes, monkeypatch):
     def warned(short):
         return "raft_shared_objects" in [one["kind"] for one in nodes[short].problems.current()]
@@ -350,7 +339,6 @@ def test_a_slow_comparison_is_followed_by_a_long_pause(nodes, monkeypatch):
     assert leader.checks.compare_at - leader.progress_at >= 10
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
     late = types.ModuleType("late_orders")
@@ -369,7 +357,6 @@ def test_a_command_is_read_again_when_its_module_has_been_imported(nodes, monkey
     has(nodes, "a", [late.Order(1)])
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_a_snapshot_is_read_again_when_its_module_has_been_imported(nodes, monkeypatch):
     late = types.ModuleType("later_orders")

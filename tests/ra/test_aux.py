@@ -50,13 +50,11 @@ def test_ra_36_a_member_knows_its_role_and_carries_its_effects_out(caches):
     assert process.receive(str, timeout=10) == "from a follower"
 
 
-@pytest.mark.second_tier
 def test_ra_35_and_ra_36_every_member_gets_a_tick_about_once_a_second(caches):
     for member in caches:
         eventually(lambda member=member: ra.aux_command(member, "look")["ticks"] > 1)
 
 
-@pytest.mark.second_tier
 def test_ra_36_a_slow_command_runs_once_and_a_member_that_is_down_is_named(caches):
     ra.aux_command(caches[1], ("sleep", 1.0))
     assert ra.aux_command(caches[1], "look")["slept"] == 1

@@ -113,7 +113,6 @@ def test_a_file_is_written_whole_and_never_over_another(tmp_path, monkeypatch):
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"1"]
 
 
-@pytest.mark.second_tier
 @each_compatible_release
 def test_members_of_a_release_are_superseded_and_keep_their_data(programs, release):  # noqa: F811
     def answered(name, command):
@@ -154,7 +153,6 @@ def test_a_drive_without_hard_links_gets_the_file_and_keeps_it(tmp_path, monkeyp
     assert [one.read_bytes() for one in tmp_path.iterdir()] == [b"first"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("keeps_log", [False, True])
 def test_a_later_release_starts_from_a_backup_amid_failures(programs, tmp_path, keeps_log):  # noqa: F811
     code = SHOP.replace("command], ", "1 // command], ") + f"    keeps_log = {keeps_log}\n"

@@ -24,7 +24,6 @@ def change(path, statement):
     db.close()
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("no_repeats")
 def test_rbet_07_08_a_damaged_member_is_replaced_by_the_command_that_the_error_names(nodes, caplog):
     nodes.counter()
@@ -48,7 +47,6 @@ class Ignoring(Counter):
         return state + 1, None
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("no_repeats")
 def test_rbet_07_08_a_damaged_page_is_named_with_the_way_on_and_ends_no_other_cluster(
     nodes, caplog
@@ -156,7 +154,6 @@ def test_a_command_of_a_class_that_the_leader_lacks_is_refused(nodes, monkeypatc
     assert nodes.add(1).reply == 1
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_40_a_member_with_older_code_stays_down_until_it_has_the_newer(
     nodes, monkeypatch, caplog
@@ -181,7 +178,6 @@ def test_ra_40_a_member_with_older_code_stays_down_until_it_has_the_newer(
     assert nodes.add(1, "c").reply == 1
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_a_machine_whose_module_is_not_loaded_is_named(nodes, tmp_path, monkeypatch, caplog):
     (tmp_path / "late_machine.py").write_text(

@@ -73,7 +73,6 @@ def test_rbet_10_each_of_many_processes_gets_its_own_error(nodes):
         assert add(leader) == 1
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rbet_09_commands_of_many_processes_count_once_while_leaders_come_and_go(nodes):
     nodes.counter()
@@ -97,7 +96,6 @@ def test_rbet_09_commands_of_many_processes_count_once_while_leaders_come_and_go
         assert ra.consistent_query("counter", value, timeout=COMMAND_TIMEOUT).value == sum(counts)
 
 
-@pytest.mark.second_tier
 def test_rbet_09_commands_of_many_processes_count_once_beside_a_slow_one(nodes):
     """The others wait for it for so long that they are sent again."""
     nodes.counter()

@@ -68,7 +68,6 @@ def carried(tmp_path):
             yield sizes
 
 
-@pytest.mark.second_tier
 def test_a_command_that_takes_two_election_timeouts_travels_once_and_deposes_nobody(carried):
     size = 4 * BYTES_PER_SECOND
     ra.start_cluster("sizes", Sizes, [A, B], timeout=30.0)
@@ -88,7 +87,6 @@ def test_a_command_above_the_limit_is_refused_before_it_is_sent(nodes):
     assert nodes.raft("a").log.last == 1
 
 
-@pytest.mark.second_tier
 def test_without_the_limit_a_larger_command_commits_on_all_members(nodes):
     nodes.cluster.start("d")  # a client, on which ra does not run
     nodes.run("a", ra.start_cluster, "sizes", Sizes, nodes.names())

@@ -103,7 +103,6 @@ def restart(member):
     return found, Counted.applied - before
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rlog_18_a_restart_after_an_orderly_stop_applies_nothing_again(nodes):
     with nodes["a"].attached():
@@ -119,7 +118,6 @@ def test_rlog_18_a_restart_after_an_orderly_stop_applies_nothing_again(nodes):
         assert list(folder.iterdir()) == []
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rlog_18_a_checkpoint_that_the_code_cannot_read_is_passed_over(nodes):
     with nodes["a"].attached():
@@ -133,7 +131,6 @@ def test_rlog_18_a_checkpoint_that_the_code_cannot_read_is_passed_over(nodes):
         assert ra.process_command("counter", 1).reply == 6
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rlog_18_a_restart_after_a_crash_begins_after_the_last_checkpoint(nodes):
     with nodes["a"].attached():
@@ -161,7 +158,6 @@ def test_ra_55_a_machine_asks_for_a_checkpoint_which_leaves_the_log(nodes):
         assert ra.key_metrics("mail")["snapshot_index"] == 0
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("no_repeats")
 @with_election_timeouts
 def test_ra_55_a_checkpoint_becomes_the_snapshot_when_a_release_cursor_passes_it(nodes):
@@ -191,7 +187,6 @@ def test_ra_53_a_machine_reads_its_commands_back_from_the_log(nodes):
         assert process.receive(list, timeout=10) == ["one", {"two": 2}]
 
 
-@pytest.mark.second_tier
 @with_timings(snapshot_entries=10)
 @pytest.mark.usefixtures("no_repeats")
 def test_ra_53_the_log_of_such_a_machine_stays_until_it_is_released(nodes):

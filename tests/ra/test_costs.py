@@ -84,7 +84,6 @@ def test_the_log_names_the_promise_when_a_rebuild_is_slow(nodes, caplog):
     eventually(lambda: "set raises_before_changes = True in SlowStock" in caplog.text)
 
 
-@pytest.mark.second_tier
 def test_a_command_touches_only_the_timers_and_monitors_that_it_names(nodes, monkeypatch):
     nodes.counter("a")
     with nodes["a"].attached():

@@ -8,8 +8,6 @@ from otpy.testing import eventually
 from tests.helpers.releases import SECOND, each_compatible_release
 from tests.ra.programs import programs  # noqa: F401 - a fixture
 
-pytestmark = pytest.mark.second_tier
-
 # ruff: noqa: F811
 
 BANK = """

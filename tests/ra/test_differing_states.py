@@ -100,7 +100,6 @@ def test_a_change_by_a_query_is_undone_and_troubles_no_other_member(
     assert troubled(group) == {node: ["raft_differs"]}
 
 
-@pytest.mark.second_tier
 def test_a_leader_undoes_each_change_while_commands_arrive_and_a_member_is_away(balances):
     group = balances()
     group.do(ra.stop_server, on=C)
@@ -124,7 +123,6 @@ def test_the_state_that_gave_the_answer_wins_against_all_followers(balances, siz
     assert troubled(group) == {node: ["raft_differs"] for node in (B, C)[: size - 1]}
 
 
-@pytest.mark.second_tier
 def test_the_problem_stays_and_the_pause_grows_until_the_states_have_agreed_for_a_minute(balances):
     group = balances(2)
 
@@ -150,7 +148,6 @@ def stop_both_followers(group, command):
     return answered
 
 
-@pytest.mark.second_tier
 def test_a_cluster_in_which_all_followers_differ_survives_its_leader(balances):
     group = balances()
     stop_both_followers(group, "draw")
@@ -162,7 +159,6 @@ def test_a_cluster_in_which_all_followers_differ_survives_its_leader(balances):
     assert states(group, [B, C]) == [answered] * 2
 
 
-@pytest.mark.second_tier
 def test_members_that_went_on_from_a_differing_state_yield_when_the_leader_returns(balances):
     group = balances()
     stop_both_followers(group, "new")
@@ -182,7 +178,6 @@ def test_a_member_that_differs_hands_leadership_to_one_that_does_not(balances):
     assert send(group, "ann") == {**answered, "ann": 1}
 
 
-@pytest.mark.second_tier
 def test_a_member_that_restarts_before_its_copy_or_is_replaced_gets_the_answered_state(balances):
     group = balances()
     answered = stop_both_followers(group, "draw")

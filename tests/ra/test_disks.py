@@ -58,7 +58,6 @@ def test_rlog_10_a_leader_whose_disk_hangs_is_replaced(disks):
     eventually(lambda: disks.leader("b") in ("b", "c"))
 
 
-@pytest.mark.second_tier
 def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
     """Leadership is handed to a suspended member; then the leader itself is suspended."""
     with Cluster(4, modules=["tests.ra.machines"], folder=tmp_path) as nodes:
@@ -82,7 +81,6 @@ def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
         nodes.resume("a")
 
 
-@pytest.mark.second_tier
 def test_rbet_19_a_member_whose_connection_was_lost_delays_no_command(tmp_path):
     with Cluster(4, modules=["tests.ra.machines"], folder=tmp_path, net_ticktime=2.0) as nodes:
         names = nodes.nodes[:3]

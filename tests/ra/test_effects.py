@@ -137,7 +137,6 @@ def test_ra_49_the_end_of_a_process_comes_after_its_commands(nodes):
     eventually(lambda: nodes.value() == 1200)
 
 
-@pytest.mark.second_tier
 def test_ra_50_a_timer_is_replaced_and_cancelled(nodes):
     nodes.counter()
     want(nodes, ra.Timer(1, 600.0), ra.Timer(10, 0.3), ra.Timer(100, 0.1))
@@ -156,7 +155,6 @@ def test_ra_50_a_timer_can_be_set_again_for_the_same_instant(nodes):
         eventually(lambda: ra.consistent_query("persistent", value).value == late)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rbet_11_a_timer_that_fires_while_no_one_takes_over_is_not_lost(nodes):
     nodes.counter()
@@ -258,7 +256,6 @@ def test_ra_17_a_command_whose_caller_gave_up_may_be_applied_later(nodes):
     eventually(lambda: nodes.value() == 100)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_14_19_commands_wait_for_a_leader_and_keep_their_order(nodes):
     nodes.counter()

@@ -136,7 +136,6 @@ class Warmer(Leader, election=ra.Raft("warmer", ttl=1.0)):
         return Reply(state)
 
 
-@pytest.mark.second_tier
 def test_rbet_25_a_later_leader_has_a_greater_token(nodes):
     nodes.run("a", ra.start_cluster, "elections", ra.Elections, nodes.names())
     first, second = (nodes.run(short, gen_server.start, Warmer, None) for short in "ab")

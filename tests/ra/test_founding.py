@@ -62,7 +62,6 @@ def pods(cluster, tmp_path):  # noqa: F811
     return made
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("order", ["abc", "cba"])
 @pytest.mark.parametrize("counted", [False, True])
 def test_nodes_with_one_specification_start_a_cluster_and_keep_it(pods, order, counted):
@@ -85,7 +84,6 @@ def test_the_specification_is_a_child_with_timings(pods):
         assert pods.raft("a").timings == PATIENT
 
 
-@pytest.mark.second_tier
 def test_nodes_that_lost_their_disks_found_no_second_cluster(pods):
     pods.boot("abc")
     pods.add(5, timeout=30.0, reply_from=pods.name("c"))
@@ -103,7 +101,6 @@ def test_nodes_that_lost_their_disks_found_no_second_cluster(pods):
     assert pods.value("a") == 5
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("counted", [False, True])
 def test_a_node_that_lost_its_disk_joins_as_a_new_member(pods, counted, caplog):
     if counted:
@@ -120,7 +117,6 @@ def test_a_node_that_lost_its_disk_joins_as_a_new_member(pods, counted, caplog):
     assert "on a@127.0.0.1 has lost its data or is gone" in caplog.text
 
 
-@pytest.mark.second_tier
 def test_a_majority_that_has_lost_its_disks_is_named_with_the_way_out(pods, monkeypatch):
     def problem(short, kind):
         found = pods[short].problems.open.get((kind, "counter"))  # also before it is shown
@@ -144,7 +140,6 @@ def test_a_majority_that_has_lost_its_disks_is_named_with_the_way_out(pods, monk
     assert problem("b", "raft_not_joined").count("waits for") == 1
 
 
-@pytest.mark.second_tier
 def test_a_founding_that_was_cut_off_is_finished(pods):
     """A founder has lost its disk after one other node had made its member."""
     pods.boot("ab")
@@ -157,7 +152,6 @@ def test_a_founding_that_was_cut_off_is_finished(pods):
     pods.await_voters("abc")
 
 
-@pytest.mark.second_tier
 def test_a_node_with_a_new_name_and_no_data_replaces_the_one_that_is_gone(pods):
     pods.spec = ra.ClusterSpec("counter", Counter, 3)
     pods.boot("abc")
@@ -170,7 +164,6 @@ def test_a_node_with_a_new_name_and_no_data_replaces_the_one_that_is_gone(pods):
     assert pods.value("d") == 5
 
 
-@pytest.mark.second_tier
 def test_members_keep_their_identities_when_they_all_swap_their_nodes(pods):
     pods.spec = ra.ClusterSpec("counter", Counter, 3)
     pods.boot("abc")
@@ -191,7 +184,6 @@ def test_members_keep_their_identities_when_they_all_swap_their_nodes(pods):
     assert pods.value(other) == 6
 
 
-@pytest.mark.second_tier
 def test_a_member_comes_back_at_another_address_and_gets_a_snapshot(cluster, tmp_path):  # noqa: F811
     cluster.start("abc")
     nodes = RaNodes(cluster, tmp_path, ra.Timings(election=2.0, snapshot_entries=5, kept_entries=0))
@@ -209,7 +201,6 @@ def test_a_member_comes_back_at_another_address_and_gets_a_snapshot(cluster, tmp
         assert ra.process_command("counter", 1).reply == 13  # which needs its vote
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("at_once", [False, True])
 def test_of_two_nodes_with_copies_of_one_folder_the_later_one_stops(
     pods, caplog, monkeypatch, at_once
@@ -245,7 +236,6 @@ def test_a_folder_of_another_node_is_refused_if_nodes_are_listed(pods):
         pods.boot("b", folders="a")
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_of_concurrent_calls_one_starts_the_cluster_and_all_can_use_it(nodes):
     def start(short, name, together, outcomes):

@@ -32,7 +32,6 @@ def run(module, folder, disks, *args):
     assert played.returncode == 0, played.stderr[-3000:]
 
 
-@pytest.mark.second_tier
 def test_rbet_06_and_rlog_09_a_full_disk_is_read_freed_and_used_again(tmp_path):
     run("tests.ra.full_disk", tmp_path, [tmp_path])
 

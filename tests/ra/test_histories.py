@@ -14,7 +14,6 @@ pytestmark = pytest.mark.search
 ROUNDS = int(os.environ.get("OTPY_RAFT_ROUNDS", "1"))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(ROUNDS))
 def test_histories_are_linearizable_whatever_happens_to_a_minority(seed, tmp_path):
     play(tmp_path, seed)

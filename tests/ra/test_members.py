@@ -113,7 +113,6 @@ def test_ra_56_a_change_that_is_asked_for_again_finds_itself_done(nodes):
         nodes.run("a", ra.remove_member, "counter", nodes.name("b"))
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rbet_13_a_change_right_after_an_election_waits_until_it_is_allowed(nodes):
     nodes.counter("ab")
@@ -123,7 +122,6 @@ def test_rbet_13_a_change_right_after_an_election_waits_until_it_is_allowed(node
         nodes.run(short, ra.leave_and_delete_server, "counter", nodes.name("c"))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "change", [ra.remove_member, ra.replace_member, ra.leave_and_delete_server]
 )
@@ -187,7 +185,6 @@ def test_a_forced_replacement_begins_without_a_majority_and_ends_when_that_is_ba
     eventually(lambda: nodes.run("c", ra.local_query, "counter", value).value == 5)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_members_are_replaced_while_commands_arrive(nodes):
     nodes.counter()
@@ -214,7 +211,6 @@ def problems(node):
     return {one["kind"]: one["text"] for one in node.problems.current()}
 
 
-@pytest.mark.second_tier
 @with_timings(election=1.0)
 def test_a_member_whose_folder_was_wiped_is_named_until_it_is_replaced(nodes):
     nodes.counter()
@@ -269,7 +265,6 @@ class Gate:
         process.send(*args)
 
 
-@pytest.mark.second_tier
 @with_timings(election=ELECTION_TIMEOUT, kept_entries=0)
 @pytest.mark.usefixtures("no_repeats")
 def test_raft_43_a_member_that_receives_a_large_snapshot_votes_and_follows(nodes, monkeypatch):

@@ -25,7 +25,6 @@ def test_ra_26_a_local_query_shows_which_entry_its_member_has_applied(nodes):
     assert nodes.run("c", ra.local_query, "counter", value)[:3:2] == (7, 2)
 
 
-@pytest.mark.second_tier
 def test_ra_26_a_local_query_that_takes_long_runs_once(nodes):
     nodes.counter()
     calls = []
@@ -56,7 +55,6 @@ def test_ra_27_a_leader_query_is_answered_by_the_leader_whichever_member_is_aske
     eventually(leader_answers_for_a_follower)  # unless another one was elected meanwhile
 
 
-@pytest.mark.second_tier
 def test_ra_28_a_consistent_query_sees_every_command_that_was_answered(nodes):
     nodes.counter()
     for number in range(1, 21):

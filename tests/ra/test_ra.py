@@ -107,7 +107,6 @@ def test_ra_07_a_member_on_a_node_that_is_down_cannot_be_stopped(nodes):
         nodes.run("a", ra.stop_server, At("counter", "gone@127.0.0.1"))
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_06_a_new_member_waits_for_its_first_election_and_a_known_one_does_not(nodes):
     with nodes["a"].attached():
@@ -161,7 +160,6 @@ def test_ra_08_a_member_that_was_down_deletes_its_data_when_it_comes_back(nodes,
     eventually(lambda: nodes.run("c", restarted) == "name_not_registered")
 
 
-@pytest.mark.second_tier
 def test_a_member_that_left_does_not_make_the_others_delete_their_data(nodes):
     nodes.counter()
     nodes.add(5)
@@ -191,7 +189,6 @@ def test_ra_10_a_member_that_crashes_is_restarted_with_its_state(nodes):
     assert nodes.value("b") == 5
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_10_a_member_that_crashes_again_and_again_stays_down_and_no_other(nodes, caplog):
     nodes.counter("a")
@@ -300,7 +297,6 @@ def test_ra_23_without_a_correlation_a_follower_passes_a_command_on(nodes):
     eventually(lambda: nodes.value() == 10)
 
 
-@pytest.mark.second_tier
 def test_ra_24_pipelined_commands_are_rejected_while_leadership_is_handed_over(nodes):
     slow = ra.Timings(election=5.0)
     for short in "abc":
@@ -392,7 +388,6 @@ def test_rbet_01_an_error_with_any_text_harms_nobody(nodes):
     eventually(lambda: nodes.run("a", ra.key_metrics, "counter")["snapshot_index"] == 4)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rbet_05_without_a_majority_requests_fail_early(nodes):
     nodes.counter()
@@ -418,7 +413,6 @@ def test_rbet_09_a_command_sent_again_counts_once(nodes):
     assert nodes.value() == 5
 
 
-@pytest.mark.second_tier
 def test_rbet_11_and_12_timers_and_monitors_survive_a_change_of_leader(nodes):
     nodes.counter()
     with nodes["b"].attached():
@@ -454,7 +448,6 @@ def test_rbet_15_a_leader_that_was_removed_knows_it_after_a_restart(nodes):
         nodes.add(1)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rbet_16_a_long_command_delays_no_heartbeat(nodes):
     nodes.counter()
@@ -530,7 +523,6 @@ def test_the_functions_that_wait_can_be_awaited(nodes):
     assert asyncio.run(main()) == ((3, nodes.name("a")), 3)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_38_a_new_version_is_in_force_when_all_members_have_it(nodes, monkeypatch):
     nodes.counter()
@@ -601,7 +593,6 @@ def spoiled(applying):
     return applying
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_rbet_10_a_command_is_never_called_not_done_when_its_member_dies_with_it(nodes):
     """The member takes the command, and its node ends before the answer."""
@@ -630,7 +621,6 @@ def test_the_members_come_back_when_their_system_is_killed(nodes):
         eventually(answers)
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_42_a_restart_does_not_carry_effects_out_again(nodes):
     nodes.counter("a")

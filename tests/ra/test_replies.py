@@ -18,7 +18,6 @@ def replies(count):
     return found
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("size", [300, 70_000])
 def test_ra_21_every_pipelined_command_gets_its_reply_however_large(nodes, size):
     nodes.run("a", ra.start_cluster, "echo", Echo, nodes.names("a"))
@@ -41,7 +40,6 @@ def test_ra_44_messages_that_follow_a_large_one_arrive_in_order(nodes, cast):
         assert [one.request if cast else one for one in mailbox] == messages
 
 
-@pytest.mark.second_tier
 def test_ra_46_a_client_that_hangs_stops_nobody_and_gets_its_messages_later(tmp_path):
     size = 8_000_000  # more than a connection takes while nobody reads it
     with Cluster(2, modules=["tests.ra.machines", __name__], net_ticktime=120.0) as cluster:

@@ -60,7 +60,6 @@ def results_hold(sim):
     assert set(first).isdisjoint(clients.refused)
 
 
-@pytest.mark.second_tier
 @pytest.mark.search
 def test_rbet_01_a_command_has_one_result_under_any_fault():
     simulate(results_hold, seeds=3, start=start, window=(1.0, 12.0), kinds=(*KINDS, Busy))

@@ -9,8 +9,6 @@ from otpy import ra
 from otpy.testing import ClusterSimulation, simulate
 from tests.ra.machines import Counter, value
 
-pytestmark = pytest.mark.second_tier
-
 TIMINGS = ra.Timings(heartbeat=0.3, election=1.8)
 FIVE = [f"{short}@sim" for short in "abcde"]
 

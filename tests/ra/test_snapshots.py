@@ -24,7 +24,6 @@ def test_ra_54_a_release_cursor_makes_each_member_drop_its_log(nodes):
     assert nodes.add(1).reply == 21
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "nodes", [{"snapshot_entries": 10}, {"snapshot_bytes": 1000}], indirect=True, ids="-".join
 )
@@ -55,7 +54,6 @@ def test_a_size_with_which_no_member_can_work_is_refused(name, value):
         ra.Timings(**{name: value})
 
 
-@pytest.mark.second_tier
 @with_timings(election=ELECTION_TIMEOUT, snapshot_entries=50)
 def test_rbet_21_a_restart_after_a_crash_applies_what_came_after_the_snapshot(nodes):
     with nodes["a"].attached():
@@ -87,7 +85,6 @@ def test_ra_33_every_member_and_every_replay_sees_the_time_of_the_leader(nodes):
             assert ra.local_query(member, value, index=4).value == times
 
 
-@pytest.mark.second_tier
 @with_election_timeouts
 def test_ra_43_and_rlog_13_an_effect_may_happen_again_and_its_index_tells_so(nodes, monkeypatch):
     """The leader dies before its disk knows that the command was applied."""

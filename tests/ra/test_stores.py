@@ -173,7 +173,6 @@ def copied(disk, folder, wal):
     return SqliteStore(folder, disk.round_bytes)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("disk", [1 << 17], indirect=True)
 def test_rlog_03_a_torn_write_is_dropped_and_all_before_it_is_there(disk, tmp_path):
     """Each sector of the last write is old or new by chance. The log begins anew now and then."""
@@ -204,7 +203,6 @@ def test_rlog_03_a_torn_write_is_dropped_and_all_before_it_is_there(disk, tmp_pa
     assert len(heads) > 3
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("earlier", [0, 30])
 def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
     """One byte of what was acknowledged is flipped, in the write-ahead log or in the main file.
@@ -233,7 +231,6 @@ def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
     assert all("is damaged" in error and "ra.replace_member(" in error for error in errors)
 
 
-@pytest.mark.second_tier
 def test_rlog_05_a_damaged_head_of_the_log_is_not_taken_for_an_empty_one(disk, tmp_path):
     for at in range(5):
         disk.write([("bank", write(at + 1, entries(1)))])

@@ -56,7 +56,6 @@ class Pool(ra.Machine):
         raise ValueError(f"only {state}")
 
 
-@pytest.mark.second_tier
 def test_rbet_23_a_machine_that_depends_on_the_hash_seed_is_found():
     assert_deterministic(Pool, ["first", "unknown"], seeds=2)
     with pytest.raises(AssertionError, match="state differs after the command 2, 'any'"):

@@ -66,7 +66,6 @@ def test_values_are_told_as_by_inspect(make):
         value.close()
 
 
-@pytest.mark.second_tier
 def test_the_start_of_a_node_loads_no_module_that_takes_long(tmp_path):
     code = (
         "import sys; sys.modules['typing_extensions'] = None  # it needs inspect\n"

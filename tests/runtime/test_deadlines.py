@@ -2,8 +2,6 @@
 
 import asyncio
 
-import pytest
-
 from otpy import CallTimeout, GenServer, Ok, aio, gen_server, process
 from otpy.runtime import scheduler, timers
 from otpy.runtime.tasks import ARM_DELAY
@@ -17,7 +15,6 @@ class Session(GenServer, green=True):
         return Ok(arg, timeout=FAR)
 
 
-@pytest.mark.second_tier
 def test_the_time_outs_of_servers_that_have_ended_are_forgotten(node):
     living = [gen_server.start_link(Session, None) for _ in range(100)]
     for _ in range(5 * scheduler.MAX_DEADLINES):
@@ -35,7 +32,6 @@ def test_the_timers_of_processes_that_have_ended_are_forgotten(node):
     assert len(node.timers.heap) < 3 * timers.MAX_CANCELLED_TIMERS
 
 
-@pytest.mark.second_tier
 def test_a_time_out_is_kept_while_others_are_forgotten(node):
     waiting = [process.spawn(expire, process.self_pid(), green=True) for _ in range(50)]
     for _ in range(2 * scheduler.MAX_DEADLINES):

@@ -35,8 +35,6 @@ from otpy import (
 from otpy.testing import eventually
 from tests.runtime.second_party import SecondParty, kill_all_but
 
-pytestmark = pytest.mark.second_tier
-
 WAIT = 30.0  # seconds after which a caller was not answered
 
 

@@ -28,7 +28,6 @@ from otpy.runtime._watch import stalls
 from otpy.runtime._watch.debugger import is_prompt_open
 from tests.election.fixtures import nodes as nodes
 
-pytestmark = pytest.mark.second_tier
 TIMEOUT = 0.4  # seconds
 
 

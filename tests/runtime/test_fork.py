@@ -60,7 +60,6 @@ sys.exit(status)
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
 @pytest.mark.parametrize("kind", ["attached", "thread", "green"])
 def test_every_call_of_a_forked_child_raises_until_it_has_a_node_of_its_own(kind: str) -> None:

@@ -54,7 +54,6 @@ print("all answered", flush=True)
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("green", [False, True])
 def test_a_signal_handler_leaves_the_interrupted_call_as_it_was(green):
     program = PROGRAM.replace("GREEN", str(green)).replace("HANDLERS", str(HANDLERS))
@@ -88,7 +87,6 @@ kept = Resource()      # its destructor runs when the interpreter ends
 """
 
 
-@pytest.mark.second_tier
 def test_a_destructor_that_makes_a_call_holds_up_nobody():
     done = subprocess.run(
         [sys.executable, "-c", DESTRUCTOR], capture_output=True, text=True, timeout=30

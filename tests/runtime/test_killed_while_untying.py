@@ -29,7 +29,6 @@ def demonitors(target, halt):
     process.demonitor(ref)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("untie", [unlinks, demonitors])
 def test_a_process_killed_while_it_unties_itself_leaves_nothing(node, untie):
     target = process.spawn(trap)

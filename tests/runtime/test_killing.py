@@ -152,7 +152,6 @@ def test_a_supervisor_replaces_a_blocked_thread_on_its_deadline(node: Node) -> N
     eventually(lambda: not node.orphans)
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("eager_switching")
 def test_no_message_follows_a_down_in_a_storm_of_kills(node: Node) -> None:
     def chatter(to: Pid) -> None:

@@ -54,7 +54,6 @@ def start_and_kill(body, **options):
     return address
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize("body", [plain, of_a_subclass, with_a_close_function, on_the_pool])
 def test_the_port_is_free_when_the_monitors_fire(node, capture_reports, body):
     address = start_and_kill(body, green=body is on_the_pool)

@@ -8,8 +8,6 @@ as ``list(x for x in y)``, and a function of its own are safe.
 import ast
 from pathlib import Path
 
-import pytest
-
 import otpy
 
 LOCKS = ("lock", "owned")  # parts of the names of otpy's locks
@@ -29,7 +27,6 @@ def locked_comprehensions(source):
     }
 
 
-@pytest.mark.second_tier
 def test_no_comprehension_runs_with_a_lock_held():
     package = Path(otpy.__file__).parent
     found = {

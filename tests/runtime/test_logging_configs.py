@@ -5,8 +5,6 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
-
 PROGRAM = """
 import logging, logging.config, io
 from otpy import Down, GenServer, gen_server, process, supervisor

@@ -9,8 +9,6 @@ import pytest
 from otpy._system.futexes import GET_SLOTS, PR_FUTEX_HASH
 from otpy._system.kernel import prctl_result
 
-pytestmark = pytest.mark.second_tier
-
 PRELUDE = """
 import ctypes, os, sys, threading
 from otpy import Node, process, task

@@ -552,7 +552,6 @@ def name_of(frame: FrameType) -> str:
     return name.removeprefix("otpy.").replace(".<locals>", "")
 
 
-@pytest.mark.second_tier
 @pytest.mark.otpy_leaves_processes
 def test_each_behaviour_kind_of_process_and_starter_has_a_place(node: Node, monkeypatch) -> None:
     started_by: dict[Process, str | None] = {}
@@ -650,7 +649,6 @@ def statements(tree: ast.AST) -> Iterator[ast.AST]:
             yield from statements(part)
 
 
-@pytest.mark.second_tier
 def test_each_package_that_otpy_imports_is_known_as_a_dependency() -> None:
     imported: set[str] = set()
     for file in Path(otpy.__file__).parent.rglob("*.py"):

@@ -95,7 +95,6 @@ def test_what_comes_up_in_an_orphan_is_the_exit_that_ended_it() -> None:
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_an_orphan_that_catches_the_interruption_is_left_alone(done: threading.Event) -> None:
     def refuses() -> None:
         try:
@@ -136,7 +135,6 @@ def test_an_orphan_whose_cpu_clock_stands_still_is_left_alone(
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_a_thread_that_runs_a_blocking_call_is_never_interrupted(done: threading.Event) -> None:
     begun, ended = threading.Event(), threading.Event()
     up: list[BaseException] = []
@@ -162,7 +160,6 @@ def test_a_thread_that_runs_a_blocking_call_is_never_interrupted(done: threading
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_a_thread_that_was_a_process_for_a_while_is_never_interrupted(
     done: threading.Event,
 ) -> None:
@@ -217,7 +214,6 @@ def busy(cls: type[Busy], fn: Callable[[], Any]) -> Pid:
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_a_server_is_interrupted_in_its_callback_unless_its_class_forbids_it(
     done: threading.Event,
 ) -> None:

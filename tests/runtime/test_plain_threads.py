@@ -80,7 +80,6 @@ def test_no_message_follows_the_down_of_a_sender_that_is_killed_meanwhile(node, 
     assert isinstance(process.info(me, "messages")["messages"][-1], Down)
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="the system cannot fork")
 @pytest.mark.parametrize("fork", ["os.fork", "ctypes.PyDLL(None).fork"])
 def test_a_fork_is_noticed_even_if_it_runs_no_hooks_of_python(fork):

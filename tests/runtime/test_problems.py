@@ -58,7 +58,6 @@ def test_a_problem_is_repeated_at_growing_intervals_without_further_reports(scen
     assert scene.events() == ["problem_began"]
 
 
-@pytest.mark.second_tier
 def test_the_intervals_stop_growing_at_an_hour(scene):
     scene.problem.report("the store is down")
     scene.wait(13_000)

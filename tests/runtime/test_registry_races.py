@@ -48,7 +48,6 @@ def name(request: pytest.FixtureRequest, node: Node) -> str:
     return unique() if request.param == "unique" else duplicate()
 
 
-@pytest.mark.second_tier
 def test_a_process_killed_at_any_instant_of_its_registration_leaves_nothing(
     node: Node, name: str
 ) -> None:
@@ -102,7 +101,6 @@ class Storm:
             await aio.sleep(0.0001)
 
 
-@pytest.mark.second_tier
 def test_a_storm_of_registrations_and_deaths_leaves_nothing(node: Node) -> None:
     names, topics = unique(2), duplicate(2)
     storm = Storm(names, topics, self_pid())

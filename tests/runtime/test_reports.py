@@ -190,12 +190,10 @@ def run(seconds: float) -> tuple[str, float]:
     return done.stdout, time.monotonic() - began
 
 
-@pytest.mark.second_tier
 def test_what_is_logged_last_comes_out_before_the_program_ends() -> None:
     assert run(1.5)[0] == "otpy.process\n"
 
 
-@pytest.mark.second_tier
 def test_a_handler_that_hangs_does_not_keep_the_program_from_ending() -> None:
     said, took = run(300)
     assert said == ""

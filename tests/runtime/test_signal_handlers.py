@@ -9,8 +9,6 @@ import sys
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
-
 BEGIN = """
 import faulthandler, os, random, signal, tempfile, time
 from otpy import At, CallExit, GenServer, Ok, Reply, gen_server, node, process, registry

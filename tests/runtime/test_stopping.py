@@ -44,7 +44,6 @@ atexit.register(stop)
 """
 
 
-@pytest.mark.second_tier
 def test_a_node_is_stopped_in_order_at_the_exit_of_the_program():
     done = subprocess.run(
         [sys.executable, "-c", AT_EXIT], capture_output=True, text=True, timeout=30
@@ -130,7 +129,6 @@ for _ in range(40):
 """
 
 
-@pytest.mark.second_tier
 def test_a_garbage_collection_beside_the_end_of_a_scheduler_does_not_crash():
     done = subprocess.run(
         [sys.executable, "-X", "faulthandler", "-c", GREEN_ENDS],

@@ -94,7 +94,6 @@ def test_the_option_is_not_advised_once_it_is_set(monkeypatch):
     assert "switch_interval=" not in text
 
 
-@pytest.mark.second_tier
 def test_computing_threads_cause_a_warning_that_names_the_option(caplog):
     begun, done = threading.Event(), threading.Event()
     with Node() as started, started.attached():

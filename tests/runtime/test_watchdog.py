@@ -211,7 +211,6 @@ def test_time_counts_only_as_far_as_the_watchdog_itself_gets_to_look(
     assert report["seconds"] == pytest.approx(step * looks)
 
 
-@pytest.mark.second_tier
 def test_busy_threads_beside_it_make_no_false_alarm(capture_reports: Reports) -> None:
     with watched(LIMIT):
         stop = threading.Event()
@@ -268,7 +267,6 @@ def test_who_catches_the_end_is_ended_again(node: Node) -> None:
     assert end_of(refuse, 2) == ENDED
 
 
-@pytest.mark.second_tier
 def test_terminate_runs_and_has_time() -> None:
     class Tidy(Holder, green=True):
         def terminate(self, reason: Any, state: Any) -> None:
@@ -372,7 +370,6 @@ class Striker:
             way.cancel()
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("eager_switching")
 def test_interruptions_leave_no_lock_held() -> None:
     tools = Toolbox()
@@ -383,7 +380,6 @@ def test_interruptions_leave_no_lock_held() -> None:
             tools.check_free()
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("eager_switching")
 def test_an_interruption_that_comes_late_hits_nobody_else() -> None:
     with watched(5.0, watchdog=False) as node, Striker(node) as striker:

@@ -368,7 +368,6 @@ def forks() -> None:
     os.fork()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("asks", "what"),
     [
@@ -396,7 +395,6 @@ def test_the_world_outside_is_refused_with_the_pid_and_the_stack(
     in_simulation(body)
 
 
-@pytest.mark.second_tier
 def test_outside_of_a_simulation_nothing_is_refused(tmp_path: Path) -> None:
     in_simulation(lambda: None)
     (tmp_path / "file").write_text("yes")
@@ -444,7 +442,6 @@ def test_code_is_loaded_and_errors_are_logged_as_ever() -> None:
     assert "1 / 0" in log.text, "with the source line"
 
 
-@pytest.mark.second_tier
 def test_modules_imported_for_the_first_time_in_a_simulation_are_as_good_as_any() -> None:
     names = (
         *("threading", "logging", "logging.handlers", "queue", "concurrent.futures.thread"),

@@ -97,7 +97,6 @@ def test_the_few_faults_that_matter_are_found() -> None:
     assert isinstance(failed.value.__cause__, AssertionError)
 
 
-@pytest.mark.second_tier
 def test_the_same_failure_comes_back_by_the_line_it_prints(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -290,7 +289,6 @@ def test_a_run_that_reads_the_real_world_is_told_apart() -> None:
         simulate(fails_once, seeds=[1])
 
 
-@pytest.mark.second_tier
 def test_another_error_does_not_count_while_faults_are_left_out() -> None:
     def test(sim: ClusterSimulation) -> None:
         sim.let_faults_pass()
@@ -446,7 +444,6 @@ def test_what_the_environment_cannot_say_is_named(
         simulate(passes)
 
 
-@pytest.mark.second_tier
 def test_an_hour_of_the_cluster_takes_seconds() -> None:
     began = time.perf_counter()
 

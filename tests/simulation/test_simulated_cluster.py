@@ -251,7 +251,6 @@ def test_a_taken_name_or_port_is_refused() -> None:
             start_mesh(b, network=network, port=7)
 
 
-@pytest.mark.second_tier
 def test_a_simulation_that_is_over_leaves_nothing_behind() -> None:
     """Ten thousand of them run in one interpreter."""
 

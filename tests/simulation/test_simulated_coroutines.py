@@ -111,7 +111,6 @@ def test_what_asyncio_waits_for_takes_virtual_time() -> None:
     Simulation(1).run(main, limit=8000)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_seed_gives_the_same_log_whatever_the_hash_seed_is(seed: int) -> None:
     def log(hash_seed: str) -> str:
@@ -159,7 +158,6 @@ def test_what_one_process_scheduled_runs_in_that_order(seed: int) -> None:
     assert Simulation(seed).run(main) == [0, 5, 1, 6, 2, 7, 3, 8, 4, 9, *range(10, 15)]
 
 
-@pytest.mark.second_tier
 def test_what_a_simulation_left_is_collected_within_another_one_unnoticed(
     capture_reports: Reports, caplog: pytest.LogCaptureFixture
 ) -> None:

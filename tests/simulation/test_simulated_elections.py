@@ -137,7 +137,6 @@ def leads(sim):
 SEARCH = Search(leads, start, faults=5, window=(1.0, 20.0), kinds=(Crash, Pause, Pause, ClockSkew))
 
 
-@pytest.mark.second_tier
 @pytest.mark.search
 def test_elec_03_elected_and_surrendered_come_in_pairs():
     SEARCH.run(range(SEEDS))

@@ -315,7 +315,6 @@ def test_one_node_alone_is_never_cut_off() -> None:
 # The same seed, the same log.
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", [2, 4, 8])
 @pytest.mark.usefixtures("quiet_log")
 def test_a_cluster_under_faults_has_the_same_log_in_two_interpreters(seed: int) -> None:

@@ -28,7 +28,6 @@ from tests.simulation.searches import NAMES, Search, breaks_within
 pytestmark = pytest.mark.usefixtures("quiet_log")
 
 
-@pytest.mark.second_tier
 def test_a_standby_that_is_refused_again_and_again_pauses(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

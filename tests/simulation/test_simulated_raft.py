@@ -11,8 +11,6 @@ from otpy.testing import ClusterSimulation, SimulationFailed, simulate
 from otpy.testing.faults import KINDS, Busy, Crash
 from tests.simulation.raft_clients import NODES, TIMINGS, Clients
 
-pytestmark = pytest.mark.second_tier
-
 
 class Ledger(ra.Machine):
     def init(self, config):

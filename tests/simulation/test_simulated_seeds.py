@@ -52,7 +52,6 @@ CHUNKS = [
 pytestmark = [pytest.mark.usefixtures("quiet_log"), pytest.mark.search]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(("search", "first"), CHUNKS)
 def test_what_is_promised_holds_under_every_seed(search: Search, first: int) -> None:
     times = int(os.environ.get("OTPY_SEEDS_TIMES", "1"))

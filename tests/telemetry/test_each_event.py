@@ -381,7 +381,6 @@ def test_tel_01_the_event_of_overlapping_partitions():
     sim.close()
 
 
-@pytest.mark.second_tier
 @emits("connection_refused")
 def test_tel_01_the_event_of_a_refused_connection(tmp_path):
     with (
@@ -393,7 +392,6 @@ def test_tel_01_the_event_of_a_refused_connection(tmp_path):
         assert seen.check("connection_refused")[0]["reason"] == "wrong cookie"
 
 
-@pytest.mark.second_tier
 @emits("busy_peer", "peer_overloaded")
 def test_tel_01_the_events_of_a_slow_peer(cluster, far):
     seen = Seen(cluster.nodes["a"])
@@ -405,7 +403,6 @@ def test_tel_01_the_events_of_a_slow_peer(cluster, far):
     far.send_signal(signal.SIGCONT)
 
 
-@pytest.mark.second_tier
 @emits("broadcast_missed")
 def test_tel_01_the_event_of_a_node_that_misses_broadcasts(cluster, far):
     seen = Seen(cluster.nodes["a"])

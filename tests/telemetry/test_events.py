@@ -47,7 +47,6 @@ def made():
     return Events()
 
 
-@pytest.mark.second_tier
 def test_tel_01_each_kind_of_problem_is_described():
     source = "".join(file.read_text() for file in Path(telemetry.__file__).parent.glob("*/**/*.py"))
     reported = set(re.findall(r'\bProblem\([^"\n]*LOG, "(\w+)"', source))
@@ -157,7 +156,6 @@ def test_tel_03_a_handler_stays_when_its_process_is_killed_or_ctrl_c_ends_it(nod
         assert process.receive(Down, timeout=30).reason == "noconnection"  # not lost with the event
 
 
-@pytest.mark.second_tier
 def test_tel_03_events_that_no_handler_gets_behind_one_that_hangs_are_counted(node, caplog):
     begun, go_on, seen = threading.Event(), threading.Event(), []
 
@@ -240,7 +238,6 @@ def test_tel_06_a_frequent_event_does_not_push_out_a_rare_one(made):
     assert made.kept.since(event="process_crashed")[0].data == {"reason": "why"}
 
 
-@pytest.mark.second_tier
 def test_tel_06_large_events_are_kept_in_about_a_megabyte(made):
     large = ["x" * 10_000] * 100
     for _ in range(250):

@@ -80,7 +80,6 @@ def test_keys_spread() -> None:
     assert min(found.values()) > 900
 
 
-@pytest.mark.second_tier
 def test_it_is_the_same_in_every_run() -> None:
     """Whatever PYTHONHASHSEED is."""
     keys = "['user', ('user', 7), None, b'x', 1.5, frozenset('abcdefgh')]"

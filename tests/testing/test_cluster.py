@@ -169,7 +169,6 @@ def test_two_clusters_know_nothing_of_each_other(cluster: Make) -> None:
     assert other.call("b", os.getpid) == other.pid("b")
 
 
-@pytest.mark.second_tier
 def test_open_clusters_have_cookies_of_their_own_and_ended_ones_pass_theirs_on(
     tmp_path: Path,
 ) -> None:
@@ -376,7 +375,7 @@ def test_a_paused_node_does_nothing_and_is_bound_by_a_partition_when_it_goes_on(
     assert c.call("a", node.list_) == [B, C]
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_a_pause_returns_when_the_node_has_stopped_also_a_second_one(cluster: Make) -> None:
     c = cluster(1)
     for _ in range(5):
@@ -429,7 +428,6 @@ def test_a_missing_folder_for_the_logs_is_created(cluster, tmp_path):
     assert "hello" in (tmp_path / "new" / "logs" / f"{A}.log").read_text()
 
 
-@pytest.mark.second_tier
 def test_a_cluster_alone_leaves_neither_process_nor_file() -> None:
     with Cluster(2, modules=[__name__]) as c:
         pids, folder = [c.pid(name) for name in c.nodes], c.folder
@@ -440,7 +438,6 @@ def test_a_cluster_alone_leaves_neither_process_nor_file() -> None:
         c.call("a", os.getpid)
 
 
-@pytest.mark.second_tier
 def test_an_error_in_a_cluster_carries_the_logs() -> None:
     with pytest.raises(ZeroDivisionError) as failed, Cluster(1) as c:  # noqa: PT012 - what is told
         c.call("a", say, "this was said")

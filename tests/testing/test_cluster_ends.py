@@ -12,8 +12,6 @@ from otpy.testing import Cluster, cluster, eventually
 from otpy.testing._fork_server import ForkServer
 from tests.helpers.os_processes import runs
 
-pytestmark = pytest.mark.second_tier
-
 HOLDS = """
 import os, signal, sys
 from otpy.testing import Cluster

@@ -6,8 +6,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
-
 TEST = """
 from otpy import node
 from {imports} import Note

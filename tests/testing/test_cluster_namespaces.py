@@ -99,7 +99,6 @@ def test_what_is_missing_for_namespaces_is_named(monkeypatch: pytest.MonkeyPatch
         check_possible()
 
 
-@pytest.mark.second_tier
 def test_a_test_that_needs_them_is_skipped_where_they_cannot_be(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -306,7 +306,6 @@ def test_the_store_restarts_is_slow_is_silent_and_fails_over(drill, request):
     assert d.call("a", shop.echo, 0) == "2"
 
 
-@pytest.mark.second_tier
 def test_a_drill_leaves_no_process_and_no_thread():
     before = set(threading.enumerate())
     with Drill(shop.children, env=ENV) as d:

@@ -4,8 +4,6 @@ import os
 import subprocess
 import sys
 
-import pytest
-
 from otpy import start_node
 
 COOKIE = "the cookie of a developer's own cluster"
@@ -31,7 +29,6 @@ def test_by_name():
 """
 
 
-@pytest.mark.second_tier
 def test_a_run_meets_a_running_node_only_by_its_name(tmp_path, monkeypatch):
     monkeypatch.delenv("OTPY_TEST_RUN", raising=False)
     env = os.environ | dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))

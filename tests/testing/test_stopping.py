@@ -29,7 +29,6 @@ def states(pid):
 
 
 @pytest.mark.linux
-@pytest.mark.second_tier
 def test_no_thread_of_a_stopped_process_runs():
     command = [sys.executable, "-c", BUSY]
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as busy:

@@ -51,7 +51,6 @@ INI = """
 """
 
 
-@pytest.mark.second_tier
 def test_ini_options_set_the_defaults_and_the_meaning_of_none(pytester):
     pytester.makeini(INI)
     pytester.makepyfile(TESTS)
@@ -87,7 +86,6 @@ def test_a_timeout_of_none_waits_without_a_limit_in_a_coroutine():
     assert Simulation(0).run(waits, limit=10_000.0) == "waited"
 
 
-@pytest.mark.second_tier
 def test_an_option_that_is_no_number_is_refused(pytester):
     pytester.makeini("[pytest]\notpy_eventually_timeout = soon\n")
     result = pytester.runpytest_subprocess()

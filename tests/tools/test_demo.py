@@ -14,10 +14,8 @@ import pytest
 from otpy.cluster.start import start_node
 from otpy.testing.assertions import eventually
 
-pytestmark = pytest.mark.second_tier
 
-
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_the_demo_ends_by_itself_with_one_leader_and_leaves_nothing_behind(
     tmp_path: Path,
 ) -> None:

@@ -4,8 +4,6 @@ import signal
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
-
 STUCK = """
 import asyncio, threading
 from otpy import Task, election, supervisor

@@ -2,8 +2,6 @@
 
 import signal
 
-import pytest
-
 CARTS = """
 from otpy import GenServer, NoReply, Ok, aio, gen_server, process, task
 from otpy.runtime._current import current
@@ -40,7 +38,6 @@ children = [Stock, Cart, GreenCart, AsyncCart]
 KINDS = ("thread", "green", "async")
 
 
-@pytest.mark.second_tier
 def test_every_lamp_that_was_taken_reaches_its_cart(run, tmp_path):
     (tmp_path / "carts.py").write_text(CARTS)
     program = run("carts:children")

@@ -8,8 +8,6 @@ import pytest
 
 from otpy.tools import garbage
 
-pytestmark = pytest.mark.second_tier
-
 
 class Thing:
     """Something in a cycle with itself."""

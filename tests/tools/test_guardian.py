@@ -35,7 +35,6 @@ def as_first_process(run, *words):
     return program, eventually(lambda: children_of(program.child.pid))[0]
 
 
-@pytest.mark.second_tier
 def test_run_06_c_code_that_locks_the_interpreter_is_killed_and_named(run):
     program = run("shop:locking", "--shutdown", "1")
     program.until("begins it")
@@ -45,7 +44,6 @@ def test_run_06_c_code_that_locks_the_interpreter_is_killed_and_named(run):
     )
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("numbers", [(signal.SIGTERM, signal.SIGINT), (signal.SIGQUIT,)])
 def test_run_07_c_code_that_locks_the_interpreter_is_ended_at_once(run, numbers):
     program = run("shop:locking", "--shutdown", "60")
@@ -55,7 +53,6 @@ def test_run_07_c_code_that_locks_the_interpreter_is_ended_at_once(run, numbers)
     assert program.end() - 128 in numbers  # two pending signals arrive in either order
 
 
-@pytest.mark.second_tier
 def test_run_08_as_first_process_it_ends_c_code_that_locks_the_interpreter(run):
     program, first = as_first_process(run, "shop:locking", "--shutdown", "1")
     program.until("begins it")
@@ -64,7 +61,6 @@ def test_run_08_as_first_process_it_ends_c_code_that_locks_the_interpreter(run):
     assert "in handle_info" in program.lines[-1]
 
 
-@pytest.mark.second_tier
 def test_run_08_a_signal_before_the_program_is_loaded_is_logged(run):
     program = run("shop:one", fresh=True)
     eventually(lambda: children_of(program.child.pid))
@@ -72,7 +68,6 @@ def test_run_08_a_signal_before_the_program_is_loaded_is_logged(run):
     assert "SIGTERM: stop" in program.text
 
 
-@pytest.mark.second_tier
 def test_run_12_sigusr1_before_the_program_is_loaded_does_no_harm(run):
     program = run("shop:one", fresh=True)
     eventually(lambda: children_of(program.child.pid))
@@ -81,7 +76,6 @@ def test_run_12_sigusr1_before_the_program_is_loaded_does_no_harm(run):
     assert program.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("nodes", ["1", "2"])
 def test_run_05_a_signal_to_every_process_counts_once(run, nodes):
     """Ctrl-C in a terminal does that, and systemd."""
@@ -104,7 +98,6 @@ def test_run_05_the_two_signals_of_the_command_timeout_count_once(second, after,
     assert requests.count == count
 
 
-@pytest.mark.second_tier
 def test_run_07_the_same_signal_again_ends_at_once_and_is_logged(run):
     program = run("shop:unstoppable", "--shutdown", "60")
     program.until(UP)
@@ -114,7 +107,6 @@ def test_run_07_the_same_signal_again_ends_at_once_and_is_logged(run):
     assert program.lines[-1] == "otpy run: killed at once because of SIGTERM, the second signal"
 
 
-@pytest.mark.second_tier
 def test_a_signal_to_a_guardian_that_exits_adds_nothing_to_the_last_line(run):
     code = (
         "import os, signal, sys; from otpy.tools.cli import main\n"
@@ -127,7 +119,6 @@ def test_a_signal_to_a_guardian_that_exits_adds_nothing_to_the_last_line(run):
     assert program.lines[-1].startswith("otpy run: "), program.text
 
 
-@pytest.mark.second_tier
 def test_run_05_a_signal_may_go_to_the_program_itself(run):
     program = run("shop:one")
     pid = int(program.until(UP).rpartition(" ")[2])
@@ -137,7 +128,6 @@ def test_run_05_a_signal_may_go_to_the_program_itself(run):
     assert "ends one" in program.text
 
 
-@pytest.mark.second_tier
 def test_run_08_a_signal_may_reach_any_thread(run, tmp_path):
     program = run("shop:striking")
     program.until(UP)
@@ -145,7 +135,6 @@ def test_run_08_a_signal_may_reach_any_thread(run, tmp_path):
     assert program.end() == 0, program.text
 
 
-@pytest.mark.second_tier
 def test_a_program_ends_with_its_guardian(run):
     program = run("shop:unstoppable")
     program.until(UP)
@@ -154,14 +143,12 @@ def test_a_program_ends_with_its_guardian(run):
     assert "stays it" not in program.text
 
 
-@pytest.mark.second_tier
 def test_signals_to_processes_of_user_code_are_their_own(run):
     program = run("shop:forking")
     assert program.until("child ended with").endswith(str(-signal.SIGTERM))
     assert program.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.second_tier
 def test_run_10_a_program_that_is_killed_is_named_with_the_signal(run):
     program = run("shop:one")
     os.kill(int(program.until(UP).rpartition(" ")[2]), signal.SIGKILL)
@@ -207,7 +194,6 @@ def test_the_stacks_of_a_program_that_gets_the_processor_late_are_awaited(monkey
 # Several nodes.
 
 
-@pytest.mark.second_tier
 def test_run_19_several_nodes_are_one_program(run):
     program = run("shop:one", "--nodes", "3", "--name", "app@127.0.0.1")
     pids = {}
@@ -221,7 +207,6 @@ def test_run_19_several_nodes_are_one_program(run):
     assert program.end(signal.SIGTERM) == 0, program.text
 
 
-@pytest.mark.second_tier
 def test_run_19_a_file_may_be_named_like_a_module_of_python(run, tmp_path):
     (tmp_path / "queue.py").write_text("JOBS = []\n")
     program = run("shop:one", "--nodes", "2", python=("-P",))  # as the command ``otpy`` runs
@@ -237,14 +222,12 @@ def test_run_19_a_tree_that_gives_up_again_and_again_ends_all_nodes(run):
     assert re.search(r"node \d ended with exit code 1, 4 times in a row: all", program.text)
 
 
-@pytest.mark.second_tier
 def test_run_19_what_cannot_be_run_is_named_once(run):
     program = run("shop:missing", "--nodes", "3")
     assert program.end() == 2
     assert len(program.lines) == 1
 
 
-@pytest.mark.second_tier
 def test_run_13_and_19_systemd_hears_that_all_nodes_are_ready(run, tmp_path):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))

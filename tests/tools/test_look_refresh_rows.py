@@ -13,7 +13,6 @@ from tests.across.docs.output import command_of, shows
 from tests.helpers.releases import FIFTH, unpack_for_tests
 from tests.tools.looking import Shop, Terminal
 
-pytestmark = pytest.mark.second_tier
 REFRESH = ("keys", "shop", "Order", "--refresh-rows")
 SALES = """
 import os, threading

@@ -15,7 +15,6 @@ from otpy.tools.look.errors import CommandError
 from tests.tools.looking import Shop, Terminal
 from tests.tools.running import Running
 
-pytestmark = pytest.mark.second_tier
 PLANS = """
 import os, sys, threading
 from dataclasses import dataclass

@@ -11,7 +11,6 @@ from otpy.horde._storage.row_body import BEGINNING
 from otpy.testing import eventually
 from tests.tools.looking import Shop, Terminal
 
-pytestmark = pytest.mark.second_tier
 ORDERS = """
 import os
 from tenacity import stop_after_attempt

@@ -11,8 +11,6 @@ from tests.tools.looking import Terminal, rows
 from tests.tools.mailing import Mailing
 from tests.tools.manual_commands import TASKS
 
-pytestmark = pytest.mark.second_tier
-
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):

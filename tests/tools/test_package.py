@@ -11,8 +11,6 @@ import pytest
 
 from tests.helpers.paths import ROOT
 
-pytestmark = pytest.mark.second_tier
-
 
 def metadata(directory, remote):
     """Build the package in a repository with this remote; return the wheel's metadata."""

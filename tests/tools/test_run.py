@@ -17,8 +17,6 @@ from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
 from tests.helpers.ports import free_port
 
-pytestmark = pytest.mark.second_tier
-
 UP = " runs shop:"  # the line of the log when the tree is up
 
 
@@ -370,7 +368,7 @@ def test_the_log_shows_the_steps_of_the_program_and_not_the_start_of_each_child(
     everything.until("Start Call")
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_run_12_sigusr1_shows_what_each_process_does(run):
     program = run("shop:busy")
     program.until("computes", UP)

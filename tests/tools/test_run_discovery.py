@@ -29,7 +29,6 @@ class Job(GenServer, name=Global("job"), every=3600):
 
 children = [Job]
 """
-real_programs = pytest.mark.second_tier
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +58,6 @@ def has_met(one, *others):
     return all(f"{other.name} is up" in start for other in others) and "working" not in one.text
 
 
-@real_programs
 @pytest.mark.linux
 def test_default_names_have_one_leader_through_a_rolling_restart(pod):
     first = pod(2)
@@ -79,7 +77,6 @@ def test_default_names_have_one_leader_through_a_rolling_restart(pod):
         assert one is first or "working" not in one.text
 
 
-@real_programs
 @pytest.mark.linux
 def test_a_default_name_joins_its_base_name_and_no_other(pod):
     default = pod(2)
@@ -91,7 +88,6 @@ def test_a_default_name_joins_its_base_name_and_no_other(pod):
     assert "is up" not in numbered.text
 
 
-@real_programs
 @pytest.mark.linux
 @pytest.mark.parametrize("how", ["equal process ids", "--name"])
 def test_a_cluster_of_05_is_upgraded_and_rolled_back(pod, old, how):
@@ -108,7 +104,6 @@ def test_a_cluster_of_05_is_upgraded_and_rolled_back(pod, old, how):
     assert "WARNING" not in new.text + rolled_back.text
 
 
-@real_programs
 @pytest.mark.linux
 def test_a_default_name_joins_nodes_of_05_with_other_process_ids(pod, old):
     first = pod(2, **old)
@@ -121,7 +116,6 @@ def test_a_default_name_joins_nodes_of_05_with_other_process_ids(pod, old):
     assert f"{other.name} is up" not in new.text
 
 
-@real_programs
 @pytest.mark.linux
 @pytest.mark.parametrize("words", [(), pytest.param(("--name", "blue"), marks=pytest.mark.long)])
 def test_several_nodes_of_each_host_form_one_cluster_with_a_single_node(pod, words):
@@ -140,7 +134,6 @@ def test_several_nodes_of_each_host_form_one_cluster_with_a_single_node(pod, wor
     assert "working" not in single.text + unlisted.text
 
 
-@real_programs
 @pytest.mark.linux
 def test_the_nodes_of_a_host_meet_before_dns_lists_any_running_node(pod):
     assert " is up" in pod(5, "--nodes", "2", "--min-nodes", "2").text
@@ -153,7 +146,6 @@ def test_the_advice_for_an_unknown_address_has_no_process_id(monkeypatch):
         node_arguments(options)
 
 
-@real_programs
 def test_a_node_without_names_counts_as_a_script_beside_otpy_run(run, tmp_path):
     cookie, folder = "the cookie of a service and a script", tmp_path / "nodes"
     run("shop:plain", "--directory", str(folder), OTPY_COOKIE=cookie).until(" runs shop:plain")
@@ -165,7 +157,6 @@ def nodes_of(shop, *words):
     return [one["node"] for one in shop.json("ls", *words)["items"]]
 
 
-@real_programs
 def test_commands_find_a_node_with_discovery_and_local_nodes_do_not(alone, old, tmp_path):
     port, far = free_port(), tmp_path / "far"
     far.mkdir()

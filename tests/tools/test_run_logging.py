@@ -5,8 +5,6 @@ import signal
 
 import pytest
 
-pytestmark = pytest.mark.second_tier
-
 MODULE = """
 import logging
 from logging.config import dictConfig, fileConfig

@@ -12,8 +12,6 @@ from otpy import cron
 from otpy.testing import eventually
 from tests.helpers.ports import free_port
 
-pytestmark = pytest.mark.second_tier
-
 PATIENCE = 60.0
 LOSING = """
 import threading

@@ -263,7 +263,6 @@ def test_the_decision_not_to_sample_goes_to_another_node(cluster):
     assert c.call(a, traced.ask_unsampled, b) == ((7, False), (7, False))
 
 
-@pytest.mark.first_tier
 def test_trace_05_a_trace_goes_on_on_another_node(cluster):
     c = cluster(2)
     a, b = c.nodes
@@ -308,7 +307,6 @@ def test_trace_05_a_node_of_the_released_version_answers(start_members):
     assert released.ask("call", "echo", current.name, [3]) == [3]
 
 
-@pytest.mark.second_tier
 def test_trace_06_without_start_nothing_of_opentelemetry_is_imported():
     program = """
 import sys

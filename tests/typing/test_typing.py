@@ -48,7 +48,6 @@ def pyright() -> Lines:
     return lines
 
 
-@pytest.mark.second_tier
 @pytest.mark.timeout(1800)  # in CI the checkers get only the CPU time that other tests leave
 @pytest.mark.parametrize("checker", [mypy, pyright], ids=["mypy", "pyright"])
 def test_what_must_check_does_and_every_mistake_is_found(checker: Callable[[], Lines]) -> None:

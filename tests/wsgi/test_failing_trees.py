@@ -166,7 +166,6 @@ def test_a_node_that_has_stopped_is_replaced(boot):
     recovers(host)
 
 
-@pytest.mark.second_tier
 def test_a_stop_kills_a_child_that_hangs_in_init_and_lets_the_others_save(boot, answers):
     saved = threading.Event()
     host = boot([(Saver, saved), (Prices, answers.wait)], start_wait=0)
@@ -184,7 +183,6 @@ def test_a_stop_does_not_wait_for_children_that_never_come(boot, answers, hangs)
     assert host.node().state == "stopped"
 
 
-@pytest.mark.second_tier
 def test_a_stop_lets_a_migration_finish(boot, in_cluster):
     steps = []
 

@@ -60,7 +60,6 @@ def script(tmp_path, monkeypatch):
     gc.collect()  # jedi ends its OS process in a finalizer
 
 
-@pytest.mark.second_tier
 def test_each_function_of_aio_has_a_definition_with_a_text(script):
     paths = [*functions_in("aio", otpy.aio)]
     assert {"aio.call", "aio.supervisor.start_link", "aio.Cron.start_link"} <= {*paths}
@@ -71,7 +70,6 @@ def test_each_function_of_aio_has_a_definition_with_a_text(script):
         assert path.startswith("aio.sys.") or str(found.module_path).endswith(".py"), path
 
 
-@pytest.mark.second_tier
 def test_completion_on_a_module_of_aio_offers_its_public_names(script):
     offered = {one.name for one in script("aio.supervisor.").complete() if one.name[0] != "_"}
     assert offered == {*otpy.aio.supervisor.__all__}

@@ -30,7 +30,6 @@ def is_plain(value, expected):
     return type(value) in (int, float) and value == expected
 
 
-@pytest.mark.second_tier
 def test_every_time_is_converted_where_it_enters(node):
     class Probe(numpy.float64):
         def __float__(self):
@@ -118,7 +117,6 @@ class Reminder(GenServer):
         process.send("test", "alarm")
 
 
-@pytest.mark.second_tier
 def test_the_delays_of_a_key_are_saved(node, tmp_path):
     process.register(otpy.self_pid(), "test")
     store, minute = f"sqlite:///{tmp_path}/keys.db", numpy.float32(60)

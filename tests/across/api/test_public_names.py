@@ -748,7 +748,6 @@ for name in sys.argv[1:]:
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("first", ["import otpy", "from otpy.aio import *; from otpy import beam"])
 def test_modules_within_modules_are_imported_by_their_public_path(first):
     paths = [path for outer in ("aio", "beam", "horde") for path in modules_in(outer)]
@@ -772,13 +771,11 @@ assert aio.cast is aio.gen_server.cast is gen_server.cast
 """
 
 
-@pytest.mark.second_tier
 def test_the_search_for_a_module_of_aio_imports_nothing():
     """Python searches under its global import lock, so an import there can deadlock."""
     subprocess.run([python.executable, "-c", FINDS_WITHOUT_IMPORTS], check=True)
 
 
-@pytest.mark.second_tier
 def test_a_mock_at_the_first_use_of_aio_does_not_stay_in_it():
     subprocess.run([python.executable, "-c", MOCKED_AT_FIRST_USE], check=True)
 
@@ -803,7 +800,6 @@ def test_what_is_no_module_of_aio_cannot_be_imported(name):
         importlib.import_module(name)
 
 
-@pytest.mark.second_tier
 def test_modules_are_imported_by_their_public_path():
     names = [name for name in dir(otpy) if isinstance(getattr(otpy, name), ModuleType)]
     public = [name for name in names if name in otpy.__all__ or name == "sys"]

@@ -148,7 +148,6 @@ def logged(caplog):
     return lambda: [caplog.text, *map(JsonFormatter().format, caplog.records)]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("option", USES)
 def test_an_option_shows_its_secret_in_no_repr_error_or_log(option, logged):
     process.flag(trap_exit=True)
@@ -203,7 +202,6 @@ def test_the_reports_of_a_crash_show_no_secret(logged):
     assert_hidden(*logged())
 
 
-@pytest.mark.second_tier
 def test_the_errors_of_commands_show_no_secret(capsys, monkeypatch, tmp_path):
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("OTPY_COOKIE", SECRET)
@@ -236,7 +234,6 @@ def test_the_errors_of_commands_show_no_secret(capsys, monkeypatch, tmp_path):
             assert_hidden(*printed(main, [*command, *words]))
 
 
-@pytest.mark.second_tier
 def test_the_commands_that_look_at_a_node_show_no_secret(tmp_path, logged):
     class Job(Leader, election=Postgres("job", DATABASES[0].format(f"{PORT}/{SECRET}"))):
         def init(self, settings):

@@ -65,7 +65,6 @@ def test_every_annotation_of_a_time_accepts_a_timedelta():
     assert narrow == []
 
 
-@pytest.mark.second_tier
 def test_every_time_is_converted_where_it_enters(node):
     assert unconverted(Probe(seconds=10)) == ""
 
@@ -140,7 +139,6 @@ class IsolatedIdle(Idle, isolated=True):
     pass
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", [Idle, IsolatedIdle])
 def test_the_timeout_of_a_result(node, kind):
     server = gen_server.start_link(kind, otpy.self_pid())

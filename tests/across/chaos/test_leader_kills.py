@@ -102,7 +102,6 @@ def kills(tmp_path: Path) -> Iterator[Kills]:
     made.close()
 
 
-@pytest.mark.second_tier
 @pytest.mark.timeout(900)  # a node is started anew after each kill
 def test_kills_of_the_leader(kills: Kills, record_property: Callable[[str, object], None]) -> None:
     # The first one alone: nodes that start at one instant have not met yet, and each has a leader.

@@ -16,7 +16,6 @@ TRIES = 3  # seeds that a broken mesh may need to show it
 
 
 @pytest.mark.search
-@pytest.mark.second_tier
 def test_sessions_hold_while_nodes_are_cut_stalled_and_killed(tmp_path: Path) -> None:
     drawn = seed("OTPY_CHAOS_SEED")
     print(f"OTPY_CHAOS_SEED={drawn}")

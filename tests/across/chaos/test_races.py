@@ -312,7 +312,6 @@ def often(monkeypatch):
     logging.disable(logging.NOTSET)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("operation", OPERATIONS, ids=lambda operation: operation.__name__)
 def test_whatever_ends_nothing_waits_and_nothing_is_left(node, often, operation):
     races = Races(node, operation, f"{SEED} {operation.__name__}")

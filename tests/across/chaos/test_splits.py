@@ -198,7 +198,7 @@ def says_valid() -> tuple[bool, float]:
     return held, boottime()
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_a_majority_elects_and_the_minority_steps_down_before(cluster: Make) -> None:
     """A name with a quorum: a majority holds the lease when the old one is over;
     the minority steps down before and stands by; after the heal one holder, as before."""
@@ -296,7 +296,6 @@ def groups(cluster: Make) -> Cluster:
     return c
 
 
-@pytest.mark.second_tier
 def test_a_leader_steps_down_before_its_store_lets_another_lead(tmp_path: Path) -> None:
     """A leader with a store: the side that reaches it elects a new leader after the old one."""
     if postgres.MISSING is not None:
@@ -328,7 +327,7 @@ def test_a_leader_steps_down_before_its_store_lets_another_lead(tmp_path: Path) 
         assert lines["a"].readline().startswith("elected")
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_each_side_has_its_smallest_member(groups: Cluster) -> None:
     """A process group: the smallest pid of each side leads there; after the heal all views are
     the same again, and one leads."""

@@ -209,7 +209,6 @@ class Log(GenServer[list[int]], green=True):
         return Reply(len(state), [])
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("green", [True, False])
 def test_proc_24_a_call_comes_after_the_casts_before_it(cluster: Cluster, green: bool) -> None:
     """same ordering guarantee across nodes: a call is sent past the queue only if that is empty."""
@@ -261,7 +260,6 @@ def talks(to: Pid, number: int) -> None:
         process.sleep(0.0005)
 
 
-@pytest.mark.second_tier
 def test_link_16_exits_survive_a_congested_connection(cluster: Cluster) -> None:
     """exit/link signals are not lost when the connection is congested."""
     cluster.start("ab")

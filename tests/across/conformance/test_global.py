@@ -152,7 +152,6 @@ def told(cluster: Cluster, short: str, pid: Any) -> Any:
     return proc.dictionary["message"]
 
 
-@pytest.mark.second_tier
 def test_glob_13_after_a_heal_one_pid_is_left_everywhere(cluster: Cluster) -> None:
     """Partition heal: one pid is kept, all nodes agree; the loser gets name_conflict."""
     first, second = split_names(cluster, "default")
@@ -163,7 +162,6 @@ def test_glob_13_after_a_heal_one_pid_is_left_everywhere(cluster: Cluster) -> No
     assert told(cluster, short, loser).reason == ("name_conflict", "x", winner)
 
 
-@pytest.mark.second_tier
 def test_glob_13_random_exit_name_kills_the_loser_without_a_word(cluster: Cluster) -> None:
     """Partition heal: random_exit_name keeps one pid and kills the other, which trapped exits."""
     first, second = split_names(cluster, global_.random_exit_name)
@@ -178,7 +176,6 @@ def test_glob_13_random_exit_name_kills_the_loser_without_a_word(cluster: Cluste
     assert not cluster.nodes[winner.node[0]].procs[winner].dictionary  # it was told nothing
 
 
-@pytest.mark.second_tier
 def test_glob_14_notify_resolvers_leave_processes_alive(cluster: Cluster) -> None:
     """random_notify_name: the loser is alive and notified."""
     first, second = split_names(cluster, global_.random_notify_name)
@@ -211,7 +208,6 @@ def free_it(name: Any, first: Any, second: Any) -> Any:
     return None
 
 
-@pytest.mark.second_tier
 def test_glob_15_a_resolver_function_decides(cluster: Cluster) -> None:
     """A custom resolver's pid is registered everywhere."""
     first, second = split_names(cluster, keep_larger)

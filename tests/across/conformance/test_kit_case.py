@@ -42,7 +42,6 @@ def test_after():
     )
 
 
-@pytest.mark.second_tier
 def test_test_07_on_exit_runs_after_a_failure_and_its_crash_fails_the_test(
     outcomes: Outcomes,
 ) -> None:
@@ -166,7 +165,6 @@ def test_it(start_supervised, stop_supervised, on_exit):
     )
 
 
-@pytest.mark.second_tier
 def test_test_13_a_supervisor_that_does_not_stop_is_told(outcomes: Outcomes) -> None:
     """supervisor that will not stop: "supervisor shutdown timed out after Nms"."""
     result = outcomes(
@@ -224,7 +222,6 @@ def test_not_waiting(otpy_case):
     result.stdout.fnmatch_lines(["*EXIT from <test@127.0.0.1.*>* (stop) 'bang'"])
 
 
-@pytest.mark.second_tier
 def test_test_08_threads_and_bodies_that_run_on_fail_the_test(outcomes: Outcomes) -> None:
     result = outcomes(
         """

@@ -159,7 +159,6 @@ def test_node_02_a_monitor_set_while_the_end_of_a_session_is_told_is_of_the_next
         assert process.receive(timeout=5) == NodeDown(B, "connection_setup_failed")
 
 
-@pytest.mark.second_tier
 def test_node_02_a_node_that_lets_nobody_in_is_down_in_time(cluster: Cluster) -> None:
     """monitor_node of a node that never answers gives its nodedown after the setup time."""
     cluster.start("a")
@@ -314,7 +313,6 @@ def end_of_idle_on(place: str) -> tuple[bool, Any]:
     return exit_.pid == pid, exit_.reason
 
 
-@pytest.mark.second_tier
 def test_node_08_a_function_that_is_not_known_there() -> None:
     """remote undef -> EXIT {undef,Stack}."""
     with Programs(2) as programs:  # only ``a`` loads this module, for the call

@@ -86,7 +86,6 @@ def lost(a: Node, b: Node) -> None:
     eventually(lambda: not a.peers and not b.peers)
 
 
-@pytest.mark.second_tier
 def test_node_14_never_connects_by_being_told_only(pair: Pair) -> None:
     """auto-connect never/once honoured: never."""
     a, b = pair.start(A, "never"), pair.start(B, "never")
@@ -145,7 +144,6 @@ def test_node_14_never_asked_for_what_does_not_come_is_given_up(pair: Pair) -> N
     assert not a.peers
 
 
-@pytest.mark.second_tier
 def test_node_14_once_connects_by_itself_until_the_session_ends(pair: Pair) -> None:
     """auto-connect never/once honoured: once."""
     a, b = pair.start(A, "once"), pair.start(B, "once")

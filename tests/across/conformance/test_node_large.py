@@ -2,8 +2,6 @@
 
 import time
 
-import pytest
-
 from otpy import gen_server, process, self_pid
 from tests.cluster.large_messages import LARGE, TRANSFER_TIMEOUT, keeper
 from tests.helpers.nodes import Cluster, cluster
@@ -11,7 +9,6 @@ from tests.helpers.nodes import Cluster, cluster
 __all__ = ["cluster"]
 
 
-@pytest.mark.second_tier
 def test_node_15_a_large_message_does_not_delay_small_ones(cluster: Cluster) -> None:
     """large messages do not delay small signals unboundedly."""
     cluster.start("ab")

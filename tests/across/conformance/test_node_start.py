@@ -354,7 +354,6 @@ def test_node_12_a_coroutine_does_not_wait_for_it(nodes: Nodes) -> None:
     asyncio.run(body())
 
 
-@pytest.mark.second_tier
 def test_node_12_a_node_that_comes_back_is_heard_again(nodes: Nodes) -> None:
     """start/stop distribution at run time: by gossip, where the latest word counts."""
     air = Gossip("127.255.255.255", free_port(), interval=0.1, expire_after=1.5)

@@ -183,7 +183,6 @@ class Stopped(SystemClock):
     wall = staticmethod(lambda: 1_700_000_000.0)
 
 
-@pytest.mark.second_tier
 def test_node_12_nodes_whose_order_would_not_be_the_same_everywhere_stay_apart(
     tmp_path: Path, capture_reports: Reports
 ) -> None:
@@ -269,7 +268,6 @@ def test_node_12_a_standby_takes_the_name_when_the_other_node_has_left(nodes: No
     assert global_.whereis_name("leader") == first
 
 
-@pytest.mark.second_tier
 def test_node_12_a_lease_is_lost_with_the_net_and_had_again(tmp_path: Path) -> None:
     """start/stop distribution at run time: no lease outlives the name of its node."""
     directory = tmp_path / "nodes"
@@ -295,7 +293,6 @@ def test_node_12_a_lease_is_lost_with_the_net_and_had_again(tmp_path: Path) -> N
             supervisor.stop(boss)
 
 
-@pytest.mark.second_tier
 def test_node_12_what_a_lost_lease_server_granted_is_over_everywhere(nodes: Nodes) -> None:
     """start/stop distribution at run time: also what processes hold whose pids are older."""
     nodes.start()

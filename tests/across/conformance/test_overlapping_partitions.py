@@ -31,7 +31,6 @@ def lines(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [text for text in caplog.messages if "overlapping partitions" in text]
 
 
-@pytest.mark.second_tier
 def test_glob_20_two_nodes_that_lose_each_other_are_in_different_groups_then(
     cluster: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -100,7 +99,6 @@ def test_glob_20_it_can_be_switched_off(prevented: bool) -> None:
         start_node("x@127.0.0.1", prevent_overlapping_partitions=1)  # type: ignore[arg-type]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_glob_20_whatever_is_cut_no_partitions_overlap_at_rest(seed: int) -> None:
     """Any links, in one direction or both, in any order; and all meet again."""

@@ -221,7 +221,6 @@ def test_pg_16_scopes_are_apart(cluster: Cluster) -> None:
 GROUPS, EACH = 10_000, 10
 
 
-@pytest.mark.second_tier
 def test_pg_18_a_hundred_thousand_memberships_come_over_and_go_again(cluster: Cluster) -> None:
     """large syncs do not block joins."""
     (a,) = started(cluster, "a")
@@ -338,7 +337,6 @@ def test_pg_05_who_has_heard_of_an_end_never_finds_the_pid(seed: int) -> None:
     sim.call(C, hears, pid)
 
 
-@pytest.mark.second_tier
 def test_pg_05_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def no_mask(self: DeadPids, pid: Pid) -> None:
         """Forget it."""

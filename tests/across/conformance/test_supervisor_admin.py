@@ -289,7 +289,6 @@ def start_waiting() -> Pid:
     return process.spawn_link(wait, green=True)
 
 
-@pytest.mark.second_tier
 def test_sup_62_one_operation_does_not_look_at_all_children(
     run: Runner, capture_reports: Reports
 ) -> None:

@@ -1,7 +1,7 @@
 """Who can play cases: otpy's executors and the BEAM, each in an OS process of its own.
 
-``python -m tests.across.differential.engines KIND`` reads a line ``[number, case]`` for each case on
-stdin and writes a line ``[number, log]``. Kinds: thread, green, and sim0, sim1 ... for the
+``python -m tests.across.differential.engines KIND`` reads a line ``[number, case]`` for each case
+on stdin and writes a line ``[number, log]``. Kinds: thread, green, and sim0, sim1 ... for the
 simulated executor under that seed.
 """
 

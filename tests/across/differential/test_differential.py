@@ -49,14 +49,12 @@ def agree(cases: list[Case], kinds: list[str]) -> None:
         pytest.fail(f"{len(found)} differences. The first: {shrunk(found[0])}", pytrace=False)
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(bool(missing()), reason=missing())
 @pytest.mark.timeout(120 + CASES)
 def test_otpy_does_what_otp_does() -> None:
     agree(draw(FIRST, CASES), engines())
 
 
-@pytest.mark.second_tier
 @pytest.mark.timeout(120 + CASES)
 def test_the_executors_of_otpy_do_the_same() -> None:
     """All cases where there is no Erlang to compare with; else a few more."""
@@ -124,7 +122,6 @@ def break_it(monkeypatch: pytest.MonkeyPatch, broken: type[Restarts]) -> None:
         monkeypatch.setattr(supervisor, "Restarts", broken)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "broken",
     # Losing a cluster-wide name is otpy's own: OTP restarts no child for that.
@@ -217,7 +214,6 @@ def test_a_seed_gives_the_same_case_and_it_is_plain_data() -> None:
         assert case == make(seed, seed % 2 == 0) == json.loads(json.dumps(case))
 
 
-@pytest.mark.second_tier
 def test_a_case_is_played_twice_the_same() -> None:
     for seed, case in enumerate(draw(0, 30)):
         assert simulated(seed, case) == simulated(seed, case)

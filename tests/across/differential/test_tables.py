@@ -157,7 +157,6 @@ def played(made, operations):
     return lines
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(bool(missing()), reason=missing())
 @pytest.mark.usefixtures("node")
 @pytest.mark.timeout(120 + CASES)

@@ -71,7 +71,6 @@ def test_solid_arrows_point_down_the_layers():
     assert [(start, end) for start, end in solid_arrows() if DEPTH[start] >= DEPTH[end]] == []
 
 
-@pytest.mark.second_tier
 def test_the_arrows_between_subjects_are_their_imports(imports):
     between_subjects = set(product(SUBJECTS, SUBJECTS))
     drawn = solid_arrows() | arrows("-.->")
@@ -79,7 +78,6 @@ def test_the_arrows_between_subjects_are_their_imports(imports):
     assert drawn & between_subjects == real & between_subjects
 
 
-@pytest.mark.second_tier
 def test_the_dotted_arrows_and_their_table_are_the_imports_that_point_upwards(imports):
     rows = re.findall(r"^\| `(\w+/\S+)` \| `(\w+)` \|", PAGE, re.MULTILINE)
     upwards = set()

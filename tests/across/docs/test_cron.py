@@ -12,7 +12,6 @@ from otpy.testing import eventually
 from tests.across.docs.terminal import Terminal
 from tests.helpers.paths import DOCS
 
-pytestmark = pytest.mark.second_tier
 PAGE = (DOCS / "cron.md").read_text()
 # Only on leap days, so that a test at three o'clock sees no planned run.
 NIGHTLY = re.findall(r"(?s)# nightly.py\n(.*?)```", PAGE)[0].replace("0 3 * * *", "0 3 29 2 *")

@@ -51,7 +51,6 @@ def pod_of(manifest):
     return words, float(re.search(r"terminationGracePeriodSeconds: (\d+)", manifest)[1])
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("platform", [docker, systemd, kubernetes, kubernetes_with_dns])
 def test_run_18_each_command_line_runs_and_stops_within_its_time(platform, tmp_path, request):
     (program, command, *words), limit = platform()

@@ -55,7 +55,6 @@ def test_blocks_that_continue_a_web_application_run_behind_it(page, own_cluster)
     test_an_example_of_the_documentation_runs("\n".join(parts), env)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("text", blocks("pytest"))
 def test_a_test_of_the_documentation_passes_or_cannot_run_here(
     text: str, pytester: pytest.Pytester
@@ -67,7 +66,6 @@ def test_a_test_of_the_documentation_passes_or_cannot_run_here(
     assert outcomes.get("passed", 0) + outcomes.get("skipped", 0) == 1
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("text", blocks("counter"))
 def test_a_test_of_the_replicated_counter_passes(text: str, pytester: pytest.Pytester) -> None:
     program = (DOCS / "raft.md").read_text().partition("```python run\n")[2]
@@ -75,7 +73,6 @@ def test_a_test_of_the_replicated_counter_passes(text: str, pytester: pytest.Pyt
     test_a_test_of_the_documentation_passes_or_cannot_run_here(machine + text, pytester)
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(sys.platform != "linux", reason="stops a worker process by its id")
 @pytest.mark.parametrize("text", blocks("uvicorn"))
 def test_two_web_workers_of_the_documentation_run_one_job(text: str, tmp_path: Path) -> None:

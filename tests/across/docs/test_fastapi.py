@@ -7,12 +7,9 @@ import sys
 import urllib.request
 from contextlib import ExitStack
 
-import pytest
-
 from otpy.testing import eventually
 from tests.helpers.paths import DOCS
 
-pytestmark = pytest.mark.second_tier
 PAGE = (DOCS / "from-asyncio.md").read_text()
 SHOP = "\n".join(re.findall(r"```python shop\n(.*?)```", PAGE, re.DOTALL))
 TEA, MILK = re.findall(r"\$ curl -X POST localhost:8000(\S+)\n(.*)", PAGE)

@@ -13,7 +13,6 @@ from tests.across.docs.terminal import Terminal
 from tests.election.fixtures import servers as servers
 from tests.helpers.paths import DOCS
 
-pytestmark = pytest.mark.second_tier
 PAGE = (DOCS / "leaders.md").read_text()
 FILES = dict(re.findall(r"(?s)```python ?\w*\n# (\w+)\.py\n(.*?)```", PAGE))
 SINGLETONS = ["report", "voted", "grouped", "horded", "rafted", "stored"]

@@ -10,11 +10,10 @@ from pkgutil import resolve_name
 import pytest
 
 import otpy
+from tests.helpers.paths import DOCS, ROOT
 
 sys.path.append(str(DOCS / "site"))
 import reference
-
-from tests.helpers.paths import DOCS, ROOT
 
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((DOCS).rglob("*.md"))]
 PAGES = [page for page in PAGES if page.parent != reference.FOLDER]

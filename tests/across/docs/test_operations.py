@@ -15,7 +15,6 @@ from tests.across.docs.terminal import Terminal
 from tests.helpers.ports import free_port
 from tests.tools.looking import CALL, CAST, Shop
 
-pytestmark = pytest.mark.second_tier
 TIMEOUT = 120  # seconds, for a busy machine
 
 

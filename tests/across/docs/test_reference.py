@@ -12,18 +12,16 @@ import pytest
 from otpy import BadArgument, GenServer, gen_server, horde
 from otpy.terms._advice import OPTIONAL_CALLBACKS
 from tests.helpers import forking
+from tests.helpers.paths import DOCS
 
 sys.path.append(str(DOCS / "site"))
 import reference
-
-from tests.helpers.paths import DOCS
 
 
 def page(name):
     return (reference.FOLDER / f"{name}.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.second_tier
 def test_the_reference_is_current_for_any_user_terminal_and_hash_seed(tmp_path):
     for library in ("django", "opentelemetry", "prometheus_client", "starlette", "uvicorn"):
         pytest.importorskip(library)

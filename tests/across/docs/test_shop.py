@@ -6,8 +6,6 @@ import subprocess
 import sys
 from contextlib import ExitStack, closing
 
-import pytest
-
 from otpy.testing import eventually
 from tests.across.docs import shop
 from tests.across.docs.shop import TIMEOUT
@@ -42,7 +40,6 @@ def test_the_whole_file_is_made_of_the_parts_that_the_pages_show():
     assert sorted(filter(None, parts.splitlines())) == sorted(filter(None, whole.splitlines()))
 
 
-@pytest.mark.second_tier
 def test_a_reader_gets_the_answers_of_the_pages(tmp_path, own_cluster):
     env = {**own_cluster, "PYTHONDONTWRITEBYTECODE": "1"}
     env.pop("DATABASE_URL", None)
@@ -98,7 +95,6 @@ class Host:
         assert eventually(ask, TIMEOUT) if method == "GET" else ask()
 
 
-@pytest.mark.second_tier
 def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, own_cluster, postgres_url):
     import psycopg
 

@@ -7,14 +7,11 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
-import pytest
-
 from otpy.testing import eventually
 from tests.across.docs.output import shows
 from tests.across.docs.terminal import Terminal
 from tests.helpers.paths import DOCS
 
-pytestmark = pytest.mark.second_tier
 PAGES = ("tutorial/7-durable.md", "tutorial/8-deploy.md", "cluster.md")
 TEXT = "".join((DOCS / page).read_text() for page in PAGES)
 FILES = dict(re.findall(r"```python[ \w]*\n# (\w+\.py)\n(.*?)```", TEXT, re.DOTALL))

@@ -16,7 +16,6 @@ from otpy.testing import eventually
 from tests.helpers.paths import ROOT
 from tests.helpers.servers import postgres
 
-pytestmark = pytest.mark.second_tier
 PATIENT = 120.0  # seconds; for a busy machine
 UNCONNECTED = """
 from fastapi import FastAPI

@@ -1,7 +1,5 @@
 """A leader with a backlog is paused on a real node, while Redis elects its successor."""
 
-import pytest
-
 from otpy.testing import Cluster
 from tests.across.drills import mailers
 from tests.election.fixtures import servers as servers
@@ -9,7 +7,6 @@ from tests.election.fixtures import servers as servers
 JOBS = 600
 
 
-@pytest.mark.second_tier
 def test_a_paused_leader_begins_no_job_after_its_successor_has(servers, otpy_fork_server):
     url = servers("redis").election("any", 2.0).url
     with Cluster(2, modules=[mailers], forks=otpy_fork_server) as cluster:

@@ -51,7 +51,6 @@ def store():
         yield made
 
 
-@pytest.mark.second_tier
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("new_names", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_the_nodes_of_a_drill_meet_through_its_store(drill, store, new_names):
@@ -69,7 +68,6 @@ def test_the_nodes_of_a_drill_meet_through_its_store(drill, store, new_names):
     eventually(lambda: d.node("c") in d.otpy("ls").stdout, WAIT)
 
 
-@pytest.mark.second_tier
 @pytest.mark.timeout(300)
 def test_with_none_the_hosts_of_a_drill_share_only_the_store(drill, store):
     d = drill(children, 2, env={"STORE": URL}, cluster="none", store=store)

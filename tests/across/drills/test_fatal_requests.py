@@ -8,8 +8,6 @@ from tests.across.drills import fatal_requests
 from tests.across.drills.fatal_requests import PATIENT
 from tests.across.drills.key_databases import database
 
-pytestmark = pytest.mark.second_tier
-
 
 @pytest.fixture
 def d(drill, tmp_path):

@@ -14,7 +14,6 @@ from otpy.testing import eventually
 from tests.helpers import browser
 from tests.helpers.paths import ROOT
 
-pytestmark = pytest.mark.second_tier
 PATIENT = 120.0  # seconds; for a busy machine
 STOPPED = "You stopped this answer."
 SCRIPTED_APP = """

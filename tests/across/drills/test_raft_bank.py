@@ -311,7 +311,7 @@ def test_a_restore_after_all_disks_are_lost(drill, form, new_names, tmp_path):
             assert one.answer == answers.get(one.number)
 
 
-@pytest.mark.first_tier
+@pytest.mark.always
 def test_the_leader_freezes(drill, form):
     bank = Bank(drill, form)
     for _ in bank.rounds():

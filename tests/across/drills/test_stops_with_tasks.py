@@ -11,7 +11,6 @@ from otpy.testing import eventually
 from tests.helpers.paths import ROOT
 from tests.helpers.time_limits import within
 
-pytestmark = pytest.mark.second_tier
 PATIENT = 60.0  # seconds; for a busy machine
 PROGRAM = """
 import asyncio, socket, sys, time

@@ -1,4 +1,4 @@
-"""Run the nodes, disturb them, and print what held: ``python -m tests.across.endurance --minutes 60``."""
+"""Run the nodes, disturb them, and print what held: ``python -m tests.across.endurance``."""
 
 import argparse
 import signal

@@ -14,7 +14,7 @@ from tests.across.exactly_one.play import fault_of
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("patterns", nargs="*", help="of cells; by default those of the two tiers")
+    parser.add_argument("patterns", nargs="*", help="of cells; by default those of a usual run")
     parser.add_argument("--sample", type=int, help="play only so many of them")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--log", action="store_true", help="show the log of the nodes")

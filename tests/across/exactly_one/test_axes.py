@@ -93,7 +93,7 @@ def test_each_value_is_on_one_axis_and_runs_in_some_cell():
 
 
 @pytest.mark.parametrize("with_refused", [False, True])
-def test_the_two_tiers_have_every_pair_of_values(with_refused):
+def test_a_usual_run_has_every_pair_of_values(with_refused):
     def pairs(cells):
         counted = (cell for cell in cells if with_refused or not refusal(cell))
         return {pair for cell in counted for pair in pairs_of(cell)}

@@ -192,7 +192,6 @@ def test_a_call_to_a_local_key(calls, node):
     calls.check(23)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(("nodes", "budget"), [(3, 630), (6, 760)])
 def test_a_new_key(calls, simulated, nodes, budget):
     def body():
@@ -214,7 +213,6 @@ class Sum(ra.Machine):
         return state + command, state
 
 
-@pytest.mark.second_tier
 def test_a_write_to_three_members_of_raft(calls, simulated):
     def body():
         for _ in calls.steps():

@@ -12,7 +12,6 @@ from otpy import GenServer, Global, Ok, gen_server, horde, ra, start_node, super
 from otpy._stores.sqlite import SqliteFile
 from otpy.cron import Cron
 
-pytestmark = pytest.mark.first_tier
 NAME = "a@127.0.0.1"
 HAS_RUN = threading.Event()
 

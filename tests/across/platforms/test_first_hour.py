@@ -15,7 +15,6 @@ from tests.helpers.ports import free_port
 
 __all__ = ["postgres"]
 pytestmark = [
-    pytest.mark.second_tier,
     pytest.mark.skipif(sys.platform == "linux" and not IS_WINDOWS, reason="tox -e windows,macos"),
 ]
 on_windows = pytest.mark.skipif(not IS_WINDOWS, reason="it is about Windows")

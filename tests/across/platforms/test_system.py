@@ -34,7 +34,6 @@ from otpy.runtime.threads import ThreadProcess
 from otpy.testing import eventually
 from tests.helpers.ports import free_port
 
-pytestmark = pytest.mark.first_tier
 QUESTION = re.compile(
     r"sys\.platform|\bos\.name\b|platform\.system|\"/proc|\"/sys/|hasattr\(signal,"
     r"|(has|get)attr\((os|select|selectors|socket|time), \"|getattr\(signal, \"SIG"

@@ -16,8 +16,6 @@ from tests.across.released.members import home_of
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
 from tests.helpers.releases import SECOND, THIRD, each_release_since
 
-pytestmark = pytest.mark.second_tier
-
 RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
 WAIT = 30.0  # seconds; a busy machine needs them
 PROGRAM = f"""

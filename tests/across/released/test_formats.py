@@ -79,7 +79,6 @@ def hold(name: Any, quorum: Any) -> global_.Lease:
     return global_.lease(name)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("row", VALUES["names"], ids=lambda row: str(row["name"]))
 def test_a_stored_lease_keeps_its_promise_its_members_and_its_tokens(
     leasing: Node, began: float, row: dict[str, Any]
@@ -94,7 +93,6 @@ def test_a_stored_lease_keeps_its_promise_its_members_and_its_tokens(
             eventually(lambda: sorted(global_.members(named(row))) == row["members"])
 
 
-@pytest.mark.second_tier
 def test_a_name_that_is_not_stored_gets_a_greater_token_than_any_that_was_dropped(
     leasing: Node,
 ) -> None:

@@ -48,7 +48,6 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
 def test_the_versions_compete_for_one_row(kind, servers, tmp_path, tmp_path_factory):  # noqa: F811
     if kind == "sqlite":

@@ -43,7 +43,6 @@ def test_a_release_freezes_all_paths_but_those_of_new_internal_modules():
         )
 
 
-@pytest.mark.second_tier
 def test_each_module_of_the_releases_can_be_imported():
     with needing_history():
         released = {name for one in RELEASES for name in modules_of(one) if is_recorded(name)}
@@ -67,7 +66,6 @@ def test_a_module_that_was_merged_into_others_has_its_names():
         from otpy.behaviours._remote import nothing  # noqa: F401
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("release", RELEASES[1:])
 def test_a_pickle_of_each_public_value_loads_as_that_value(release):
     pickles = dict(map(str.split, (HERE / "pickles" / f"{release}.txt").read_text().splitlines()))

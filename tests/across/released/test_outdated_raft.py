@@ -7,8 +7,6 @@ from otpy.testing import eventually
 from tests.helpers.releases import FOURTH, OUTDATED, SECOND, THIRD
 from tests.ra.programs import NODES, Programs, programs  # noqa: F401 - a fixture
 
-pytestmark = pytest.mark.second_tier
-
 # ruff: noqa: F811
 
 A, B, C = NODES

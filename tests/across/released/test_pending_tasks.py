@@ -19,7 +19,6 @@ from tests.helpers.servers import postgres
 pytest.importorskip("opentelemetry.trace")
 pytestmark = [
     each_release_since(FIFTH),
-    pytest.mark.second_tier,
     pytest.mark.skipif(bool(postgres.MISSING), reason=str(postgres.MISSING)),
 ]
 

@@ -92,7 +92,6 @@ MODULES = {
 }
 
 
-@pytest.mark.second_tier
 def test_the_current_version_has_the_whole_surface_of_each_release() -> None:
     environment = {**os.environ, "PYTHONPATH": str(Path(otpy.__file__).parents[1])}
     current = subprocess.run(

@@ -11,8 +11,6 @@ from tests.across.released.members import home_of
 from tests.helpers.releases import FIFTH, SIXTH, each_release_since
 from tests.tools.mailing import Mailing
 
-pytestmark = pytest.mark.second_tier
-
 
 @pytest.fixture
 def home(release, tmp_path_factory):

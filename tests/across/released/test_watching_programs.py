@@ -7,7 +7,6 @@ from tests.helpers.releases import FIFTH, SIXTH, each_release_since
 from tests.horde.key_tables import database_servers, db, only
 
 __all__ = ["database_servers", "db"]
-pytestmark = pytest.mark.second_tier
 
 
 @pytest.fixture

@@ -54,7 +54,6 @@ def changes(was: str, now: str | None) -> Iterator[str]:
         yield f"was {was!r}, and is {now!r}"
 
 
-@pytest.mark.second_tier
 def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> None:
     now = run(CURRENT, "found", given=" ".join([*RECORD, "otpy:nobody"]))
     assert "otpy:nobody" not in now
@@ -67,7 +66,6 @@ def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> N
     ] == []
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("release", [*map(long_unless_latest, RECORDS)])
 def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:
     assert run(home_of(release, tmp_path_factory)) == RECORDS[release]

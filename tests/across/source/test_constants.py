@@ -56,7 +56,6 @@ def changed_constants(source):
     return found
 
 
-@pytest.mark.second_tier
 def test_no_test_changes_a_constant_of_otpy():
     files = [*ROOT.glob("tests/**/*.py"), *ROOT.glob("examples/**/*.py")]
     assert [

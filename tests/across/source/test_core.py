@@ -83,7 +83,6 @@ def loaded_by(statement):
     return {name.split(".")[1] for name in json.loads(python(code)) if name.startswith("otpy.")}
 
 
-@pytest.mark.second_tier
 def test_two_nodes_elect_a_leader_without_the_folders_of_the_subjects(tmp_path):
     def left_out(folder, names):
         return [n for n in names if Path(folder) == HOME and n.removesuffix(".py") in ABOVE_CORE]
@@ -95,14 +94,12 @@ def test_two_nodes_elect_a_leader_without_the_folders_of_the_subjects(tmp_path):
     assert lines == ["a@127.0.0.1", "b@127.0.0.1", "[]"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("subject", SUBJECTS)
 def test_a_subject_loads_only_the_subjects_that_it_uses(subject):
     found = loaded_by(f"import otpy.{subject}") & {*ABOVE_CORE}
     assert found <= {subject, *USES.get(subject, ())}
 
 
-@pytest.mark.second_tier
 def test_aio_loads_no_subject():
     assert not loaded_by("import otpy.aio") & {*SUBJECTS}
 

@@ -1,14 +1,12 @@
 """The default of an option that several functions take stands once, in ``terms/defaults.py``.
 
-``tests/across/released/test_surface.py`` keeps the defaults of public signatures from changing. This file
-does the same for the limits that users notice, but that no signature shows.
+``tests/across/released/test_surface.py`` keeps the defaults of public signatures from changing.
+This file does the same for the limits that users notice, but that no signature shows.
 """
 
 import ast
 from pathlib import Path
 from pkgutil import resolve_name
-
-import pytest
 
 import otpy
 from otpy.terms import defaults
@@ -29,7 +27,6 @@ def defaults_in(tree):
                 yield name, default
 
 
-@pytest.mark.second_tier
 def test_no_signature_repeats_a_shared_default():
     repeated = [
         (path.relative_to(HOME).as_posix(), name)

@@ -3,8 +3,6 @@
 import re
 import sys
 
-import pytest
-
 from tests.helpers.paths import ROOT
 
 TEST_FILE = r"(?:test_\w+|conftest)"
@@ -37,13 +35,11 @@ def sources(folder):
         yield ".".join(path.relative_to(ROOT).with_suffix("").parts), path.read_text("utf-8")
 
 
-@pytest.mark.second_tier
 def test_no_test_imports_another_test_file_or_a_conftest():
     found = [(name, other) for name, text in sources("tests") for other in IMPORT.findall(text)]
     assert [(name, other) for name, other in found if other != name] == []
 
 
-@pytest.mark.second_tier
 def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
     found = {
         (name, "".join(groups))
@@ -102,7 +98,6 @@ def imports_of_otpy():
     }
 
 
-@pytest.mark.second_tier
 def test_otpy_has_no_new_circle_of_imports():
     imports = imports_of_otpy()
 

@@ -5,8 +5,6 @@ import pkgutil
 import re
 from pathlib import Path
 
-import pytest
-
 import otpy
 from otpy.inspection.answers import QUESTIONS
 from otpy.terms.released_names import MERGED, MOVED, PRESENT
@@ -45,7 +43,6 @@ def exists(name):
     return True
 
 
-@pytest.mark.second_tier
 def test_each_module_that_a_string_names_exists():
     named = {
         name: path.relative_to(HOME)

@@ -44,7 +44,6 @@ SHORT = (
 CASES = [pytest.param(row, marks=() if row.startswith(SHORT) else pytest.mark.long) for row in ROWS]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("row", CASES)
 def test_a_row_measures_otpy_and_says_why_it_skips_a_peer(row: str) -> None:
     made = ROWS[row](TINY)
@@ -146,7 +145,6 @@ def test_a_median_is_compared_turn_by_turn_and_another_figure_as_it_is():
     assert found.ratios == [1, 3]
 
 
-@pytest.mark.second_tier
 def test_each_version_measures_its_own_code(tmp_path):
     unpack_for_tests(tmp_path, "otpy", "tests", "examples", commit=FIRST)
     found = versions.compare(

@@ -131,7 +131,6 @@ def test_the_other_events_go_on_and_the_rest_follows_the_import(cluster, how, op
     no_crash(c)
 
 
-@pytest.mark.first_tier
 def test_a_consumer_that_can_read_them_gets_the_events_while_the_other_one_runs(cluster):
     c, _ = started(cluster)
     c.call("a", emit, MIXED)

@@ -229,7 +229,6 @@ PLANS = st.builds(
 )
 
 
-@pytest.mark.second_tier
 @settings(max_examples=500, derandomize=True, deadline=None)
 @given(PLANS)
 def test_it_does_what_elixir_does_whatever_happens(plan: Plan) -> None:

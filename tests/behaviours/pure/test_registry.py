@@ -55,7 +55,6 @@ def shown(rows: Any) -> list[str]:
     return sorted(repr(row) for row in rows)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("unique", [True, False])
 @settings(max_examples=200, deadline=None)
 @given(steps=STEPS)

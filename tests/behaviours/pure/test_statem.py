@@ -3,7 +3,6 @@
 import itertools
 from typing import Any, cast
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -59,7 +58,6 @@ STEPS: st.SearchStrategy[list[Step]] = st.lists(
 )
 
 
-@pytest.mark.second_tier
 @settings(max_examples=600, deadline=None)
 @given(RESULTS, STEPS, st.booleans(), st.builds(t.Ok, st.just("a"), st.just(0), ACTIONS))
 def test_the_engine_does_as_the_second_implementation(
@@ -86,7 +84,6 @@ MOVES: tuple[Any, ...] = (
 )
 
 
-@pytest.mark.second_tier
 def test_every_sequence_of_three_results_is_as_the_second_implementation() -> None:
     steps: list[Step] = [([1, 2], 0), ([], 1), ([3], 1), ([], 2)]
     for enters in (False, True):

@@ -221,7 +221,6 @@ def entry_term(entry: Any) -> str:
             raise AssertionError(entry)
 
 
-@pytest.mark.second_tier
 @pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
 def test_the_engine_does_as_the_gen_statem_of_otp(tmp_path: Path) -> None:
     author = Author(SEED)

@@ -2,14 +2,12 @@
 
 from random import Random
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy.task._machine import StreamWindow
 
 
-@pytest.mark.second_tier
 @given(st.integers(1, 5), st.booleans(), st.integers(0, 20), st.randoms())
 def test_every_input_is_taken_in_time_and_given_once(
     most: int,

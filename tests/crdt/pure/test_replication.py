@@ -17,7 +17,6 @@ pytestmark = pytest.mark.search
 SEEDS = int(os.environ.get("OTPY_MAP_SEEDS", "100"))
 
 
-@pytest.mark.second_tier
 def test_replicas_are_equal_and_tidy_once_the_cluster_is_whole_and_quiet():
     for seed in range(SEEDS):
         try:

@@ -265,7 +265,6 @@ def drawn_field(draw, least, most):
             return str(draw.randint(least, most))
 
 
-@pytest.mark.second_tier
 def test_a_dumb_implementation_agrees_around_changes_of_the_clock():
     draw = Random(7)
     ran = 0

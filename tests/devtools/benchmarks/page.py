@@ -1,5 +1,6 @@
-"""``python -m tests.devtools.benchmarks.page FILE``: fill docs/speed.md and its chart from a run's JSON.
+"""``python -m tests.devtools.benchmarks.page FILE``: fill docs/speed.md and its chart.
 
+FILE is the JSON of a run.
 A line of a table is known by its first cell. The text around the tables is left as it is.
 If the run lacks a figure, its cell gets a question mark, and the exit code is 1.
 """

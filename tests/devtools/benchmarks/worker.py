@@ -1,7 +1,7 @@
 """Other OS processes that measure: started once, asked by lines on stdin, ended by its end.
 
-``python -m tests.devtools.benchmarks.worker MODULE:CLASS JSON_ARGUMENTS SWITCH_INTERVAL`` makes the object;
-each line in is ``[method, *arguments]``, each line out the JSON of its result.
+``python -m tests.devtools.benchmarks.worker MODULE:CLASS JSON_ARGUMENTS SWITCH_INTERVAL`` makes the
+object; each line in is ``[method, *arguments]``, each line out the JSON of its result.
 """
 
 import contextlib
@@ -15,6 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from importlib import import_module
 from pathlib import Path
 from typing import Any, TextIO
+
+from tests.helpers.paths import ROOT
 
 ANSWER_TIMEOUT = 600.0  # seconds for one answer
 
@@ -71,7 +73,7 @@ class Worker(Talker):
         python, env = [sys.executable], None
         if release is not None:
             python.append("-P")
-            env = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{Path(__file__).parents[2]}"}
+            env = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{ROOT}"}
         arguments = [what, json.dumps(args), str(sys.getswitchinterval())]
         super().__init__([*python, "-m", "tests.devtools.benchmarks.worker", *arguments], env)
 

@@ -9,7 +9,6 @@ GIVEN = Named("app@10.0.0.1", "app")
 NUMBERED = Named("app-7@10.0.0.1", "app-7")
 
 
-@pytest.mark.first_tier
 @pytest.mark.parametrize(
     ("me", "other", "are_namesakes"),
     [

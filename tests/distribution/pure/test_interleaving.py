@@ -75,7 +75,6 @@ Move = tuple[str | None, str, bool] | bool
 moves: st.SearchStrategy[list[Move]] = st.lists(st.one_of(items, st.booleans()), max_size=40)
 
 
-@pytest.mark.second_tier
 @settings(max_examples=CASES, derandomize=True, deadline=None)
 @given(moves)
 def test_nothing_overtakes_and_nothing_is_lost(drawn: list[Move]) -> None:

@@ -174,7 +174,6 @@ def play(
     assert len(network.groups()) == 1
 
 
-@pytest.mark.second_tier
 @settings(max_examples=150, derandomize=True, deadline=None)
 @given(st.integers(3, 7), HISTORY, st.integers(0, 63))
 def test_any_history(nodes: int, history: list[tuple[str, int]], seed: int) -> None:
@@ -243,7 +242,6 @@ def search(machine: type[OverlappingPartitions]) -> None:
         play(*drawn(seed), seed, machine)
 
 
-@pytest.mark.second_tier
 def test_many_histories() -> None:
     search(OverlappingPartitions)
 

@@ -58,7 +58,6 @@ def test_many_histories(names: str, many: int) -> None:
             raise AssertionError(f"seed {seed}: {error}") from error
 
 
-@pytest.mark.second_tier
 def test_two_that_open_at_every_hello_may_chase_each_other_for_ever() -> None:
     """Why a driver waits after an end: the HELLO of each ends the session of the other."""
     for seed in range(100):

@@ -16,7 +16,7 @@ from tests.election.fence.shop import INSERT, AsyncJob, Job, inside, leads, writ
 pytestmark = pytest.mark.otpy_leaves_processes
 
 
-@pytest.mark.parametrize("is_async", [False, pytest.param(True, marks=pytest.mark.second_tier)])
+@pytest.mark.parametrize("is_async", [False, True])
 def test_a_leader_writes_until_its_lease_is_lost(node, tmp_path, caplog, is_async):
     path = tmp_path / "shop.db"
     database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)

@@ -7,7 +7,7 @@ import pytest
 from otpy.gen_stage._machine import Dispatcher
 from tests.gen_stage.pure.stage_mistakes import MISTAKES
 from tests.gen_stage.pure.stages import play
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 
 pytestmark = pytest.mark.search
 

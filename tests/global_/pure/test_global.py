@@ -22,7 +22,7 @@ from tests.global_.pure.global_mistakes import (
     TellsNoWatcher,
 )
 from tests.global_.pure.network import NODES, Network
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 
 WAITS = Ref(0, "a", 0, 1, 1)
 
@@ -124,7 +124,6 @@ KINDS = st.sampled_from(
 MESSAGES = JUNK | st.tuples(KINDS, st.lists(JUNK, max_size=4)).map(lambda m: (m[0], *m[1]))
 
 
-@pytest.mark.second_tier
 @given(st.lists(MESSAGES, max_size=6))
 def test_glob_22_no_message_makes_the_machine_raise(messages: list[Any]) -> None:
     machine = g.Names("a")

@@ -126,7 +126,6 @@ def failures(count: int, machine: type[g.Names], loose: tuple[str, ...]) -> list
     return found
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("loose", [(), ("a",), ("c",)], ids=["none", "a", "c"])
 def test_all_nodes_agree_on_living_holders_though_their_servers_were_busy(
     loose: tuple[str, ...],

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from otpy.global_._machines import locks as g
 from otpy.terms.pid import Pid
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 
 NODES = ("a", "b", "c")
 PIDS = [Pid(0, node, 0, number) for node in NODES for number in (1, 2)]

@@ -38,7 +38,7 @@ from otpy.global_._machines.lease_messages import (
 from otpy.terms.pid import Pid
 from tests.global_.pure import lease_mistakes as mistakes
 from tests.global_.pure.leases import CHANGES, LEASE, OFTEN, RESTARTS, TORN, World, play
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 
 pytestmark = pytest.mark.search
 
@@ -145,7 +145,6 @@ def test_another_holds_soon_after_the_holder_is_gone(harm: str, most: float) -> 
     assert failovers(harm)[-1] < most * LEASE
 
 
-@pytest.mark.second_tier
 def test_candidates_that_do_not_ask_again_take_several_leases_to_agree() -> None:
     assert failovers("pause", mistakes.AsksOnlyOnce)[-1] > 3 * LEASE
 

@@ -1,6 +1,5 @@
 """The alarm counts events in a sliding window, and reports at most once per window."""
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -37,7 +36,6 @@ def test_the_rate_is_that_of_the_window() -> None:
     assert at_once.rate == float("inf")
 
 
-@pytest.mark.second_tier
 @given(
     st.integers(0, 5),
     st.lists(st.floats(0, 4, allow_nan=False).map(lambda x: round(x, 1)), max_size=60),

@@ -16,12 +16,16 @@ import importlib
 
 import pytest
 
+from tests.helpers import needs
+
 ORACLE = pytest.param("mysql", marks=pytest.mark.long)
 
 
 def module_of(name):
-    """Return the module of a server, or skip the test if it cannot run here."""
+    """Return the module of a server. ``needs.py`` says what happens if it is missing."""
     module = importlib.import_module(f"{__name__}.{name}")
-    if module.MISSING is not None:
+    if name == "mysql" and module.MISSING:  # CI has MariaDB instead
         pytest.skip(module.MISSING)
+    if name != "memory":
+        needs.server(module.MISSING)
     return module

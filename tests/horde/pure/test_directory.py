@@ -29,7 +29,6 @@ def test_the_promises_hold_for_a_few_seeds():
     assert search(QUICK_SEEDS[:4])["checked starts"]
 
 
-@pytest.mark.second_tier
 def test_a_shard_has_one_owner_and_a_key_one_process():
     seen = search(QUICK_SEEDS)
     assert seen["checked starts"] > 50 * len(QUICK_SEEDS)

@@ -20,7 +20,6 @@ def steps_of_one(registrations, holders):
     return work.steps / registrations
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("each", [True, False])
 def test_hbet_23_ten_thousand_registrations_cost_at_most_twice_as_much_each_as_a_thousand(each):
     few = steps_of_one(1_000, 1_000 if each else 1)

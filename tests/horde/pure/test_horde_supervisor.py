@@ -21,7 +21,6 @@ def play(seed, make=Children, gentle=False):
         raise AssertionError(f"seed {seed}: {error}") from error
 
 
-@pytest.mark.second_tier
 @pytest.mark.search
 def test_hbet_05_no_schedule_loses_or_doubles_a_child_while_a_node_that_knew_of_it_lives():
     seen = sum((play(seed) for seed in range(SEEDS)), Counter())
@@ -84,7 +83,6 @@ def _without_ends(entry):
 
 
 # ``first`` is the seed that shows it at present, soon.
-@pytest.mark.second_tier
 @pytest.mark.parametrize(("rank", "first"), [(_only_the_epoch, 100), (_without_ends, 75)])
 def test_a_wrong_order_of_entries_is_found(monkeypatch, rank, first):
     monkeypatch.setattr(table, "_rank", rank)

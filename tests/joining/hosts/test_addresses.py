@@ -9,7 +9,7 @@ from tests.joining.hosts.checks import GAVE_UP, LS, address_in, formed, job_star
 from tests.joining.hosts.database import AS_POSTGRES, PASSWORD
 from tests.joining.hosts.network import until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 PORTS = "9100-9109"
 

@@ -9,7 +9,7 @@ from tests.joining.hosts.checks import LS, NEVER_GIVE_UP, formed, job_starts
 from tests.joining.hosts.database import PASSWORD
 from tests.joining.hosts.network import until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 COOKIE = "the second lock of this cluster"
 REFUSAL = "its key is not in the table otpy_nodes"

@@ -8,7 +8,7 @@ import pytest
 from tests.joining.hosts.checks import NEVER_GIVE_UP, formed, job_starts
 from tests.joining.hosts.network import WEB_PORT, until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 OPS_PORT = 9000
 OPS = f"--ops=127.0.0.1:{OPS_PORT}"

@@ -18,7 +18,7 @@ from tests.joining.hosts.checks import (
 from tests.joining.hosts.database import Database
 from tests.joining.hosts.network import until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 STOCK = 1_000_000
 # The seconds that each customer waits for the outcome. Most do not wait, because watching an order

@@ -12,7 +12,7 @@ import pytest
 from tests.joining.hosts.checks import formed
 from tests.joining.hosts.network import NFT, until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 ROUND = 40  # calls in which a worker reaches each server once
 
 

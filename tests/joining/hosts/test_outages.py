@@ -6,7 +6,7 @@ from tests.joining.hosts.checks import LS, formed, job_starts, shown_by
 from tests.joining.hosts.database import PASSWORD
 from tests.joining.hosts.network import until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 
 def test_a_dropped_table_comes_back(network, database):

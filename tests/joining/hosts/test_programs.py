@@ -11,7 +11,7 @@ from tests.joining.hosts.checks import LS, address_in, formed, job_starts, shown
 from tests.joining.hosts.database import PASSWORD
 from tests.joining.hosts.network import PATIENCE, PROGRAMS, until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 TWO_WORKERS = ("--workers=2", f"--timeout-worker-healthcheck={PATIENCE}")
 DJANGO_APP = "django.core.wsgi:get_wsgi_application()"

@@ -14,7 +14,7 @@ from tests.joining.hosts.checks import (
 )
 from tests.joining.hosts.network import PROGRAMS, until
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.linux]
+pytestmark = pytest.mark.linux
 
 
 def leaders_of_rounds(network, database, kind, rounds):

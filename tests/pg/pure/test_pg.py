@@ -221,7 +221,6 @@ KINDS = st.sampled_from(("discover", "sync", "join", "leave"))
 MESSAGES = JUNK | st.tuples(KINDS, st.lists(JUNK, max_size=4)).map(lambda m: (m[0], B, *m[1]))
 
 
-@pytest.mark.second_tier
 @given(st.lists(MESSAGES, max_size=6))
 def test_no_message_that_can_be_read_makes_the_machine_raise(messages: list[Any]) -> None:
     machine = pg.Groups(A)

@@ -209,7 +209,6 @@ def test_raft_17_no_pre_vote_while_a_leader_is_heard():
     assert bench.receive(ask, after=0.3) == [PreVote(1, "a", 1, True)]
 
 
-@pytest.mark.second_tier
 def test_raft_18_a_member_that_was_cut_off_for_an_hour_deposes_nobody():
     group = Group()
     group.elect("a")

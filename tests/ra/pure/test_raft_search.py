@@ -8,7 +8,7 @@ import os
 
 import pytest
 
-from tests.helpers.tiers import batches
+from tests.helpers.seeds import batches
 from tests.ra.pure import raft_mistakes as mistakes
 from tests.ra.pure.deploys import Deploy
 from tests.ra.pure.rafts import World
@@ -76,7 +76,6 @@ def test_a_mistake_in_the_results_of_commands_is_found(mistake, first):
     assert Deploy(seed).run() is None
 
 
-@pytest.mark.second_tier
 def test_the_worlds_have_emptied_replaced_and_moved_members():
     worlds = [World(seed) for seed in range(30)]
     assert [world.run() for world in worlds] == [None] * 30
