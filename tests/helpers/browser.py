@@ -12,6 +12,8 @@ import time
 from itertools import count
 from pathlib import Path
 
+from tests.helpers import needs, programs
+
 FOUND = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), "")
 FLAGS = (
     *("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--hide-scrollbars"),
@@ -33,6 +35,7 @@ class Browser:
     """One browser with one page."""
 
     def __init__(self, folder):
+        needs.server(None if FOUND else "there is no Chromium on the PATH")
         self._folder = tempfile.mkdtemp(dir=folder)
         to_browser, self._out = map(_above_ten, os.pipe())
         self._in, from_browser = map(_above_ten, os.pipe())
@@ -40,7 +43,7 @@ class Browser:
         # The browser reads from descriptor 3 and writes to 4.
         script = f'exec "$0" "$@" 3</dev/fd/{to_browser} 4>/dev/fd/{from_browser}'
         command = [FOUND, *FLAGS, *root, f"--user-data-dir={self._folder}", "about:blank"]
-        self._process = subprocess.Popen(
+        self._process = programs.start(
             ["sh", "-c", script, *command],
             pass_fds=(to_browser, from_browser),
             stderr=subprocess.DEVNULL,
@@ -64,8 +67,7 @@ class Browser:
         try:
             self._process.wait(10)
         except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+            programs.kill(self._process)
         os.close(self._in)
         shutil.rmtree(self._folder, ignore_errors=True)
 
