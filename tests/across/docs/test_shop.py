@@ -34,12 +34,6 @@ def run(command, env):
     return done.stdout
 
 
-def test_the_whole_file_is_made_of_the_parts_that_the_pages_show():
-    files = shop.files_after("refunds")
-    parts, whole = files["orders.py"], files["complete_orders.py"]
-    assert sorted(filter(None, parts.splitlines())) == sorted(filter(None, whole.splitlines()))
-
-
 def test_a_reader_gets_the_answers_of_the_pages(tmp_path, own_cluster):
     env = {**own_cluster, "PYTHONDONTWRITEBYTECODE": "1"}
     env.pop("DATABASE_URL", None)

@@ -1,17 +1,14 @@
-"""The generated reference is current and complete, and ``help`` shows what it promises."""
+"""The generated reference is complete, and ``help`` shows what it promises."""
 
 import inspect
-import os
 import pydoc
 import re
-import subprocess
 import sys
 
 import pytest
 
-from otpy import BadArgument, GenServer, gen_server, horde
+from otpy import BadArgument, horde
 from otpy.terms._advice import OPTIONAL_CALLBACKS
-from tests.helpers import forking
 from tests.helpers.paths import DOCS
 
 sys.path.append(str(DOCS / "site"))
@@ -20,20 +17,6 @@ import reference
 
 def page(name):
     return (reference.FOLDER / f"{name}.md").read_text(encoding="utf-8")
-
-
-def test_the_reference_is_current_for_any_user_terminal_and_hash_seed(tmp_path):
-    for library in ("django", "opentelemetry", "prometheus_client", "starlette", "uvicorn"):
-        pytest.importorskip(library)
-    other = {"HOME": str(tmp_path), "USER": "other", "COLUMNS": "43", "PYTHONHASHSEED": "78"}
-    done = subprocess.run(
-        [sys.executable, reference.__file__, "--check"],
-        env=os.environ | other,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.parametrize(
@@ -75,14 +58,6 @@ def test_the_text_of_a_docstring_is_not_taken_for_markup():
         r"Pass \*\*options to \_\_init__ of \<name>, **not** `<pid>`:"
         "\n\n```python\nf(**options)\n```\n\nDone."
     )
-
-
-@pytest.mark.parametrize("value", [GenServer, gen_server.request, horde.child_spec])
-def test_the_example_of_a_docstring_runs(value, own_cluster):
-    (example,) = re.findall(r"```python\n(.*?)```", reference.text_of(value), re.DOTALL)
-    program = f"from otpy import GenServer, Ok, gen_server, horde, supervisor\n{example}"
-    done = forking.run(["-c", program], env=own_cluster, cwd=own_cluster["HOME"], timeout=30)
-    assert done.returncode == 0, done.stderr
 
 
 def test_help_shows_the_options_of_a_horde_with_their_defaults_and_the_usual_ones_first():

@@ -1,0 +1,99 @@
+"""The links, tables and listings of the manual agree with each other and with the code."""
+
+import importlib
+import inspect
+import operator
+import re
+from collections import Counter
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.across.docs import shop
+from tests.across.docs.pages import GENERATED, PAGES, WRITTEN
+from tests.helpers.paths import DOCS, ROOT
+
+
+@cache
+def anchors(page: Path) -> set[str]:
+    headings = re.findall(r"^#+ (.+)", page.read_text(), re.MULTILINE)
+    found = Counter(re.sub(r"[^\w -]", "", one.lower()).replace(" ", "-") for one in headings)
+    return {*found, *(f"{one}-{number}" for one in found for number in range(1, found[one]))}
+
+
+def test_links_between_pages_lead_somewhere() -> None:
+    for page in (*PAGES, *GENERATED, ROOT / "CHANGELOG.md"):
+        text = re.sub(r"^\[`.+`\]: (\S+)$", r"](\1)", page.read_text(), flags=re.MULTILINE)
+        for path, anchor in re.findall(r"\]\(([^)#:]*)#?([\w-]*)\)", text):
+            target = page.parent / path if path else page
+            assert target.exists(), f"{page.name}: {path}"
+            assert not anchor or anchor in anchors(target), f"{page.name}: {path}#{anchor}"
+
+
+def test_only_the_pages_on_callbacks_and_on_other_libraries_teach_handle_call() -> None:
+    found = {page.stem for page in PAGES if re.search("handle_(call|cast)", page.read_text())}
+    assert found <= {"servers", "porting", "porting-reference", "beam", "from-pykka"}
+
+
+def settings() -> list[tuple[str, str, str]]:
+    """The rows of the table of settings: setting, default, file."""
+    return re.findall(
+        r"^\| [^|]+ \| `(.+?)` \| (.+?) \| `(.+?)\.py` \|$", settings_text(), re.MULTILINE
+    )
+
+
+def settings_text() -> str:
+    return (DOCS / "architecture.md").read_text().partition("\n## Settings\n")[2]
+
+
+@pytest.mark.parametrize(("setting", "default", "file"), settings())
+def test_a_setting_has_the_default_that_the_manual_gives(
+    setting: str, default: str, file: str
+) -> None:
+    number, _, unit = default.partition(" ")
+    factor = {"": 1, "s": 1, "ms": 0.001, "MiB": 2**20, "GiB": 2**30}[unit]
+    assert default_of(setting, file) == pytest.approx(float(number) * factor)
+
+
+def default_of(setting: str, file: str) -> Any:
+    """The value of a constant, or the default of ``function(option=)``, in a file of otpy."""
+    module = importlib.import_module("otpy." + file.removesuffix("/__init__").replace("/", "."))
+    if setting == "ChildSpec(shutdown=)":  # None, which stands for a time that depends on the type
+        return module.ChildSpec("a worker", (print, ())).shutdown_timeout
+    owner, _, option = setting.removesuffix("=)").partition("(")
+    if re.search(rf"^{option.upper()}\b.* = ", inspect.getsource(module), re.MULTILINE) and option:
+        return getattr(module, option.upper())
+    imported = getattr(module, option.upper(), None)
+    assert not isinstance(imported, (int, float)), "the value stands in another file"
+    path = owner.rpartition(file.removesuffix("/__init__").rpartition("/")[2] + ".")[2]
+    found = operator.attrgetter(path)(module)
+    return inspect.signature(found).parameters[option].default if option else found
+
+
+def test_each_row_of_the_table_of_settings_is_tested() -> None:
+    rows = [row for row in settings_text().splitlines() if row.startswith("| ") and "`" in row]
+    assert len(settings()) == len(rows) > 0
+
+
+def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
+    page = (DOCS / "elections.md").read_text()
+    section = page.partition("## On each side of a split")[2].partition("\n## ")[0]
+    rows = re.findall(r"^- \*\*(.+?)\*\*", section, re.MULTILINE)
+    tests = (ROOT / "tests/across/chaos/test_splits.py").read_text()
+    shown = re.findall(r'"""(.+?): ', tests.partition('"""\n')[2])
+    assert set(shown) == set(rows)
+
+
+def test_the_table_of_contents_has_each_page() -> None:
+    docs = DOCS
+    listed = {*re.findall(r"\]\((\w[^)]*\.md)\)", (docs / "README.md").read_text()), "README.md"}
+    listed = {page for page in listed if not page.startswith("reference/")}
+    assert listed == {page.relative_to(docs).as_posix() for page in WRITTEN}
+
+
+def test_the_whole_file_is_made_of_the_parts_that_the_pages_show():
+    files = shop.files_after("refunds")
+    parts, whole = files["orders.py"], files["complete_orders.py"]
+    assert sorted(filter(None, parts.splitlines())) == sorted(filter(None, whole.splitlines()))
