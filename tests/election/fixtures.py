@@ -1,6 +1,5 @@
 """Nodes and leaders for the tests of elections."""
 
-import importlib
 import time
 
 import pytest
@@ -26,24 +25,6 @@ MAKERS = {
 
 
 STORES = ["etcd", "consul", "postgres", "kubernetes", "redis", "mariadb"]
-
-
-@pytest.fixture(scope="module")
-def servers(tmp_path_factory):
-    """Start each store when a test first needs it. Idle ones use CPU, so they end with a module."""
-    running = {}
-
-    def server(name):
-        if name not in running:
-            module = importlib.import_module(f"tests.helpers.servers.{name}")
-            if module.MISSING is not None:
-                pytest.skip(module.MISSING)
-            running[name] = module.Server(tmp_path_factory.mktemp(name))
-        return running[name]
-
-    yield server
-    for one in running.values():
-        one.close()
 
 
 def url_of(kind, servers, folder):

@@ -10,7 +10,6 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.docs.terminal import Terminal
-from tests.election.fixtures import servers as servers
 from tests.helpers.paths import DOCS
 
 PAGE = (DOCS / "leaders.md").read_text()

@@ -2,7 +2,6 @@
 
 from otpy.testing import Cluster
 from tests.across.drills import mailers
-from tests.election.fixtures import servers as servers
 
 JOBS = 600
 

@@ -13,7 +13,6 @@ from otpy.testing import Cluster, eventually
 from otpy.testing.records import Records
 from tests.across.exactly_one import real_jobs
 from tests.across.exactly_one.real_jobs import ELECTED, NAMED, TTL
-from tests.election.fixtures import servers as servers
 
 JOBS = (*ELECTED, *NAMED)
 STREAK = 10  # the latest pieces of work of a job, by which the witness judges who works

@@ -14,10 +14,7 @@ from itertools import pairwise
 import pytest
 
 from tests.across.released.members import Member, Start, Version, ask_all
-from tests.election.fixtures import servers
 from tests.helpers.releases import FIFTH, SIXTH, each_compatible_release, releases_since
-
-__all__ = ["servers"]
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"

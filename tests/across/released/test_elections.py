@@ -9,7 +9,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import home_of
-from tests.election.fixtures import STORES, servers  # noqa: F401 - a fixture
+from tests.election.fixtures import STORES
 from tests.helpers.forking import Forked
 from tests.helpers.releases import COMPATIBLE, SECOND, THIRD, long_unless_latest
 
@@ -56,7 +56,7 @@ SHARED += [(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernet
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
     store,
     release,
-    servers,  # noqa: F811
+    servers,
     tmp_path,
     tmp_path_factory,
 ):

@@ -8,11 +8,8 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.election.fixtures import servers
 from tests.helpers.releases import SIXTH
 from tests.helpers.stopping import stop
-
-__all__ = ["servers"]
 
 TABLES = """
 DROP TABLE IF EXISTS invoice, otpy_elections;

@@ -21,10 +21,7 @@ from tests.across.released.samples import (
     is_since,
     succeed_leader,
 )
-from tests.election.fixtures import servers
 from tests.helpers.releases import FIFTH, FOURTH, SIXTH
-
-__all__ = ["servers"]
 
 EACH_RECORD = each_sample("elections.json", "otpy-elections.json")
 

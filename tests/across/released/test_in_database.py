@@ -7,10 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from tests.across.released.members import home_of
-from tests.election.fixtures import (
-    servers,  # noqa: F401 - a fixture
-    url_of,
-)
+from tests.election.fixtures import url_of
 from tests.helpers.forking import Forked
 from tests.helpers.releases import SIXTH
 
@@ -49,7 +46,7 @@ with otpy.Node(f"{who}@127.0.0.1") as node, node.attached():
 
 
 @pytest.mark.parametrize("kind", ["sqlite", "postgres", "mariadb"])
-def test_the_versions_compete_for_one_row(kind, servers, tmp_path, tmp_path_factory):  # noqa: F811
+def test_the_versions_compete_for_one_row(kind, servers, tmp_path, tmp_path_factory):
     if kind == "sqlite":
         pytest.importorskip("django")
     url = url_of(kind, servers, tmp_path)

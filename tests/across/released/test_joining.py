@@ -7,11 +7,8 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import home_of
-from tests.election.fixtures import servers
 from tests.helpers.forking import Forked
 from tests.helpers.releases import SIXTH, each_release_since
-
-__all__ = ["servers"]
 
 PATIENT = 60.0  # seconds
 SERVICE = """

@@ -26,6 +26,6 @@ def module_of(name):
     module = importlib.import_module(f"{__name__}.{name}")
     if name == "mysql" and module.MISSING:  # CI has MariaDB instead
         pytest.skip(module.MISSING)
-    if name != "memory":
+    if name not in ("memory", "kubernetes"):  # these are fakes in Python
         needs.server(module.MISSING)
     return module

@@ -8,6 +8,7 @@ import json
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.consul import Consul
 from otpy.terms.errors import StoreError
+from tests.helpers import needs
 from tests.helpers.ports import free_ports
 from tests.helpers.servers.programs import Program, find
 
@@ -26,6 +27,7 @@ class Server:
 
     def __init__(self, directory, servers=1, join=(), **options):
         """Start one of ``servers``, or a client for 0. ``options`` are those of its file."""
+        needs.server(MISSING)
         self.port, self.lan, wan, rpc = free_ports(4)
         self.url = f"http://127.0.0.1:{self.port}"
         self.http = Http(endpoints_of("url", self.url, self.port, False))

@@ -9,6 +9,7 @@ from base64 import b64encode
 
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.etcd import Etcd
+from tests.helpers import needs
 from tests.helpers.ports import free_ports
 from tests.helpers.stopping import stop_group
 
@@ -28,6 +29,7 @@ class Server:
     silent = 1.0
 
     def __init__(self, directory, *options, name="a", members=None, scheme="http", start=True):
+        needs.server(MISSING)
         port, peer = free_ports(2)
         self.directory = directory
         self.url = f"{scheme}://127.0.0.1:{port}"

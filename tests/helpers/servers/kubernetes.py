@@ -12,6 +12,7 @@ from pathlib import Path
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
+from tests.helpers import needs
 from tests.helpers.ports import free_ports
 from tests.helpers.servers.programs import Program, find
 
@@ -96,6 +97,7 @@ class RealServer(Api):
     api = None
 
     def __init__(self, directory, beside=None):
+        needs.server(REAL_MISSING)
         (port,) = free_ports(1)
         self.url = f"https://127.0.0.1:{port}"
         self.etcd = start_etcd(directory) if beside is None else None

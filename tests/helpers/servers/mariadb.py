@@ -9,6 +9,7 @@ import time
 from contextlib import closing, suppress
 
 from otpy.election import MySQL
+from tests.helpers import needs
 from tests.helpers.ports import free_port
 from tests.helpers.servers.programs import Program
 
@@ -25,11 +26,13 @@ class Server(Program):
     """It has users and rights only with ``accounts``, because they take seconds to install."""
 
     program = PROGRAM
+    missing = MISSING
     small = ("--innodb-log-file-size=4M", "--innodb-buffer-pool-size=32M", "--key-buffer-size=64K")
     least_ttl = 1.0
     silent = 1.0
 
     def __init__(self, directory, *options, accounts=False):
+        needs.server(self.missing)
         self.port, self.accounts = free_port(), accounts
         self.data = directory / f"mysql{self.port}"
         self.socket = f"/tmp/otpy-mysql-{self.port}.sock"  # pytest's paths are too long for one

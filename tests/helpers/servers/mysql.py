@@ -4,6 +4,8 @@ import os
 import shutil
 import subprocess
 
+import pytest
+
 from tests.helpers.servers import mariadb
 
 PROGRAM = shutil.which("mysqld", path=os.environ.get("OTPY_MYSQL", ""))
@@ -12,7 +14,13 @@ MISSING = None if mariadb.pymysql and PROGRAM else "OTPY_MYSQL names no folder w
 
 class Server(mariadb.Server):
     program = PROGRAM
+    missing = MISSING
     small = ("--innodb-redo-log-capacity=8M", "--performance-schema=OFF")
+
+    def __init__(self, *arguments, **options):
+        if MISSING:  # also in CI, which has MariaDB instead
+            pytest.skip(MISSING)
+        super().__init__(*arguments, **options)
 
     def install(self):
         command = [PROGRAM, "--no-defaults", *self.common, "--initialize-insecure"]

@@ -15,6 +15,7 @@ from pathlib import Path
 import psycopg
 
 from otpy.election.postgres import Postgres
+from tests.helpers import needs
 from tests.helpers.ports import free_port
 from tests.helpers.stopping import stop
 
@@ -135,6 +136,7 @@ class Server(Program):
     silent = 1.0
 
     def __init__(self, directory=None, source=None, settings=SETTINGS):
+        needs.server(MISSING)
         super().__init__()
         self.data, self.settings = self.directory / "data", settings
         if source is None:
@@ -163,6 +165,7 @@ class Pooler(Program):
     """PgBouncer."""
 
     def __init__(self, server, mode="transaction", settings=""):
+        needs.server(NO_POOLER)
         super().__init__()
         (self.directory / "pgbouncer.ini").write_text(
             f"[databases]\n* = host=127.0.0.1 port={server.port} user=postgres\n"

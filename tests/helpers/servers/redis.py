@@ -5,6 +5,7 @@ import time
 from contextlib import closing, suppress
 
 from otpy.election import Redis
+from tests.helpers import needs
 from tests.helpers.ports import free_port
 from tests.helpers.servers.programs import Program, find
 
@@ -22,10 +23,12 @@ class Server(Program):
     """``settings`` are lines of its configuration."""
 
     program = PROGRAM
+    missing = MISSING
     least_ttl = 1.0
     silent = 1.0
 
     def __init__(self, directory, settings=DURABLE, password=None, options=()):
+        needs.server(self.missing)
         self.port, self.password = free_port(), password
         self.data = directory / f"redis{self.port}"
         self.data.mkdir()

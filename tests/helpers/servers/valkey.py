@@ -9,3 +9,4 @@ MISSING = None if redis.redis and PROGRAM else "there is no valkey-server (conda
 
 class Server(redis.Server):
     program = PROGRAM
+    missing = MISSING
