@@ -8,7 +8,7 @@ from otpy._stores.http import endpoints_of
 from otpy._stores.mysql import mysql_url
 from otpy._stores.redis import redis_url
 from otpy.terms.errors import BadArgument
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.ports import free_ports
 from tests.helpers.servers import consul as servers
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 from tests.helpers.time_limits import within
 
 now = SystemClock.boottime

@@ -22,7 +22,8 @@ from otpy.testing import Proxy, eventually
 from tests.election.fixtures import Recording
 from tests.helpers.ports import free_ports
 from tests.helpers.servers import kubernetes as servers
-from tests.helpers.servers.programs import Program, certificate
+from tests.helpers.servers.certificates import certificate
+from tests.helpers.servers.daemon import Daemon
 from tests.helpers.time_limits import within
 
 now = SystemClock.boottime
@@ -621,7 +622,7 @@ def test_klease_12_kubernetes_own_controller_manager_takes_turns_with_us(server,
     }
     ours = server.election(name, 5).store("ours", now)
     command = [program, *(f"--{option}={value}" for option, value in options.items())]
-    theirs = Program(command, tmp_path / "log", lambda: ours.holder(5.0) is not None)
+    theirs = Daemon(command, tmp_path / "log", lambda: ours.holder(5.0) is not None)
     try:
         theirs_token = ours.holder(5.0).token
         answer, end = ours.acquire(None, 5.0), now() + 6

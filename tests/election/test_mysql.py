@@ -17,7 +17,7 @@ from otpy.tools.cli import main
 from tests.cron.stored_suite import check_a_role_without_the_right
 from tests.helpers.paths import FORMATS
 from tests.helpers.servers import ORACLE, module_of
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 
 pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-elections-mysql-1.sql"

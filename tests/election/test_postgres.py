@@ -639,11 +639,8 @@ def test_a_url_works_as_other_tools_and_files_have_it(server, name, form):
     assert isinstance(one.acquire(None, 5.0), Acquired)
 
 
-def test_tls_with_the_files_that_libpq_knows(server, name, tmp_path):
-    key, certificate = server.data / "server.key", server.data / "server.crt"
-    servers.openssl_certificate(key, certificate)
-    authority = tmp_path / "ca.crt"
-    authority.write_bytes(certificate.read_bytes())
+def test_tls_with_the_files_that_libpq_knows(server, name):
+    authority = server.add_certificate()
     server.sql("ALTER SYSTEM SET ssl = on")
     server.sql("SELECT pg_reload_conf()")
     eventually(lambda: server.sql("SHOW ssl") == [("on",)])

@@ -13,10 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.helpers.servers.certificates import certificate
 from tests.horde.key_tables import database_servers as database_servers
-
-pytest.importorskip("psycopg")
-from tests.helpers.servers.postgres import openssl_certificate
 
 PATIENCE = 60.0  # seconds
 READY_FOR_QUERY = b"Z\0\0\0\5"
@@ -69,9 +67,8 @@ def test_an_answer_in_large_records_is_read_to_its_end(database_servers, tmp_pat
     if not ctypes.util.find_library("pq"):
         pytest.skip("the system has no libpq")
     postgres = database_servers("postgres")
-    openssl_certificate(tmp_path / "key", tmp_path / "certificate")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(tmp_path / "certificate", tmp_path / "key")
+    context.load_cert_chain(certificate(tmp_path))
     greeting = notice(5800) * 5 if reader == "greeting" else b""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
         listener.settimeout(PATIENCE)

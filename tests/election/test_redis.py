@@ -28,7 +28,7 @@ from tests.election.fixtures import Recording
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
 from tests.helpers.servers import module_of
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 
 pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-elections-redis-1.json"

@@ -16,7 +16,7 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.election.fixtures import Recording
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 
 now = SystemClock.boottime
 SILENT = "127.0.0.2"  # takes connections and never answers

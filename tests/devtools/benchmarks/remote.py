@@ -9,7 +9,7 @@ from tests.devtools.benchmarks import pairs
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, figures, judge, show_floor, show_peer
 from tests.devtools.benchmarks.worker import Worker, worker
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 
 ENDS = ("remote_ends:OtpyServer", "remote_ends:OtpyCaller")
 TLS = "asyncio streams, TLS"

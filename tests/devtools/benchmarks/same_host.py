@@ -12,7 +12,7 @@ from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
 from tests.helpers.paths import ROOT
 from tests.helpers.releases import FIFTH, NoHistory, unpack
-from tests.helpers.servers.programs import certificate
+from tests.helpers.servers.certificates import certificate
 
 OURS = "otpy"
 RELEASED = "0.5"

@@ -1,7 +1,7 @@
 """The real stores, started by the tests on loopback, each with a directory of its own.
 
 Each module has a class ``Server`` with these methods; ``MISSING`` says why it cannot run here, or
-is None:
+is None. The constructor passes that to ``needs.server``, so a test need not look at it.
 
 - ``Server(directory)`` starts the server and returns when it answers; ``close()`` ends it;
 - ``kill()`` is ``kill -9``; ``start()`` starts it again with the same data and the same address;

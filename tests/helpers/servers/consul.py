@@ -10,7 +10,7 @@ from otpy.election.consul import Consul
 from otpy.terms.errors import StoreError
 from tests.helpers import needs
 from tests.helpers.ports import free_ports
-from tests.helpers.servers.programs import Program, find
+from tests.helpers.servers.daemon import Daemon, find
 
 CONSUL = find("consul", "OTPY_CONSUL")
 MISSING = None if CONSUL else "no consul on the PATH or in the folder OTPY_CONSUL"
@@ -21,7 +21,7 @@ QUICK = {
 }
 
 
-class Server:
+class Server(Daemon):
     least_ttl = 1
     silent = 3.0
 
@@ -42,11 +42,8 @@ class Server:
             *("-bind=127.0.0.1", "-client=127.0.0.1", f"-data-dir={directory}/data"),
             f"-config-file={config}",
         ]
-        self.ready = self.has_leader if servers <= 1 else self.listens
-        self.program = Program(command, directory / "log", lambda: self.ready())
-        self.kill, self.start = self.program.kill, self.program.start
-        self.pause, self.resume = self.program.pause, self.program.resume
-        self.close = self.kill
+        answers = self.has_leader if servers <= 1 else self.listens
+        super().__init__(command, directory / "log", answers)
 
     def election(self, name, ttl, **options):
         return Consul(name, self.url, ttl=ttl, **options)

@@ -1,28 +1,23 @@
 """etcd, as one server or as members of a cluster."""
 
-import os
 import shutil
-import signal
-import subprocess
-import time
 from base64 import b64encode
 
 from otpy._stores.http import Http, endpoints_of
 from otpy.election.etcd import Etcd
 from tests.helpers import needs
 from tests.helpers.ports import free_ports
-from tests.helpers.stopping import stop_group
+from tests.helpers.servers.daemon import Daemon
+from tests.helpers.waiting import until
 
 PROGRAM = shutil.which("etcd")
 MISSING = None if PROGRAM else "there is no etcd on the PATH (apt-get install etcd-server)"
-QUICK = ("--heartbeat-interval", "10", "--election-timeout", "100")  # ms; leases of 1 s
+QUICK = ("--heartbeat-interval", "20", "--election-timeout", "100")  # ms; leases of 1 s
 CALM = ("--heartbeat-interval", "50", "--election-timeout", "500")  # for several on a busy machine
 READY = b"serving client traffic"
-# Runs a program that is killed when the standard input ends: when the tests' process has died.
-LEASHED = 'exec 3<&0; (cat <&3 >/dev/null; kill -9 0) & exec "$@" 3<&- </dev/null'
 
 
-class Server:
+class Server(Daemon):
     """One process of etcd. ``members`` are the peer URLs by name, this one's included."""
 
     least_ttl = 1.0
@@ -34,66 +29,24 @@ class Server:
         self.directory = directory
         self.url = f"{scheme}://127.0.0.1:{port}"
         self.name = name
-        self.members = {name: f"http://127.0.0.1:{peer}"} if members is None else members
-        self.options = options or QUICK
         self.tls = None  # what ``post`` needs for a server that wants client certificates
-        self.process = None
-        if start:
-            self.start()
-
-    @property
-    def log(self):
-        return self.directory / f"{self.name}.log"
-
-    def start(self):
-        try:
-            self.launch()
-            self.wait_until_ready()
-        except BaseException:
-            self.close()
-            raise
+        members = members or {name: f"http://127.0.0.1:{peer}"}
+        command = [
+            *(PROGRAM, "--name", name, "--data-dir", directory / name),
+            *("--listen-client-urls", self.url, "--advertise-client-urls", self.url),
+            *("--listen-peer-urls", members[name], "--initial-advertise-peer-urls", members[name]),
+            *("--initial-cluster", ",".join(f"{one}={url}" for one, url in members.items())),
+            *("--logger", "zap", *(options or QUICK)),
+        ]
+        super().__init__(command, directory / f"{name}.log", self.answers, start=start)
 
     def launch(self):
-        peer = self.members[self.name]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(
-                [
-                    *("sh", "-c", LEASHED, "sh", PROGRAM),
-                    *("--name", self.name, "--data-dir", self.directory / self.name),
-                    *("--listen-client-urls", self.url, "--advertise-client-urls", self.url),
-                    *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-                    *("--initial-cluster", ",".join(f"{n}={u}" for n, u in self.members.items())),
-                    *("--logger", "zap", *self.options),
-                ],
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        self.log.unlink(missing_ok=True)
+        super().launch()
 
-    def wait_until_ready(self):
-        """Wait for the log, not for the port: that could belong to somebody else."""
-        until = time.monotonic() + 30
-        while READY not in self.log.read_bytes():
-            if self.process.poll() is not None or time.monotonic() > until:
-                raise RuntimeError(f"etcd did not start: {self.log.read_text()[-2000:]}")
-            time.sleep(0.02)
-
-    def signal(self, number):
-        if self.process is not None and self.process.poll() is None:
-            os.killpg(self.process.pid, number)
-
-    def pause(self):
-        stop_group(self.process.pid)
-
-    def resume(self):
-        self.signal(signal.SIGCONT)
-
-    def kill(self):
-        self.signal(signal.SIGKILL)
-        if self.process is not None:
-            self.process.stdin.close()
-            self.process.wait()
+    def answers(self):
+        """Ask the log, not the port: that could belong to somebody else."""
+        return READY in self.log.read_bytes()
 
     def close(self):
         self.kill()
@@ -141,24 +94,20 @@ class Cluster:
 
     def leader_first(self):
         """Return the servers, the one that leads the others first."""
-        until = time.monotonic() + 30
-        while time.monotonic() < until:
-            all_of_them = [server.post("/v3/maintenance/status", {})[1] for server in self.servers]
-            leaders = {status.get("leader") for status in all_of_them}
-            if len(leaders) == 1 and None not in leaders:
-                break
-            time.sleep(0.05)
-        (leader,) = leaders
-        follows = [status["header"]["member_id"] != leader for status in all_of_them]
-        return [server for _, server in sorted(zip(follows, self.servers, strict=True), key=first)]
+        leader = until(self.leader)
+        return sorted(self.servers, key=lambda server: server is not leader)
+
+    def leader(self):
+        """Return the server that all members take for their leader, or None."""
+        statuses = {one: one.post("/v3/maintenance/status", {})[1] for one in self.servers}
+        leaders = {status.get("leader") for status in statuses.values()}
+        if len(leaders) > 1 or None in leaders:
+            return None
+        return next(one for one in statuses if statuses[one]["header"]["member_id"] in leaders)
 
     def close(self):
         for server in self.servers:
             server.close()
-
-
-def first(pair):
-    return pair[0]
 
 
 def text(key):

@@ -5,7 +5,6 @@ They are looked for in the folder that the variable ``OTPY_KUBERNETES`` names, a
 
 import json
 import ssl
-import subprocess
 import sys
 from pathlib import Path
 
@@ -14,11 +13,12 @@ from otpy.election.kubernetes import KubernetesLease
 from otpy.terms.errors import StoreError
 from tests.helpers import needs
 from tests.helpers.ports import free_ports
-from tests.helpers.servers.programs import Program, find
+from tests.helpers.servers.certificates import certificate, openssl
+from tests.helpers.servers.daemon import Daemon, find
 
 MISSING = None
 FAKE = Path(__file__).with_name("fake_kubernetes.py")
-PROGRAMS = {name: find(name, "OTPY_KUBERNETES") for name in ("kube-apiserver", "etcd", "openssl")}
+PROGRAMS = {name: find(name, "OTPY_KUBERNETES") for name in ("kube-apiserver", "etcd")}
 REAL_MISSING = (
     None
     if all(PROGRAMS.values())
@@ -63,7 +63,7 @@ def answers(http, path, token=None):
     return answer.status in (200, 404)
 
 
-class Server(Api):
+class Server(Api, Daemon):
     """The fake. With ``tls``, a file with a key and a certificate, it speaks HTTPS."""
 
     def __init__(self, directory, tls=None):
@@ -76,11 +76,8 @@ class Server(Api):
             self.ca = str(tls)
             context = ssl.create_default_context(cafile=tls)
         self.http = Http(endpoints_of("url", self.url, port, False), context)
-        command = [sys.executable, "-P", FAKE, directory, port]
-        self.program = Program(command, directory / "output", self.answers)
-        self.kill, self.start = self.program.kill, self.program.start
-        self.pause, self.resume = self.program.pause, self.program.resume
-        self.close = self.kill
+        command = [sys.executable, "-P", "-S", FAKE, directory, port]
+        super().__init__(command, directory / "output", self.answers)
 
     def allow(self, token, *verbs):
         """Let only this token in, for these verbs."""
@@ -102,26 +99,26 @@ class RealServer(Api):
         self.url = f"https://127.0.0.1:{port}"
         self.etcd = start_etcd(directory) if beside is None else None
         self.store = self.etcd.url if beside is None else beside.store
+        self.ca = str(certificate(directory)) if beside is None else beside.ca
         key = directory / "key.pem"
-        if beside is None:  # else both have the same certificate, tokens and key
-            make_key = [PROGRAMS["openssl"], "genrsa", "-out", key]
-            subprocess.run(make_key, check=True, capture_output=True)
+        if beside is None:  # else both have the same tokens and key
+            openssl("ecparam", "-genkey", "-name", "prime256v1", "-noout", "-out", key)
             (directory / "tokens").write_text(f'{ADMIN},admin,1,"system:masters"\nother,other,2\n')
         api = [
             *(PROGRAMS["kube-apiserver"], f"--etcd-servers={self.store}", f"--secure-port={port}"),
             *("--bind-address=127.0.0.1", "--advertise-address=127.0.0.1"),
             *("--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24"),
-            *(f"--cert-dir={directory}", f"--token-auth-file={directory}/tokens"),
+            *(f"--tls-cert-file={self.ca}", f"--tls-private-key-file={self.ca}"),
+            f"--token-auth-file={directory}/tokens",
             *(f"--service-account-issuer={self.url}", f"--service-account-key-file={key}"),
             *(f"--service-account-signing-key-file={key}", "--authorization-mode=RBAC"),
             "--disable-admission-plugins=ServiceAccount",
         ]
-        self.ca = str(directory / "apiserver.crt")
         self.http = Http(
             endpoints_of("url", self.url, port, False), ssl._create_unverified_context()
         )
         try:
-            self.api = Program(api, directory / f"api-{port}.log", lambda: self.answers("/readyz"))
+            self.api = Daemon(api, directory / f"api-{port}.log", lambda: self.answers("/readyz"))
         except BaseException:
             self.kill()
             raise
@@ -156,6 +153,6 @@ def start_etcd(directory):
         f"--initial-cluster=a={peer}",
     ]
     http = Http(endpoints_of("etcd", store, clients, False))
-    etcd = Program(command, directory / "etcd.log", lambda: answers(http, "/health"))
+    etcd = Daemon(command, directory / "etcd.log", lambda: answers(http, "/health"))
     etcd.url = store
     return etcd

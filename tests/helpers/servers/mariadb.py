@@ -1,5 +1,6 @@
 """MariaDB."""
 
+import atexit
 import getpass
 import os
 import shutil
@@ -7,11 +8,13 @@ import subprocess
 import tempfile
 import time
 from contextlib import closing, suppress
+from functools import cache
+from pathlib import Path
 
 from otpy.election import MySQL
 from tests.helpers import needs
 from tests.helpers.ports import free_port
-from tests.helpers.servers.programs import Program
+from tests.helpers.servers.daemon import Daemon
 
 try:
     import pymysql
@@ -22,7 +25,7 @@ PROGRAM = shutil.which("mariadbd", path=f"{os.environ['PATH']}{os.pathsep}/usr/s
 MISSING = None if pymysql and PROGRAM else "there is no PyMySQL, or no mariadbd (mariadb-server)"
 
 
-class Server(Program):
+class Server(Daemon):
     """It has users and rights only with ``accounts``, because they take seconds to install."""
 
     program = PROGRAM
@@ -33,27 +36,40 @@ class Server(Program):
 
     def __init__(self, directory, *options, accounts=False):
         needs.server(self.missing)
-        self.port, self.accounts = free_port(), accounts
+        self.port = free_port()
         self.data = directory / f"mysql{self.port}"
         self.socket = f"/tmp/otpy-mysql-{self.port}.sock"  # pytest's paths are too long for one
-        # A server that starts deletes all temporary tables in its tmpdir, also those of others.
-        temporary = tempfile.mkdtemp(dir=directory)
-        folders = [f"--datadir={self.data}", f"--tmpdir={temporary}"]
-        self.common = [*folders, f"--user={getpass.getuser()}", *self.small]
+        empty, needed = self.empty_data(accounts)
+        shutil.copytree(empty, self.data)
         own = [f"--port={self.port}", "--bind-address=127.0.0.1", f"--socket={self.socket}"]
-        command = [self.program, "--no-defaults", *self.common, *own, *self.install(), *options]
+        command = [self.program, *self.options_for(self.data), *own, *needed, *options]
         super().__init__(command, self.data.with_suffix(".log"), self.answers)
         self.sql("CREATE DATABASE jobs", database=None)
 
-    def install(self):
+    @classmethod
+    def options_for(cls, data):
+        # A server that starts deletes all temporary tables in its tmpdir, also those of others.
+        folders = [f"--datadir={data}", f"--tmpdir={tempfile.mkdtemp(dir=data.parent)}"]
+        return ["--no-defaults", *folders, f"--user={getpass.getuser()}", *cls.small]
+
+    @classmethod
+    @cache
+    def empty_data(cls, accounts):
+        """Return the data that each new server copies, and the options that it needs for them."""
+        data = Path(tempfile.mkdtemp(prefix="otpy-mysql-"), "data")
+        atexit.register(shutil.rmtree, data.parent, ignore_errors=True)
+        return data, cls.install(data, accounts)
+
+    @classmethod
+    def install(cls, data, accounts):
         """Make the folder of the data; return further options of the server."""
-        self.data.mkdir()
-        if not self.accounts:  # a server that has never stopped cannot recover from a kill
-            command = [PROGRAM, "--no-defaults", *self.common, "--bootstrap"]
+        data.mkdir()
+        if not accounts:  # a server that has never stopped cannot recover from a kill
+            command = [PROGRAM, *cls.options_for(data), "--bootstrap"]
             subprocess.run(command, check=True, capture_output=True, input=b"", timeout=200)
             return ["--skip-grant-tables"]
         options = ["--skip-test-db", "--auth-root-authentication-method=normal"]
-        command = ["mariadb-install-db", "--no-defaults", *self.common, *options]
+        command = ["mariadb-install-db", *cls.options_for(data), *options]
         subprocess.run(command, check=True, capture_output=True, timeout=200)
         return []
 

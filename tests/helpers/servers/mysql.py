@@ -22,7 +22,8 @@ class Server(mariadb.Server):
             pytest.skip(MISSING)
         super().__init__(*arguments, **options)
 
-    def install(self):
-        command = [PROGRAM, "--no-defaults", *self.common, "--initialize-insecure"]
+    @classmethod
+    def install(cls, data, accounts):
+        command = [PROGRAM, *cls.options_for(data), "--initialize-insecure"]
         subprocess.run(command, check=True, capture_output=True, timeout=200)
         return ["--mysqlx=OFF"]

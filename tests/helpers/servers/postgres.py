@@ -7,8 +7,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import cache
 from pathlib import Path
 
@@ -17,7 +16,9 @@ import psycopg
 from otpy.election.postgres import Postgres
 from tests.helpers import needs
 from tests.helpers.ports import free_port
-from tests.helpers.stopping import stop
+from tests.helpers.servers.certificates import certificate
+from tests.helpers.servers.daemon import Daemon
+from tests.helpers.stopping import await_stopped, stop
 
 PROGRAMS = [*sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)]
 INITDB = shutil.which("initdb", path=os.pathsep.join([*map(str, PROGRAMS), os.environ["PATH"]]))
@@ -57,38 +58,29 @@ def empty_data():
     return directory / "data"
 
 
-class Program:
-    """A server in a directory of its own."""
+class Endpoint(Daemon):
+    """A program that speaks PostgreSQL's protocol, in a directory of its own."""
 
     def __init__(self):
         self.directory = new_directory()
         self.port = free_port()
-        self.process = None
+        super().__init__(self.install(), self.directory / "log", self.answers, cwd="/", **USER)
 
-    def command(self):
+    def install(self):
+        """Write the program's files, and return its command."""
         raise NotImplementedError
 
-    def start(self):
-        with open(self.directory / "log", "ab") as log:
-            self.process = subprocess.Popen(
-                self.command(), stdout=log, stderr=log, cwd="/", start_new_session=True, **USER
-            )
-        until = time.monotonic() + 30
-        while True:
-            try:
-                return self.sql("SELECT 1")
-            except psycopg.OperationalError:
-                if self.process.poll() is not None or time.monotonic() > until:
-                    self.close()
-                    raise
-                time.sleep(0.02)
+    def answers(self):
+        with suppress(psycopg.OperationalError):
+            return self.sql("SELECT 1")
 
     def signal(self, number):
-        for pid in self.pids():
-            try:
+        """Send a signal to all processes of the server, and return them."""
+        pids = self.pids() if self.is_running else []
+        for pid in pids:
+            with suppress(ProcessLookupError):
                 os.kill(pid, number)
-            except ProcessLookupError:
-                pass
+        return pids
 
     def pids(self):
         """Return the first process and its children, PostgreSQL's backends.
@@ -106,8 +98,10 @@ class Program:
         return pids
 
     def kill(self):
-        self.signal(signal.SIGKILL)
-        self.process.wait(10)
+        killed = self.signal(signal.SIGKILL)
+        super().kill()
+        for pid in killed:  # no new server starts while a backend still has the shared memory
+            await_stopped(pid)
 
     def close(self):
         self.kill()
@@ -131,21 +125,22 @@ class Program:
             return cursor.fetchall() if cursor.description else []
 
 
-class Server(Program):
+class Server(Endpoint):
     least_ttl = 1.0
     silent = 1.0
 
     def __init__(self, directory=None, source=None, settings=SETTINGS):
         needs.server(MISSING)
+        self.source, self.settings = source, settings
         super().__init__()
-        self.data, self.settings = self.directory / "data", settings
-        if source is None:
+
+    def install(self):
+        self.data = self.directory / "data"
+        if self.source is None:
             subprocess.run(["cp", "-a", empty_data(), self.data], check=True)
         else:
-            run("pg_basebackup", "--no-sync", "-cfast", "-R", "-d", source.url(), "-D", self.data)
-        self.start()
-
-    def command(self):
+            source = self.source.url()
+            run("pg_basebackup", "--no-sync", "-cfast", "-R", "-d", source, "-D", self.data)
         settings = {**self.settings, "port": self.port, "unix_socket_directories": self.directory}
         options = [part for name, value in settings.items() for part in ("-c", f"{name}={value}")]
         return [Path(INITDB).parent / "postgres", "-D", self.data, *options]
@@ -154,6 +149,16 @@ class Server(Program):
         super().kill()
         (self.data / "postmaster.pid").unlink(missing_ok=True)  # its number may be in use again
 
+    def add_certificate(self):
+        """Put a certificate and its key where the server reads them; return a file with both."""
+        both = certificate(self.directory)
+        for path in (self.data / "server.key", self.data / "server.crt"):
+            shutil.copy(both, path)
+            path.chmod(0o600)
+            if USER:
+                shutil.chown(path, **USER)
+        return both
+
     def election(self, name, ttl):
         return Postgres(name, self.url(), ttl=ttl)
 
@@ -161,21 +166,21 @@ class Server(Program):
         self.sql("DELETE FROM otpy_elections WHERE name = %s", name)
 
 
-class Pooler(Program):
+class Pooler(Endpoint):
     """PgBouncer."""
 
     def __init__(self, server, mode="transaction", settings=""):
         needs.server(NO_POOLER)
+        self.server, self.mode, self.settings = server, mode, settings
         super().__init__()
-        (self.directory / "pgbouncer.ini").write_text(
-            f"[databases]\n* = host=127.0.0.1 port={server.port} user=postgres\n"
-            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\n"
-            f"unix_socket_dir =\npool_mode = {mode}\nauth_type = any\n"
-            f"admin_users = postgres\ndefault_pool_size = 3\n{settings}\n"
-        )
-        self.start()
 
-    def command(self):
+    def install(self):
+        (self.directory / "pgbouncer.ini").write_text(
+            f"[databases]\n* = host=127.0.0.1 port={self.server.port} user=postgres\n"
+            f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\n"
+            f"unix_socket_dir =\npool_mode = {self.mode}\nauth_type = any\n"
+            f"admin_users = postgres\ndefault_pool_size = 3\n{self.settings}\n"
+        )
         return [PGBOUNCER, "-q", self.directory / "pgbouncer.ini"]
 
     def lead_to(self, server):
@@ -184,15 +189,3 @@ class Pooler(Program):
         settings.write_text(re.sub(r"port=\d+", f"port={server.port}", settings.read_text()))
         self.sql("RELOAD", database="pgbouncer")
         self.sql("WAIT_CLOSE", database="pgbouncer")
-
-
-def openssl_certificate(key, certificate):
-    """Write a certificate for 127.0.0.1, signed by itself, where the server reads it."""
-    subject = ["-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1"]
-    command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", *subject]
-    files = ["-keyout", key, "-out", certificate]
-    subprocess.run([*command, *files], check=True, capture_output=True, timeout=60)
-    key.chmod(0o600)
-    for path in (key, certificate):
-        if USER:
-            shutil.chown(path, **USER)

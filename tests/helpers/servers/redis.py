@@ -1,13 +1,13 @@
 """Redis: alone, as a replica, or as a sentinel."""
 
 import shutil
-import time
 from contextlib import closing, suppress
 
 from otpy.election import Redis
 from tests.helpers import needs
 from tests.helpers.ports import free_port
-from tests.helpers.servers.programs import Program, find
+from tests.helpers.servers.daemon import Daemon, find
+from tests.helpers.waiting import until
 
 try:
     import redis
@@ -19,7 +19,7 @@ MISSING = None if redis and PROGRAM else "there is no redis-py or no redis-serve
 DURABLE = ("appendonly yes", "appendfsync always")
 
 
-class Server(Program):
+class Server(Daemon):
     """``settings`` are lines of its configuration."""
 
     program = PROGRAM
@@ -37,8 +37,6 @@ class Server(Program):
         file = directory / f"redis{self.port}.conf"
         file.write_text("\n".join(lines))
         super().__init__([self.program, file, *options], file.with_suffix(".log"), self.answers)
-
-    close = Program.kill
 
     @property
     def url(self):
@@ -75,8 +73,7 @@ class Server(Program):
         self.ask("CONFIG", "SET", "repl-diskless-sync-delay", 0)
         own = [f"replicaof 127.0.0.1 {self.port}", f'masterauth "{self.password or ""}"']
         other = type(self)(directory, [*settings, *own], self.password)
-        while other.ask("INFO")["master_link_status"] != "up":
-            time.sleep(0.02)
+        until(lambda: other.ask("INFO")["master_link_status"] == "up")
         return other
 
     def sentinel(self, directory, password=None):

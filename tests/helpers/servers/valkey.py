@@ -1,7 +1,7 @@
 """Valkey."""
 
 from tests.helpers.servers import redis
-from tests.helpers.servers.programs import find
+from tests.helpers.servers.daemon import find
 
 PROGRAM = find("valkey-server", "OTPY_VALKEY")
 MISSING = None if redis.redis and PROGRAM else "there is no valkey-server (conda-forge has it)"
