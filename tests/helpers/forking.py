@@ -3,8 +3,8 @@
 A new interpreter spends most of a test's CPU time on importing otpy and deriving the cookie's key.
 A forked program skips both, and is still an OS process that can be signalled and ends as usual.
 
-Use ``subprocess`` instead to test the start itself, what a program imports, a terminal, or
-different hash seeds.
+Use ``subprocess`` instead to test the start itself, what a program imports, or different hash
+seeds.
 """
 
 import json
@@ -45,7 +45,8 @@ class Forked:
     """Like ``Popen([sys.executable, *words], text=True)``, for a script, ``-c`` and ``-m``.
 
     ``preload`` names modules that the program would import anyway. ``cookie`` is that of its node,
-    by default the one in its environment.
+    by default the one in its environment. With ``namespaces_of=pid`` the program runs in the
+    Linux namespaces of that process, as under ``nsenter``.
     """
 
     def __init__(
@@ -57,6 +58,7 @@ class Forked:
         cwd=".",
         cookie=None,
         start_new_session=False,
+        namespaces_of=None,
         **streams,
     ):
         env = {name: str(text) for name, text in (os.environ if env is None else env).items()}
@@ -72,6 +74,7 @@ class Forked:
                 # macOS may break a socket that is closed before its receiver has it.
                 assert control.recv(1), "the forking server has ended; see stderr"
         request = {"words": self.args, "env": env, "cwd": os.path.abspath(cwd)}
+        request["namespaces_of"] = namespaces_of
         request["session"] = start_new_session
         request["cookie"] = cookie or env.get("OTPY_COOKIE")
         self._status.sendall(json.dumps(request).encode() + b"\n")

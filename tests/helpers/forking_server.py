@@ -3,6 +3,8 @@
 It needs only the standard library, so that it also serves the releases of otpy.
 """
 
+import contextlib
+import fcntl
 import functools
 import gc
 import hashlib
@@ -12,6 +14,7 @@ import os
 import runpy
 import socket
 import sys
+import termios
 import types
 
 
@@ -27,11 +30,16 @@ def serve(control):
         gc.freeze()  # a collection in the program would copy the memory that it shares
         if os.fork() == 0:
             control.close()
+            if host := request["namespaces_of"]:
+                enter_namespaces(host)
             if pid := os.fork():
+                if host:  # the program knows only the pid that it has inside
+                    os.write(status, pid.to_bytes(4))
                 watch(pid, streams, status)
             if request["session"]:
                 os.setsid()
-            os.write(status, os.getpid().to_bytes(4))
+            if not host:
+                os.write(status, os.getpid().to_bytes(4))
             os.close(status)
             adopt(request, streams)
             return request["words"]
@@ -39,6 +47,15 @@ def serve(control):
             os.close(descriptor)
         reap()
     os._exit(0)
+
+
+def enter_namespaces(pid):
+    import ctypes  # Python 3.11 has no os.setns
+
+    for kind in ("net", "pid", "ipc", "mnt"):  # the last one replaces /proc
+        with open(f"/proc/{pid}/ns/{kind}") as namespace:
+            if ctypes.CDLL(None).setns(namespace.fileno(), 0):
+                raise OSError(f"cannot enter {namespace.name}")
 
 
 def reap():
@@ -66,6 +83,10 @@ def adopt(request, streams):
     for number, descriptor in enumerate(streams):
         os.dup2(descriptor, number)
         os.close(descriptor)
+    if request["session"] and os.isatty(0):
+        with contextlib.suppress(PermissionError):  # the terminal may belong to pytest's session
+            fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+    sys.stdout.reconfigure(line_buffering=os.isatty(1))
     os.chdir(request["cwd"])
     os.environ.clear()
     os.environ.update(request["env"])
