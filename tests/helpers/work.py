@@ -2,8 +2,9 @@
 
 import gc
 import sys
+import time
 import tracemalloc
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
 from msgspec.structs import astuple
 
@@ -60,14 +61,26 @@ def without_collections():
 
 
 @contextmanager
+def without_other_threads():
+    """Keep the interpreter's lock, so that other threads run only while this one waits."""
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(10)
+    time.sleep(2 * interval)  # a thread that is already waiting for the lock has the old interval
+    try:
+        yield
+    finally:
+        sys.setswitchinterval(interval)
+
+
+@contextmanager
 def counted(*, copies=False):
     """Count the steps of a block. With ``copies``, a copy of a container counts by its size.
 
-    Python measures the memory of all threads together, so what other threads allocate counts as a
-    copy too. If a few hundred steps matter, use ``fewest_steps``.
+    Python measures the memory of all threads together, so ``copies`` keeps other threads from
+    running. If the block waits for one, or fills a cache at its first use, take ``fewest_steps``.
     """
     work, before = Work(), sys.gettrace()
-    with without_collections():
+    with without_collections(), without_other_threads() if copies else nullcontext():
         if copies:
             tracemalloc.start()
         sys.settrace(work.count_line_and_memory if copies else work.count_line)

@@ -1,0 +1,1 @@
+"""Limits for the number of function calls on each hot path."""

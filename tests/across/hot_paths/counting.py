@@ -3,14 +3,29 @@
 import sys
 import threading
 from collections import Counter
+from math import inf
 from pathlib import Path
 
+from otpy.runtime._current import current_or_none
 from otpy.runtime.source_lines import OTPY
+from otpy.runtime.tasks import TaskProcess
 
 ROUNDS = 5
 STEPS = 20  # operations of a round
 # Python 3.11 calls a comprehension, and later versions do not.
 COMPREHENSIONS = frozenset(("<listcomp>", "<dictcomp>", "<setcomp>", "<genexpr>"))
+
+
+def prolong_turn():
+    """Keep the clock from ending the current process's turn, which adds calls on a slow machine.
+
+    The turn still ends after a fixed number of messages.
+    """
+    proc = current_or_none()
+    if isinstance(proc, TaskProcess):
+        proc._turn_began = inf
+    elif proc is not None and proc.sched is not None:
+        proc.sched.turn_ends = proc.sched._next_poll = inf
 
 
 class Calls:
@@ -45,6 +60,7 @@ class Calls:
             code = frame.f_code
             if code.co_filename.startswith(OTPY) and code.co_name not in COMPREHENSIONS:
                 seen.append(code)
+                prolong_turn()
 
     def steps(self):
         """Yield once for each operation."""
@@ -54,12 +70,15 @@ class Calls:
             self._rounds.append(self._seen)
         self._seen = None
 
-    def check(self, budget):
-        """Judge the cheapest round, which leaves out first uses and the node's periodic work."""
+    def of_a_round(self):
+        """Return the calls of the cheapest round, which has no first uses and no periodic work."""
         cheapest = min(self._rounds, key=len)
         # On a busy machine even that round has some periodic work, but far less often than steps.
         counts = Counter(cheapest)
-        seen = [code for code in cheapest if counts[code] >= STEPS / 2]
+        return [code for code in cheapest if counts[code] >= STEPS / 2]
+
+    def check(self, budget):
+        seen = self.of_a_round()
         each = len(seen) / STEPS
         details = "\n".join(
             f"{count / STEPS:5.1f} {Path(code.co_filename).name} {code.co_qualname}"

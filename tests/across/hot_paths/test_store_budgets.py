@@ -6,7 +6,6 @@ from otpy import GenServer, Ok, gen_server, horde
 from otpy.runtime.threads import Parking
 from otpy.testing import eventually
 from tests.across.hot_paths.counting import Calls
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 
