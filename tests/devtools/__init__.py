@@ -1,0 +1,1 @@
+"""Programs that contributors run by hand. They are no tests."""

@@ -23,6 +23,7 @@ from tests.devtools.benchmarks.table import (
     show_floor,
     show_peer,
 )
+from tests.helpers import needs
 from tests.helpers.paths import ROOT
 from tests.helpers.releases import FIRST, unpack_for_tests
 
@@ -42,6 +43,11 @@ SHORT = (
     "mesh_death",
 )
 CASES = [pytest.param(row, marks=() if row.startswith(SHORT) else pytest.mark.long) for row in ROWS]
+
+
+@pytest.fixture
+def elixir():
+    needs.server(beam.missing())
 
 
 @pytest.mark.parametrize("row", CASES)
@@ -154,7 +160,7 @@ def test_each_version_measures_its_own_code(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.skipif(bool(beam.missing()), reason=beam.missing())
+@pytest.mark.usefixtures("elixir")
 def test_bgs_13_a_call_across_the_border_is_judged_beside_one_between_beam_nodes() -> None:
     made = border.call(replace(TINY, beam=True))
     judged = {figure.candidate: figure.reach for figure in made if figure.met is not None}
@@ -162,7 +168,7 @@ def test_bgs_13_a_call_across_the_border_is_judged_beside_one_between_beam_nodes
 
 
 @pytest.mark.long
-@pytest.mark.skipif(bool(beam.missing()), reason=beam.missing())
+@pytest.mark.usefixtures("elixir")
 def test_the_beam_answers_every_command() -> None:
     with beam.alone() as node:
         for row in ("call", "cast", "start_stop", "restart_latency", *tasks.ROWS):

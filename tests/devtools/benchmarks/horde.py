@@ -53,7 +53,8 @@ def names(plan: Plan) -> list[Figure]:
             began = cluster.call("a", ends.register, known, count, timeout=CONVERGE_TIMEOUT)
             known += count
             ended = [
-                cluster.call(node, ends.until, known, timeout=CONVERGE_TIMEOUT) for node in "bc"
+                cluster.call(node, ends.instant_of, known, timeout=CONVERGE_TIMEOUT)
+                for node in "bc"
             ]
             many.append(max(ended) - began)
             work.append(_processor(cluster) - used)
@@ -84,7 +85,7 @@ def join(plan: Plan) -> list[Figure]:
     taken: list[tuple[float, float]] = []
     with _cluster("a") as cluster:
         cluster.call("a", ends.register, 0, plan.crowd, timeout=CONVERGE_TIMEOUT)
-        cluster.call("a", ends.until, plan.crowd, timeout=CONVERGE_TIMEOUT)
+        cluster.call("a", ends.instant_of, plan.crowd, timeout=CONVERGE_TIMEOUT)
         for node in [*"bc"][: max(1, plan.few)]:
             taken.append(cluster.call(node, ends.join, plan.crowd, timeout=CONVERGE_TIMEOUT))
             cluster.call(node, ends.leave)

@@ -23,7 +23,7 @@ def rows() -> int:
         return 0  # its registry is about to start
 
 
-def until(count: int) -> float:
+def instant_of(count: int) -> float:
     """Return the instant at which this node knows so many names."""
     while rows() < count:
         process.sleep(POLL)
@@ -112,7 +112,7 @@ def join(count: int) -> tuple[float, float]:
     """Start a registry; return the seconds until it has so many names, and the bytes for each."""
     before, began = rss(), time.monotonic()
     process.spawn(_serve)
-    seconds = until(count) - began
+    seconds = instant_of(count) - began
     return seconds, (rss() - before) / count
 
 

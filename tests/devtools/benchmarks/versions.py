@@ -32,7 +32,11 @@ TURNS_TIME = 0.5  # seconds for which both versions take turns at one candidate,
 SIZE_VERDICTS = {"SLOWER": "LARGER", "faster": "smaller"}
 END = str(Path(__file__).with_name("versions_end.py"))
 LIST = """
-from tests.devtools.benchmarks.__main__ import ROWS
+import os
+if os.path.exists("tests/devtools"):
+    from tests.devtools.benchmarks.__main__ import ROWS
+else:  # up to 0.6
+    from tests.benchmarks.__main__ import ROWS
 for name, row in ROWS.items():
     print(name, f"{row.__module__}:{row.__name__}")
 """

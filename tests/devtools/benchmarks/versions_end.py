@@ -35,10 +35,10 @@ def main(folder: str, row: str, plan_name: str) -> None:
     os.chdir(folder)
     os.environ["PYTHONPATH"] = folder  # for the programs that the row starts
     sys.path.insert(0, folder)
-    plans = import_module("tests.devtools.benchmarks.plan")
+    module, _, function = row.partition(":")
+    plans = import_module(f"{module.rpartition('.')[0]}.plan")
     vars(plans)["alternate"] = alternate  # before the rows import it
     # Import only this row's module, because a version with more rows would have a larger heap.
-    module, _, function = row.partition(":")
     measure = getattr(import_module(module), function)
     assert Path(import_module("otpy").__path__[0]).parent == Path(folder)
     input()

@@ -17,7 +17,7 @@ from tests.helpers.paths import ROOT
 
 CODE = [f"otpy/{subject}/**/*.py" for subject in SUBJECTS]
 TESTS = [
-    *(f"tests/{folder}/**/test_*.py" for folder in (*SUBJECTS, "unreadable")),
+    *(f"tests/{folder}/**/test_*.py" for folder in (*SUBJECTS, "across/unreadable")),
     "tests/behaviours/test_calls_after_a_lost_node.py",
     "tests/cluster/test_one_job_at_a_time.py",
     "tests/across/conformance/test_global*.py",
@@ -28,7 +28,10 @@ TESTS = [
     "tests/telemetry/test_each_event.py",
     "tests/across/api/test_secrets.py",
     "tests/across/api/test_timedelta.py",
-    *(f"tests/testing/test_simulated_{of}.py" for of in ("elections", "global", "leases", "raft")),
+    *(
+        f"tests/simulation/test_simulated_{of}.py"
+        for of in ("elections", "global", "leases", "raft")
+    ),
 ]
 
 
