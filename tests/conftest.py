@@ -14,8 +14,8 @@ from otpy._system.kernel import usable_cpus
 from otpy.distribution import cookie
 from otpy.runtime._watch.switch_interval import Lateness
 from tests.across.platforms import portable
-from tests.helpers import budget, seeds
-from tests.helpers.logs import quiet_log
+from tests.helpers import seeds
+from tests.helpers.logs import is_no_warning_of_a_held_scheduler, quiet_log
 from tests.helpers.servers.fixtures import database_servers, own_server, servers
 
 __all__ = ["database_servers", "own_server", "quiet_log", "servers"]
@@ -29,8 +29,8 @@ settings.load_profile("otpy")
 pytest.register_assert_rewrite("tests.cron.stored_suite", "tests.election.leader_suite")
 
 
-def pytest_addoption(parser):
-    budget.add_options(parser)
+def pytest_addoption(pluginmanager):
+    pluginmanager.import_plugin("tests.helpers.budget")
 
 
 @pytest.hookimpl(optionalhook=True)
@@ -48,7 +48,6 @@ def pytest_xdist_auto_num_workers(config):
 def pytest_configure(config):
     if config.getoption("randomly_seed", None) == "default" and not seeds.ARE_FRESH:
         config.option.randomly_seed = seeds.USUAL
-    budget.configure(config)
     if sys.platform == "win32":
         config.pluginmanager.register(portable)
     gc.set_threshold(YOUNG_OBJECTS)
@@ -75,11 +74,6 @@ def handle_ignored_signals():
 def pytest_collection_modifyitems(items):
     """Run searches last. They keep every core busy, and tests of real nodes have time limits."""
     items.sort(key=is_search)
-
-
-def is_no_warning_of_a_held_scheduler(record):
-    """On a busy machine a delay of 50 ms causes one, also in a test that expects an empty log."""
-    return getattr(record, "otpy_report", {}).get("label") != "scheduler_held"
 
 
 def pytest_runtest_setup(item):

@@ -23,5 +23,5 @@ jobs:
       - run: python -m pip install . tox
       - run: otpy demo
       - run: tox
-      - run: tox -- tests/across/platforms/test_first_hour.py
+      - run: tox -- --budget=inf tests/across/platforms/test_first_hour.py
         if: runner.os != 'Linux'

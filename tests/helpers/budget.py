@@ -140,7 +140,7 @@ class Record:
         self.path.write_text("".join(f"{case}\n" for case in sorted(self.cases)), "utf-8")
 
 
-def add_options(parser):
+def pytest_addoption(parser):
     add = parser.getgroup("the budget of otpy's tests").addoption
     add("--budget", type=float, metavar="SECONDS", help="run what fits into this CPU time, or inf")
     add("--every-test", action="store_true", help="run a case of each test, whatever the budget")
@@ -150,7 +150,7 @@ def add_options(parser):
     add("--after", type=Path, metavar="FILE", help="spend no budget on the cases of this record")
 
 
-def configure(config):
+def pytest_configure(config):
     options, register = config.option, config.pluginmanager.register
     needs.has_servers = not options.without_servers
     if options.budget is not None:

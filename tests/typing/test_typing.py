@@ -48,10 +48,9 @@ def pyright() -> Lines:
     return lines
 
 
-@pytest.mark.timeout(1800)  # in CI the checkers get only the CPU time that other tests leave
 @pytest.mark.parametrize("checker", [mypy, pyright], ids=["mypy", "pyright"])
 def test_what_must_check_does_and_every_mistake_is_found(checker: Callable[[], Lines]) -> None:
-    pytest.importorskip(checker.__name__, reason="it needs the type checkers: tox -e types")
+    pytest.importorskip(checker.__name__, reason="it needs the type checkers: tox -m checks")
     found = checker()
     for name, count in FILES.items():
         marked = enumerate((HERE / name).read_text().splitlines(), 1)

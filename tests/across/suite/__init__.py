@@ -1,0 +1,1 @@
+"""Tests of the helpers and the tools that the other tests rely on."""
