@@ -1,0 +1,1 @@
+"""Tests that cross the subjects of otpy. docs/tests.md says what each folder asks."""

@@ -21,6 +21,16 @@ EACH_PAGE = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 FENCED = re.compile(r"^ *```.*?^ *```", re.DOTALL | re.MULTILINE)
 # These pages put the names of other systems beside otpy's, so only qualified names are checked.
 COMPARISONS = ("departures", "from-celery", "from-pykka", "porting", "porting-reference")
+ABOUT_TESTS = (
+    "CONTRIBUTING",
+    "benchmarks",
+    "internals",
+    "production",
+    "releasing",
+    "speed",
+    "tests",
+    "writing",
+)
 OF_OTHERS = {*(Path(__file__).parent / "foreign_names.txt").read_text().split()}
 
 
@@ -125,7 +135,7 @@ def test_each_single_name_is_in_the_code(page):
     shown = {*re.findall(r"\w+", "".join(FENCED.findall(page.read_text())))}
     variables = {f"OTPY_{flag[2:].upper().replace('-', '_')}" for flag in flags()["run",]}
     known = words_in("otpy", "examples") | shown | variables | OF_OTHERS
-    if page.stem in ("contributing", "internals", "production", "speed"):
+    if page.stem in ABOUT_TESTS:
         known |= words_in("tests")
     names = [found[1] for span in spans(page) if (found := re.match(r"(\w+)(=.*|\(.*)?$", span))]
     assert sorted({name for name in names if name not in known and not name.isdecimal()}) == []

@@ -9,7 +9,9 @@ from tests.helpers.paths import DOCS, ROOT
 ABOUT_VERSIONS = (
     "stability",
     "architecture",
-    "contributing",
+    "tests",
+    "benchmarks",
+    "releasing",
     "internals",
     "upgrading-from-older-releases",
 )
