@@ -15,9 +15,16 @@ from pathlib import Path
 from tests.helpers import needs, programs
 
 FOUND = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), "")
+# These features prepare parts of a window and spare processes, which triples the cost of a start.
+UNUSED_FEATURES = (
+    *("InitialWebUI", "PreloadTopChromeWebUI", "SpareRendererForSitePerProcess"),
+    *("WebUIOmniboxAimPopup", "WebUIOmniboxPopup", "WebUIReloadButton"),
+)
 FLAGS = (
     *("--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--hide-scrollbars"),
     *("--disable-background-networking", "--disable-component-update", "--disable-sync"),
+    *("--disable-extensions", "--disable-component-extensions-with-background-pages"),
+    *("--disable-software-rasterizer", f"--disable-features={','.join(UNUSED_FEATURES)}"),
     "--remote-debugging-pipe",
 )
 WAIT = 60.0  # seconds; a busy machine needs them
