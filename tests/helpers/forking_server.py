@@ -98,11 +98,11 @@ def run(option, target, *arguments):
     sys.orig_argv[1:] = [option, target, *arguments]
     if not os.environ.get("PYTHONSAFEPATH"):
         sys.path.insert(0, os.getcwd())
+    main = sys.modules["__main__"] = types.ModuleType("__main__")
     if option == "-m":
-        runpy.run_module(target, run_name="__main__", alter_sys=True)
+        runpy._run_module_as_main(target)  # run_module would take __main__ away before the exit
     else:
         assert option == "-c", f"{option} needs a new interpreter"
-        main = sys.modules["__main__"] = types.ModuleType("__main__")
         exec(compile(target, "<string>", "exec"), vars(main))
 
 

@@ -48,13 +48,11 @@ class Terminal:
         self.tty, theirs = os.openpty()
         termios.tcsetwinsize(theirs, size)
         self.first_mode = termios.tcgetattr(theirs)
-        self.process = programs.start(
-            command,
-            start_new_session=True,
-            preexec_fn=lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0),
-            **dict.fromkeys(("stdin", "stdout", "stderr"), theirs) | options,
-        )
-        os.close(theirs)
+        if options.get("preload") is None:  # a forked program takes its terminal by itself
+            options["preexec_fn"] = lambda: fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+        with open(theirs, "rb", buffering=0) as tty:
+            streams = dict.fromkeys(("stdin", "stdout", "stderr"), tty)
+            self.process = programs.start(command, start_new_session=True, **streams | options)
 
     def _read(self, stream):
         for piece in stream:
