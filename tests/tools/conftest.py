@@ -2,8 +2,8 @@
 
 import pytest
 
-from otpy.testing import eventually
-from tests.tools.looking import Shop, Terminal
+from tests.helpers.waiting import until
+from tests.tools.looking import Shop
 from tests.tools.running import Running
 
 
@@ -38,7 +38,7 @@ def shop(shared_shop):
     A test must leave no warning and no crash behind, because a later test would see them.
     """
     yield shared_shop
-    nodes = eventually(lambda: shared_shop.json("ls"))["items"]
+    nodes = until(lambda: shared_shop.json("ls"))["items"]
     assert not any(one["crashes_last_hour"] for one in nodes), "use the fixture alone for a crash"
 
 
@@ -56,7 +56,7 @@ def terminal(shop):
     opened = []
 
     def start(*words, **more):
-        opened.append(Terminal(shop, *words, **more))
+        opened.append(shop.terminal(*words, **more))
         return opened[-1]
 
     yield start

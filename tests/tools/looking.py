@@ -1,29 +1,22 @@
 """A cluster of OS processes that runs a shop, and the commands that look at it."""
 
 import contextlib
-import fcntl
 import json
 import os
-import pty
 import re
-import select
 import signal
-import struct
 import subprocess
-import sys
-import termios
-import time
 from pathlib import Path
 
-import otpy
-from otpy.testing import eventually
-from tests.helpers import forking
-from tests.tools.running import Running
+from tests.helpers import forking, programs
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
+from tests.helpers.waiting import until
+from tests.tools.running import COOKIE, Running, home_in
 
-COOKIE = "the cookie of this test only"
 NOT_TOLD = ("OTPY_", "COLUMNS", "LINES", "NO_COLOR")  # variables of the one who runs the tests
-HOME = str(Path(otpy.__file__).parents[1])
 LOOK = (*forking.NODE, "otpy.tools.look.command", "otpy.tools.look.connecting")
+OTPY = (PYTHON, "-m", "otpy.tools.cli")
 CAST = "otpy.gen_server.cast"
 CALL = "otpy.gen_server.call"
 STORE = '''
@@ -126,13 +119,8 @@ children = [pg.child_spec(), (Starter, None), (Boss, None)]
 
 def environment_in(folder):
     """Return the environment of commands that find the nodes of a folder."""
-    return {
-        **{key: value for key, value in os.environ.items() if not key.startswith(NOT_TOLD)},
-        "PYTHONPATH": HOME,
-        "OTPY_COOKIE": COOKIE,
-        "TMPDIR": str(folder),
-        "XDG_RUNTIME_DIR": "",
-    }
+    inherited = {name: None for name in os.environ if name.startswith(NOT_TOLD)}
+    return home_in(folder, **inherited | {"OTPY_COOKIE": COOKIE})
 
 
 class Shop:
@@ -156,7 +144,7 @@ class Shop:
             )
         for name in names:
             self.nodes[name].until(f" runs {target}")
-        rows = eventually(lambda: self.json("ls"))["items"]  # without a leader there is a problem
+        rows = until(lambda: self.json("ls"))["items"]  # without a leader there is a problem
         self.programs |= {one["node"].partition("@")[0]: one["os_pid"] for one in rows}
 
     def close(self):
@@ -170,19 +158,20 @@ class Shop:
     def environment(self):
         return environment_in(self.folder)
 
-    def begin(self, *words, environment=None, **more):
-        """Begin a command that goes on. With options of ``Popen`` it is a new interpreter."""
-        command = ["-m", "otpy.tools.cli", *words]
-        env = self.environment | (environment or {})
-        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-        if more:
-            return subprocess.Popen([sys.executable, *command], env=env, text=True, **pipes | more)
-        return forking.Forked(command, LOOK, env=env, **pipes)
+    def begin(self, *words, **options):
+        """Run a command during a block. The options are those of ``programs.start``."""
+        usual = {"preload": LOOK, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        return programs.running([*OTPY, *words], env=self.environment, **usual | options)
+
+    def terminal(self, *words, lines=24, columns=100, preload=LOOK, **environment):
+        """Start a command in a pseudo-terminal."""
+        env = self.environment | {"TERM": "xterm", **environment}
+        return Terminal([*OTPY, *words], size=(lines, columns), preload=preload, env=env)
 
     def run(self, *words, code=0, **environment):
         """Run a command, check its exit code, and return its output and its errors."""
-        done = forking.run(["-m", "otpy", *words], LOOK, env=self.environment | environment)
-        assert done.returncode == code, f"{done.returncode}: {done.stdout}{done.stderr}"
+        env = self.environment | environment
+        done = programs.run([PYTHON, "-m", "otpy", *words], preload=LOOK, env=env, code=code)
         return done.stdout, done.stderr
 
     def look(self, *words, code=0, **environment):
@@ -207,7 +196,7 @@ class Shop:
         """Let the orders of ``b`` crash, and wait until they run again. Return the old pid."""
         old = self.pid("orders")
         self.look("eval", "b", f"{CALL}('orders', store.Buy('bad'))", code=1)
-        eventually(lambda: self.pid("orders") != old)
+        until(lambda: self.pid("orders") != old)
         return old
 
     def block(self, messages):
@@ -221,68 +210,11 @@ class Shop:
     def until_traced(self, wanted=True):
         """Wait until a process of ``b`` is traced, or none is."""
         traced = "any(getattr(one.server, 'debug', None) for one in node.procs.values())"
-        eventually(lambda: self.eval("b", traced) == str(wanted))
+        until(lambda: self.eval("b", traced) == str(wanted))
 
     def tell(self, node, number):
         """Send a signal to the program of a node, and not to the process that watches it."""
         os.kill(self.programs[node], number)
-
-
-class Terminal:
-    """A terminal in which a command runs, and what the command has written since ``press``."""
-
-    def __init__(self, shop, *words, lines=24, columns=100, **environment):
-        self.own, theirs = pty.openpty()
-        fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
-        self.before = termios.tcgetattr(theirs)
-        self.command = shop.begin(
-            *words,
-            stdin=theirs,
-            stdout=theirs,
-            stderr=theirs,
-            environment={"TERM": "xterm", **environment},
-            start_new_session=True,
-            preexec_fn=_take_terminal,
-        )
-        self.theirs = theirs
-        self.seen = ""
-
-    def until(self, *texts, seconds=60):
-        """Read until all these texts were written."""
-        deadline = time.monotonic() + seconds
-        while not all(text in self.seen for text in texts):
-            ready, _, _ = select.select([self.own], [], [], max(0, deadline - time.monotonic()))
-            assert ready, f"{texts} did not come:\n{self.seen[-3000:]}"
-            self.seen += os.read(self.own, 65536).decode()
-        return self.seen
-
-    def press(self, keys):
-        self.seen = ""
-        os.write(self.own, keys.encode())
-
-    def end(self):
-        """Wait for the end of the command, read the rest, and return the exit code."""
-        while self.command.poll() is None:
-            if select.select([self.own], [], [], 0.05)[0]:
-                self.seen += os.read(self.own, 65536).decode()
-        while select.select([self.own], [], [], 0)[0]:
-            self.seen += os.read(self.own, 65536).decode()
-        return self.command.returncode
-
-    def is_as_before(self):
-        """Return whether the terminal has its former mode."""
-        return termios.tcgetattr(self.theirs) == self.before
-
-    def close(self):
-        if self.command.poll() is None:
-            self.command.kill()
-        self.command.wait()
-        os.close(self.own)
-        os.close(self.theirs)
-
-
-def _take_terminal():
-    fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 
 
 def rows(text):

@@ -87,7 +87,7 @@ def statuses():
     return dict(Counter(x.status for key in horde.stored_states("users", User) for x in key.tasks))
 
 
-def until(**expected):
+def await_statuses(**expected):
     """Wait until the table has exactly so many tasks with each status."""
     eventually(lambda: statuses() == expected, 50)
 

@@ -6,7 +6,7 @@ from ast import literal_eval
 from tests.tools import mail_shop
 from tests.tools.looking import Shop
 
-# Nobody reads the log, so the warnings about many tasks would fill its pipe.
+# No test reads the warnings about each of many tasks.
 QUIET = """
 import logging
 from mail_shop import children

@@ -1,16 +1,17 @@
 """A program under ``otpy run``, as an OS process whose lines the test reads."""
 
-import os
-import signal
 import subprocess
-import sys
-from functools import partial
 from pathlib import Path
 
 import otpy
-from tests.helpers.forking import NODE, Forked
+from tests.helpers.forking import NODE
+from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.terminal import Terminal
 
-PRELOAD = (*NODE, "otpy.tools.run.command", "otpy.tools.run.guardian")
+COOKIE = "the cookie of this test only"
+LIBRARY = str(Path(otpy.__file__).parents[1])
+RUN = (*NODE, "otpy.tools.run.command", "otpy.tools.run.guardian")
+PRELOAD = (*RUN, "multiprocessing", "otpy.election")  # MODULE imports these two
 MODULE = '''
 from otpy import application
 import multiprocessing, os, re, signal, subprocess, sys, threading, time
@@ -257,8 +258,14 @@ def needs(arg):
 '''
 
 
+def home_in(folder, **variables):
+    """Return the environment of the nodes and commands that find each other through a folder."""
+    usual = {"PYTHONPATH": LIBRARY, "OTPY_COOKIE": COOKIE, "XDG_RUNTIME_DIR": ""}
+    return own_home(folder, **usual | variables)
+
+
 class Running:
-    """One run. Its lines, of stdout and stderr together, are read as they are waited for.
+    """One run. ``lines`` and ``text`` have its terminal's output as far as the test has read it.
 
     It is forked, unless it has a ``prefix``, options for ``python``, or is to be ``fresh``.
     """
@@ -275,38 +282,31 @@ class Running:
     ) -> None:
         (folder / "shop.py").write_text(MODULE)
         self.lines: list[str] = []
-        command = [*entry, *words]
-        if fresh or prefix or python:
-            command = [*prefix, sys.executable, *python, *command]
-            start = partial(subprocess.Popen, command, text=True)
-        else:
-            start = partial(Forked, command, PRELOAD)
-        self.child = start(
+        self._position = 0  # in the terminal's text
+        self._terminal = Terminal(
+            [*prefix, PYTHON, *python, *entry, *words],
+            preload=None if fresh or prefix or python else PRELOAD,
             cwd=folder,
-            stdout=subprocess.PIPE,
+            env=home_in(folder, **{"PYTHONFAULTHANDLER": "1", **environment}),
+            stdin=subprocess.DEVNULL,
             stderr=subprocess.STDOUT,
-            env={
-                **os.environ,
-                "PYTHONPATH": str(Path(otpy.__file__).parents[1]),
-                "PYTHONFAULTHANDLER": "1",
-                "OTPY_COOKIE": "the cookie of this test only",
-                "TMPDIR": str(folder),
-                "XDG_RUNTIME_DIR": "",
-                **environment,
-            },
         )
+        self.child = self._terminal.process
+
+    def _read_line(self) -> str:
+        unread = self._terminal.satisfies(lambda text: text[self._position :])
+        line = unread.partition("\n")[0]
+        self._position += len(line) + 1
+        self.lines.append(line.rstrip())
+        return line
 
     def until(self, *words: str) -> str:
         """Read until each of these words was in a line, in any order; return the last such line."""
-        assert self.child.stdout is not None
         missing = set(words)
-        for line in self.child.stdout:
-            self.lines.append(line.rstrip())
-            found = {word for word in missing if word in line}
-            missing -= found
-            if found and not missing:
-                return line.rstrip()
-        raise AssertionError(f"it ended without {missing}:\n{self.text}")
+        while missing:
+            line = self._read_line()
+            missing = {word for word in missing if word not in line}
+        return self.lines[-1]
 
     def tell(self, number: int) -> None:
         self.child.send_signal(number)
@@ -315,17 +315,14 @@ class Running:
         """Send a signal, if one is given, read what is left, and return the exit code."""
         if number is not None:
             self.tell(number)
-        assert self.child.stdout is not None
-        self.lines += self.child.stdout.read().splitlines()
-        return self.child.wait()
+        code = self._terminal.wait()
+        self.lines += self._terminal.text[self._position :].splitlines()
+        self._position = len(self._terminal.text)
+        return code
 
     @property
     def text(self) -> str:
         return "\n".join(self.lines)
 
     def close(self) -> None:
-        if self.child.poll() is None:
-            self.child.send_signal(signal.SIGKILL)
-        self.child.wait()
-        if self.child.stdout is not None:
-            self.child.stdout.close()
+        self._terminal.close()

@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +12,9 @@ import pytest
 
 from otpy.cluster.start import start_node
 from otpy.testing.assertions import eventually
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.waiting import until
 
 
 @pytest.mark.always
@@ -21,9 +23,10 @@ def test_the_demo_ends_by_itself_with_one_leader_and_leaves_nothing_behind(
 ) -> None:
     with demo(tmp_path) as child:
         told, errors = child.communicate(timeout=100)
+        left = left_behind(tmp_path)  # the end of the block kills what is left
     assert child.returncode == 0, f"{told}\n{errors}"
     assert "KeyboardInterrupt" not in errors  # nodes may have something to report; not this
-    assert left_behind(tmp_path) == []
+    assert left == []
     lines = told.splitlines()
     assert len(lines) == 6
     for line, words in zip(
@@ -36,23 +39,15 @@ def test_the_demo_ends_by_itself_with_one_leader_and_leaves_nothing_behind(
     assert lines[4].count(":leader") == 2
 
 
-@contextlib.contextmanager
-def demo(tmp_path: Path, *options: str, **more: Any) -> Iterator["subprocess.Popen[str]"]:
+def demo(tmp_path: Path, *options: str) -> contextlib.AbstractContextManager[Any]:
     """The demo as a user starts it at a prompt, with its files below ``tmp_path``."""
-    more.setdefault("stdout", subprocess.PIPE)
-    with subprocess.Popen(
-        [sys.executable, "-m", "otpy.tools.cli", "demo", "--plain", *options],
+    return programs.running(
+        [PYTHON, "-m", "otpy.tools.cli", "demo", "--plain", *options],
+        stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        text=True,
         start_new_session=True,
-        env={**os.environ, "TMPDIR": str(tmp_path)},
-        **more,
-    ) as child:
-        try:
-            yield child
-        finally:
-            if child.poll() is None:  # the test has failed
-                os.killpg(child.pid, signal.SIGKILL)
+        env=own_home(tmp_path),
+    )
 
 
 def left_behind(tmp_path: Path) -> list[str]:
@@ -63,6 +58,11 @@ def left_behind(tmp_path: Path) -> list[str]:
             if str(tmp_path) in line.read_text():
                 found.append(line.read_text())
     return found
+
+
+def nothing_is_left(tmp_path: Path) -> bool:
+    assert left_behind(tmp_path) == []
+    return True
 
 
 def until_line(child: "subprocess.Popen[str]", words: str) -> str:
@@ -90,15 +90,10 @@ def test_a_signal_ends_the_demo_quietly_and_nothing_is_left_behind(
         until_line(child, at)
         os.killpg(child.pid, number)  # as a terminal does
         _, errors = child.communicate(timeout=60)
+        # A node that was being started when the signal came ends by itself once it has started.
+        until(lambda: nothing_is_left(tmp_path), 30)
     assert "KeyboardInterrupt" not in errors  # nodes may have something to report; not this
     assert child.returncode == code
-
-    def nothing_is_left() -> bool:
-        assert left_behind(tmp_path) == []
-        return True
-
-    # A node that was being started when the signal came ends by itself once it has started.
-    eventually(nothing_is_left, timeout=30.0)
 
 
 def test_a_reader_that_goes_away_ends_the_demo_with_one_line(tmp_path: Path) -> None:
@@ -108,9 +103,9 @@ def test_a_reader_that_goes_away_ends_the_demo_with_one_line(tmp_path: Path) -> 
         assert child.stderr is not None
         errors = child.stderr.read()
         assert child.wait(60) == 1
+        until(lambda: nothing_is_left(tmp_path), 30)
     assert "otpy demo: cannot write: [Errno 32] Broken pipe\n" in errors
     assert "BrokenPipeError" not in errors
-    eventually(lambda: not left_behind(tmp_path))
 
 
 def test_a_closed_output_is_one_line_too() -> None:
@@ -132,5 +127,5 @@ def test_the_cluster_that_is_kept_shows_a_kill_and_can_be_joined(tmp_path: Path)
             assert f"{leader}:dead" in until_line(child, f"{leader}:dead")
         os.kill(child.pid, signal.SIGINT)
         child.communicate(timeout=60)
+        until(lambda: nothing_is_left(tmp_path), 30)
     assert child.returncode == 0
-    eventually(lambda: not left_behind(tmp_path))

@@ -13,11 +13,11 @@ from otpy import metrics
 from otpy.inspection.cluster import inspecting
 from otpy.observer import pages
 from otpy.observer.poller import ClusterPoller
-from otpy.testing import eventually
+from tests.helpers import needs
 from tests.helpers.ports import free_port
-from tests.metrics.scraping import get, needs_promtool
-from tests.tools.looking import COOKIE
-from tests.tools.running import Running
+from tests.helpers.waiting import until
+from tests.metrics.scraping import get
+from tests.tools.running import COOKIE, Running
 
 PROGRAM = """
 import os, threading
@@ -38,16 +38,6 @@ children = [(Cron, {"crontab": crontab, "ledger": os.environ["DATABASE_URL"]}), 
 """
 OF_JOBS = {"cron_job_failing", "cron_job_hanging"}
 OF_DATABASE = {"cron_ledger", "election_store"}
-
-
-@pytest.fixture
-def postgres():
-    module = pytest.importorskip("tests.helpers.servers.postgres", reason="there is no psycopg")
-    if module.MISSING is not None:
-        pytest.skip(module.MISSING)
-    server = module.Server()
-    yield server
-    server.close()
 
 
 def read_log(program, is_enough):
@@ -76,8 +66,9 @@ def check_alerts(samples, folder):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True)
 
 
-@needs_promtool
-def test_each_failure_shows_everywhere_until_it_is_over(alone, postgres, tmp_path):
+def test_each_failure_shows_everywhere_until_it_is_over(alone, own_server, tmp_path):
+    needs.program("promtool")
+    postgres = own_server("postgres")
     (tmp_path / "jobs.py").write_text(PROGRAM)
     ops = f"127.0.0.1:{free_port()}"
     program = alone.nodes["a"] = Running(
@@ -123,4 +114,4 @@ def test_each_failure_shows_everywhere_until_it_is_over(alone, postgres, tmp_pat
     def listed():
         return {one["kind"] for one in alone.json("ls", code=1)["warnings"]}
 
-    eventually(lambda: samples().keys() == listed() == OF_JOBS, 60.0)
+    until(lambda: samples().keys() == listed() == OF_JOBS, 60.0)

@@ -2,8 +2,8 @@
 
 import re
 
-from otpy.testing import eventually
 from otpy.tools.look.names import _extent
+from tests.helpers.waiting import until
 from tests.tools.looking import rows
 
 
@@ -81,9 +81,7 @@ def test_cli_14_names_shows_who_has_each_name(shop):
 
 def test_cli_14_names_that_nobody_leads_say_what_they_have(alone):
     alone.start("a", target="kinds:children")
-    told = eventually(
-        lambda: alone.look("names") if "kinds:report" in alone.look("names") else None
-    )
+    told = until(lambda: alone.look("names") if "kinds:report" in alone.look("names") else None)
     found = {line.split()[0]: " ".join(line.split()[1:]) for line in told.splitlines()}
     assert found["workers"] == "pg 1 member - - a"
     assert found["names"] == "registry 0 names - - a"
@@ -114,14 +112,14 @@ def test_cli_14_an_election_is_no_second_holder_of_its_group(alone):
         assert re.fullmatch(r"boss pg [ab]\.\d+ .* - a b", leader)
         return True
 
-    eventually(check)
+    until(check)
 
 
 def test_cli_14_two_holders_of_a_name_are_marked(alone):
     alone.start("a", "b")
     alone.eval("a", "node.router.cut('b@127.0.0.1')")
     try:
-        eventually(lambda: "CacheWarmer has 2 holders." in alone.begin("names").communicate()[0])
+        until(lambda: "CacheWarmer has 2 holders." in alone.run("names", code=None)[0])
         told = alone.look("names", code=1)
         assert told.count("! CacheWarmer") == 2
         assert "a and b do not see each other." in told

@@ -2,7 +2,7 @@
 
 import re
 
-from otpy.testing import eventually
+from tests.helpers.waiting import until
 
 ROOMS = """
 from otpy import GenServer, Ok, Reply, Via, gen_server, horde
@@ -37,6 +37,6 @@ def test_tree_top_and_inspect_show_keys(alone):
     assert len(re.findall(r"─ game.Room r\d+ ", alone.look("tree", "--all"))) == 12
     everything = alone.look("top", "--once", "--all")
     assert ("game.Room r11" in everything, everything.count(" Runner ")) == (True, 1)
-    eventually(lambda: " Runner " not in alone.look("top", "--once"), timeout=60.0)
+    until(lambda: " Runner " not in alone.look("top", "--once"), timeout=60.0)
     assert "the state of r3" in alone.look("inspect", "r3")
     assert "the state of lobby" in alone.look("inspect", "lobby")

@@ -7,16 +7,18 @@ import json
 import os
 import re
 import signal
+import termios
 import types
 
 import pytest
 
-from otpy.testing import eventually
 from otpy.tools.look import top
 from otpy.tools.look.output import Output
 from otpy.tools.look.top import COLUMNS
 from tests.helpers.stopping import stop
-from tests.tools.looking import CALL, HOME, Terminal
+from tests.helpers.waiting import until
+from tests.tools.looking import CALL
+from tests.tools.running import LIBRARY
 
 
 def test_cli_08_a_process_that_ends_meanwhile_is_no_error(alone):
@@ -34,13 +36,12 @@ def test_cli_12_top_shows_the_busiest_processes_once(shop):
     shop.eval("c", "(store.GO.clear(), otpy.process.spawn(store.toil))")
     works = re.compile(r"^c\.\d+ +store.toil +[1-9]\d*%", re.MULTILINE)
     try:
-        eventually(lambda: works.search(shop.look("top", "--once")), timeout=60)
+        until(lambda: works.search(shop.look("top", "--once")), timeout=60)
         (headline, head, *lines), (_, _, *of_b) = (
             shop.look("top", *words, "--once").splitlines() for words in ([], ["b"])
         )
         with shop.begin("top", "--json") as command:
             first = json.loads(command.stdout.readline())
-            command.kill()
     finally:
         shop.eval("c", "store.GO.set()")
     assert re.match(r"3 nodes  \d+ processes  [\d,.]+ messages/s  \d+ wait", headline)
@@ -92,49 +93,52 @@ def test_cli_12_the_selected_process_is_on_the_screen_also_below_silent_nodes():
     assert selected.startswith(live.inspected["pid"])
 
 
+def is_as_before(terminal):
+    return termios.tcgetattr(terminal.tty) == terminal.first_mode
+
+
 def test_cli_12_top_is_live_and_obeys_its_keys(shop, terminal):
     pid = shop.pid("orders")
     top = terminal("top")
-    top.until("\x1b[?1049h", "sorted by BUSY, every 2 s", "3 nodes", " of ")
-    top.press(">")
-    top.until("sorted by MSG/S")
-    top.press("<<")
-    top.until("sorted by CLASS")
-    top.press(f"/{pid}")
-    top.until(f"filter: {pid}_")
-    top.press("\r")
-    top.until(f"1 of 1 with '{pid}'")
-    top.press(" ")
-    top.until(", held")
-    top.press("\r")
-    top.until('store.Orders "orders"', "state        {'left': 4}")
-    top.press("q")
-    top.until(f"1 of 1 with '{pid}'")
-    top.press("\x1b")
-    top.until("LeaseRestarter")
-    top.press("q")
-    assert top.end() == 0
-    assert "\x1b[?1049l" in top.seen
-    assert top.is_as_before()
+    top.prints("\x1b[?1049h", "sorted by BUSY, every 2 s", "3 nodes", " of ")
+    top.clear().press(">")
+    top.prints("sorted by MSG/S")
+    top.clear().press("<<")
+    top.prints("sorted by CLASS")
+    top.clear().press(f"/{pid}")
+    top.prints(f"filter: {pid}_")
+    top.clear().press("\r")
+    top.prints(f"1 of 1 with '{pid}'")
+    top.clear().press(" ")
+    top.prints(", held")
+    top.clear().press("\r")
+    top.prints('store.Orders "orders"', "state        {'left': 4}")
+    top.clear().press("q")
+    top.prints(f"1 of 1 with '{pid}'")
+    top.clear().press("\x1b")
+    top.prints("LeaseRestarter")
+    top.clear().press("q")
+    assert top.wait() == 0
+    assert "\x1b[?1049l" in top.text
+    assert is_as_before(top)
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 0), (signal.SIGTERM, 143)])
 def test_cli_12_a_signal_gives_the_terminal_back(terminal, number, code):
     top = terminal("top")
-    top.until("sorted by BUSY")
-    assert not top.is_as_before()
+    top.prints("sorted by BUSY")
+    assert not is_as_before(top)
     if number == signal.SIGINT:
-        top.press("\x03")
+        top.clear().press("\x03")
     else:
-        top.command.send_signal(number)
-    assert top.end() == code
-    assert "\x1b[?1049l" in top.seen
-    assert top.is_as_before()
-    assert "Traceback" not in top.seen
+        top.process.send_signal(number)
+    assert top.wait() == code
+    assert "\x1b[?1049l" in top.text
+    assert is_as_before(top)
+    assert "Traceback" not in top.text
 
 
 MISTAKE = """
-from otpy.testing import eventually
 from otpy.tools.look import top
 
 
@@ -148,11 +152,11 @@ top.take = take
 
 def test_cli_12_an_error_gives_the_terminal_back(terminal, tmp_path):
     (tmp_path / "sitecustomize.py").write_text(MISTAKE)
-    path = os.pathsep.join([str(tmp_path), HOME])
-    top = terminal("top", PYTHONPATH=path, PYTHON_COLORS="0")  # 3.13 colours tracebacks
-    assert top.end() == 1
-    assert top.is_as_before()
-    assert "LookupError: a mistake in otpy" in top.seen.partition("\x1b[?1049l")[2]
+    path = os.pathsep.join([str(tmp_path), LIBRARY])
+    top = terminal("top", preload=None, PYTHONPATH=path, PYTHON_COLORS="0")  # a plain traceback
+    assert top.wait() == 1
+    assert is_as_before(top)
+    assert "LookupError: a mistake in otpy" in top.text.partition("\x1b[?1049l")[2]
 
 
 def test_cli_15_trace_shows_messages_and_replies(shop):
@@ -212,23 +216,17 @@ def test_cli_17_a_node_that_joins_is_followed_while_events_come(alone):
         alone.eval("a", MANY)
         alone.start("b")
         nodes = (json.loads(line)["node"] for line in command.stdout)
-        try:
-            assert any(node == "b@127.0.0.1" for node in itertools.islice(nodes, 1_000))
-        finally:
-            command.kill()
+        assert any(node == "b@127.0.0.1" for node in itertools.islice(nodes, 1_000))
 
 
 def test_cli_12_top_goes_on_when_a_node_hangs_or_ends(alone):
     alone.start("a", "b")
-    top = Terminal(alone, "top")
-    try:
-        top.until("2 nodes")
+    with alone.terminal("top") as top:
+        top.prints("2 nodes")
         stop(alone.programs["b"])
-        top.until("! b does not answer", "1 node ")
+        top.prints("! b does not answer", "1 node ")
         alone.nodes["b"].close()
-        top.press(">")
-        top.until("sorted by MSG/S", "1 node ")
-        top.press("q")
-        assert top.end() == 0
-    finally:
-        top.close()
+        top.clear().press(">")
+        top.prints("sorted by MSG/S", "1 node ")
+        top.clear().press("q")
+        assert top.wait() == 0

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from contextlib import nullcontext
 
+import pytest
+
 from otpy import Node
 from otpy.inspection.cluster import Cluster
 from otpy.inspection.overview import MAX_WARNINGS, overview
@@ -43,12 +45,13 @@ def test_commands_take_the_words_of_a_script_from_windows(alone):
     assert "node_ready" in alone.look("events", "NODE_READY\r", OTPY_NODE="\ufeffa@127.0.0.1\r\n")
 
 
+@pytest.mark.full_run
 def test_the_commands_of_the_last_release_show_a_problem_and_ours_see_its_nodes(alone, tmp_path):
     home = tmp_path / "release"
     home.mkdir()
     unpack_for_tests(home, "otpy", commit="f66ed9f3")
     alone.start("a")
-    alone.start("b", PYTHONPATH=str(home))
+    alone.start("b", fresh=True, PYTHONPATH=str(home))
     assert alone.eval("b", "hasattr(node, 'problems')") == "False"
     alone.eval("a", f"{PROBLEM}.report('the store is down')")
     for command, code, text in (

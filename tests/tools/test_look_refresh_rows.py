@@ -2,16 +2,16 @@
 
 import signal
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 
 import pytest
 
-from otpy.testing import eventually
 from tests.across.docs.output import command_of, shows
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 from tests.helpers.releases import FIFTH, unpack_for_tests
-from tests.tools.looking import Shop, Terminal
+from tests.helpers.waiting import until
+from tests.tools.looking import LOOK, Shop
 
 REFRESH = ("keys", "shop", "Order", "--refresh-rows")
 SALES = """
@@ -74,7 +74,7 @@ class Sales(Shop):
 
     def add_node(self):
         self.start("b", target="sales:children")
-        eventually(
+        until(
             lambda: self.eval("b", "len(otpy.horde.dynamic_supervisor.members('shop'))") == "2", 60
         )
 
@@ -162,18 +162,18 @@ def test_a_mistake_is_explained_in_one_line(shop, words, code, text):
 
 
 def test_a_terminal_shows_the_progress_of_both_parts(shop):
-    with closing(Terminal(shop, *REFRESH)) as terminal:
-        assert terminal.end() == 0
-    assert "100%  30 of 30 keys" in terminal.seen
-    assert "Searching the table for rows without a key: 1 page" in terminal.seen
-    assert terminal.seen.endswith(" \rRefreshed the rows for 30 keys of sales.Order.\r\n")
+    with shop.terminal(*REFRESH) as terminal:
+        assert terminal.wait() == 0
+    assert "100%  30 of 30 keys" in terminal.text
+    assert "Searching the table for rows without a key: 1 page" in terminal.text
+    assert terminal.text.endswith(" \rRefreshed the rows for 30 keys of sales.Order.\r\n")
 
 
 def test_it_works_through_the_management_command_of_django(shop):
     pytest.importorskip("django")
     (shop.folder / "settings.py").write_text("INSTALLED_APPS = ['otpy.django']")
-    command = [sys.executable, "-m", "django", "otpy", *REFRESH, "--settings", "settings"]
-    subprocess.run(command, cwd=shop.folder, env=shop.environment, check=True)
+    command = [PYTHON, "-m", "django", "otpy", *REFRESH, "--settings", "settings"]
+    programs.run(command, preload=LOOK, cwd=shop.folder, env=shop.environment)
     assert shop.rows() == ROWS
 
 
@@ -181,11 +181,11 @@ def test_it_can_be_interrupted_and_run_again(unopened):
     shop = unopened
     shop.open()
     shop.eval("a", "sales.GO.clear()")
-    with closing(Terminal(shop, *REFRESH, "--timeout", "60")) as terminal:
-        terminal.until("0 of 30 keys")
+    with shop.terminal(*REFRESH, "--timeout", "60") as terminal:
+        terminal.prints("0 of 30 keys")
         terminal.press("\x03")
-        assert terminal.end() == 130
-    assert terminal.seen.endswith("after 0 keys; it is safe to run the command again\r\n")
+        assert terminal.wait() == 130
+    assert terminal.text.endswith("after 0 keys; it is safe to run the command again\r\n")
     shop.eval("a", "sales.GO.set()")
     assert "30 keys" in shop.look(*REFRESH)
 
@@ -197,7 +197,7 @@ def test_another_node_goes_on_if_the_first_is_killed(unopened):
     shop.sql("DELETE FROM orders")
     shop.eval("a", "sales.GO.clear()")
     with shop.begin(*REFRESH) as command:
-        eventually(lambda: shop.eval("a", "sales.ENTERED.is_set()") == "True", 60)
+        until(lambda: shop.eval("a", "sales.ENTERED.is_set()") == "True", 60)
         shop.tell("a", signal.SIGKILL)
         assert "30 keys" in command.communicate()[0]
     assert shop.rows() == ROWS

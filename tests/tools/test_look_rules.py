@@ -9,7 +9,6 @@ import sys
 import pytest
 
 from otpy.inspection.processes import SORTS
-from otpy.testing import eventually
 from otpy.tools.look import LOOKS
 from otpy.tools.look.command import COMMANDS
 from otpy.tools.look.top import COLUMNS
@@ -17,6 +16,7 @@ from tests.across.released.members import start_members  # noqa: F401 - a fixtur
 from tests.helpers.ports import free_port
 from tests.helpers.releases import FIRST
 from tests.helpers.stopping import stop
+from tests.helpers.waiting import until
 from tests.tools.looking import rows
 from tests.tools.running import Running
 
@@ -36,6 +36,7 @@ def test_cli_01_and_obet_03_no_member_counts_a_command(shop):
     assert not [one for one in kept if "look-" in str(one["data"].get("node"))]
 
 
+@pytest.mark.full_run
 def test_cli_02_and_obet_02_a_node_of_the_released_version_answers(start_members, alone):  # noqa: F811
     port = free_port()
     start_members()({"port": port}, old=FIRST)
@@ -135,14 +136,14 @@ def test_cli_10_and_obet_06_a_node_that_died_is_a_problem_until_it_is_back(alone
     alone.start("a", "b")
     alone.tell("b", signal.SIGKILL)
     lost = re.compile(r"^! b@127.0.0.1: was lost \d+ s ago: connection_closed$", re.MULTILINE)
-    eventually(lambda: lost.search(alone.look("ls", code=1)))  # the kill takes a moment
+    until(lambda: lost.search(alone.look("ls", code=1)))  # the kill takes a moment
     (warning,) = alone.json("ls", code=1)["warnings"]
     assert (warning["node"], warning["kind"]) == ("b@127.0.0.1", "node_lost")
     alone.nodes["b"].close()
     alone.start("b")
     assert "!" not in alone.look("ls")
     alone.tell("b", signal.SIGTERM)
-    eventually(lambda: "b@" not in alone.look("ls"))
+    until(lambda: "b@" not in alone.look("ls"))
 
 
 def test_cli_04_a_node_that_only_others_find_is_not_reported_as_down(alone):
@@ -153,9 +154,9 @@ def test_cli_04_a_node_that_only_others_find_is_not_reported_as_down(alone):
         named = ("--name", f"{name}@127.0.0.1", *static, *words)
         alone.nodes[name] = Running(alone.folder, "store:Main", *named)
         alone.nodes[name].until(" runs store:Main")
-    told = eventually(lambda: alone.look("ls", code=1))
+    told = until(lambda: alone.look("ls", code=1))
     assert "! b: cannot be reached from here, but other nodes see it; try --node" in told
-    assert len(rows(eventually(lambda: alone.look("ls", "--node", address)))) == 2
+    assert len(rows(until(lambda: alone.look("ls", "--node", address)))) == 2
 
 
 def test_cli_04_a_node_with_another_cookie_is_a_row_that_says_so(alone):
@@ -164,7 +165,7 @@ def test_cli_04_a_node_with_another_cookie_is_a_row_that_says_so(alone):
         *(alone.folder, "store:Main", "--name", "b@127.0.0.1"), OTPY_COOKIE="another cookie"
     )
     other.until(" runs store:Main")
-    told = eventually(lambda: alone.look("ls", code=1))
+    told = until(lambda: alone.look("ls", code=1))
     assert "! b: has a different cookie" in told
     assert "! b has a different cookie" in alone.look("top", "--once", code=1)
     told = alone.look("ls", "--node", "b@127.0.0.1", code=3)
@@ -204,17 +205,17 @@ def test_cli_05_json_is_one_valid_document_with_all_keys(shop):
 def test_cli_06_colour_is_for_terminals_only(shop, terminal):
     assert "\x1b" not in shop.look("ls")
     coloured = terminal("ls")
-    assert coloured.end() == 0
-    assert "\x1b[1mNODE" in coloured.seen
+    assert coloured.wait() == 0
+    assert "\x1b[1mNODE" in coloured.text
     plain = terminal("ls", NO_COLOR="1")
-    assert plain.end() == 0
-    assert "\x1b" not in plain.seen
+    assert plain.wait() == 0
+    assert "\x1b" not in plain.text
 
 
 def test_cli_06_and_obet_08_a_terminal_gets_a_list_that_fits_and_says_so(shop, terminal):
     screen = terminal("top", "--once", lines=16, columns=40)
-    screen.end()
-    lines = screen.seen.splitlines()
+    screen.wait()
+    lines = screen.text.splitlines()
     assert re.search(r"12 of \d+; --all shows the rest", lines[-1])
     assert max(len(re.sub(r"\x1b\[\d+m", "", line)) for line in lines) <= 40
     piped = shop.look("top", "--once").splitlines()
@@ -240,10 +241,9 @@ def test_cli_09_help_imports_no_mesh_and_ls_takes_less_than_a_second_of_cpu(shop
         )
         assert "otpy.tools.look" in done.stderr
         assert not re.search(r"\b(zmq|greenlet|msgspec|asyncio|otpy\.runtime)\b", done.stderr)
-    command = shop.begin("ls", stdout=subprocess.DEVNULL)
-    command.stderr.close()
-    _, status, used = os.wait4(command.pid, 0)
-    command.returncode = status
+    with shop.begin("ls", preload=None, stdout=subprocess.DEVNULL) as command:
+        _, status, used = os.wait4(command.pid, 0)
+        command.returncode = status
     assert status == 0
     assert used.ru_utime + used.ru_stime < 1.0
 

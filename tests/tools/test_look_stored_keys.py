@@ -3,8 +3,6 @@
 import json
 import re
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 from functools import partial
 
@@ -12,7 +10,9 @@ import pytest
 
 from otpy.tools.look._stores import _of_one_group
 from otpy.tools.look.errors import CommandError
-from tests.tools.looking import Shop, Terminal
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
+from tests.tools.looking import LOOK, Shop
 from tests.tools.running import Running
 
 PLANS = """
@@ -125,9 +125,9 @@ def test_all_keys_are_listed_and_exported(plans):
     assert sorted(line["key"] for line in lines) == [*range(40)]
     assert lines[0]["state"] == {"name": "gold", "token": "***"}
     assert lines[0]["alarm"] == "2077-06-15T00:00:00+00:00"
-    with closing(Terminal(plans, "keys", "trials", "Many", "--export")) as terminal:
-        terminal.until("--]  20%  8 of 40 keys", "##] 100%", "exported 40 keys")
-        assert terminal.end() == 0
+    with plans.terminal("keys", "trials", "Many", "--export") as terminal:
+        terminal.prints("--]  20%  8 of 40 keys", "##] 100%", "exported 40 keys")
+        assert terminal.wait() == 0
 
 
 def test_a_number_and_its_string_are_told_apart(plans):
@@ -171,13 +171,13 @@ def scripts(tmp_path):
     """Rows under both names of a class. That of ``old`` does not say which script has saved it."""
     with closing(Shop(tmp_path)) as shop:
         (shop.folder / "plans.py").write_text(PLANS)
-        run = partial(subprocess.run, cwd=shop.folder, check=True, timeout=60)
-        run([sys.executable, "plans.py", "ann", "old"])
+        run = partial(programs.run, preload=LOOK, cwd=shop.folder, env=shop.environment)
+        run([PYTHON, "plans.py", "ann", "old"])
         with database(shop) as connection:
             connection.execute(
                 "UPDATE otpy_keys SET tag = substr(tag, 1, 32) WHERE key_text = 'old'"
             )
-        run([sys.executable, "-c", "import plans; plans.save('bob', 'old')"])
+        run([PYTHON, "-c", "import plans; plans.save('bob', 'old')"])
         yield shop
 
 
@@ -206,7 +206,7 @@ def test_a_module_shows_the_keys_that_it_has_saved_as_a_script(scripts):
 
 
 def test_a_script_shows_the_keys_that_it_has_saved_as_a_module(scripts):
-    scripts.nodes["a"] = Running(scripts.folder, python=("plans.py",))
+    scripts.nodes["a"] = Running(scripts.folder, "run", entry=("plans.py",))
     scripts.nodes["a"].until("started")
     assert [number for _, number in counts(scripts)] == [3]
     assert writers(scripts, "Trial") == [("ann", "__main__"), ("bob", "plans"), ("old", "__main__")]

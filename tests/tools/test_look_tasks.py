@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 
 from otpy.horde._storage.row_body import BEGINNING
-from otpy.testing import eventually
-from tests.tools.looking import Shop, Terminal
+from tests.helpers.waiting import until
+from tests.tools.looking import Shop
 
 ORDERS = """
 import os
@@ -75,7 +75,7 @@ def shop(nodes):
 
 def failed_task(shop, key="ann", timers=0, stops=True):
     id_ = shop.eval("a", f"orders.call({key!r}, 'place', {timers})").strip("'")
-    eventually(lambda: f"{id_}  failed" in shop.look("tasks", code=1), 30)
+    until(lambda: f"{id_}  failed" in shop.look("tasks", code=1), 30)
     if stops:
         shop.eval("a", f"orders.stop({key!r})")
     return id_
@@ -105,9 +105,9 @@ def test_failed_tasks_come_first(shop):
     shop.look("tasks", "--discard", ids[0])
     tasks = shop.json("tasks", "orders", code=1)["items"]
     assert [task["status"] for task in tasks] == ["failed"] * 2 + ["pending"] * 24
-    with closing(Terminal(shop, "tasks")) as terminal:
-        terminal.until("charge of orders.Order 1 in orders", "--all shows the rest")
-        assert terminal.end() == 1
+    with shop.terminal("tasks") as terminal:
+        terminal.prints("charge of orders.Order 1 in orders", "--all shows the rest")
+        assert terminal.wait() == 1
 
 
 def test_a_retried_task_reaches_its_key(shop):
@@ -115,17 +115,17 @@ def test_a_retried_task_reaches_its_key(shop):
     (shop.folder / "repaired").touch()
     assert "charge of orders.Order ann" in shop.look("tasks", "--retry", id_)
     shop.nodes["a"].until(f"retries the task {id_}")
-    eventually(lambda: "is paid" in shop.look("keys", "orders", "Order", "ann"), 30)
+    until(lambda: "is paid" in shop.look("keys", "orders", "Order", "ann"), 30)
     assert "there is no task" in shop.look("tasks", "--retry", id_, code=2)
 
 
 def test_a_discarded_task_no_longer_holds_up_a_deletion(shop):
     id_ = shop.eval("a", "orders.call('ann', 'close')").strip("'")
-    eventually(lambda: "is deleted when its tasks have ended" in shop.look("inspect", "ann"), 30)
+    until(lambda: "is deleted when its tasks have ended" in shop.look("inspect", "ann"), 30)
     assert "already running" in shop.look("tasks", "--retry", id_)
     assert shop.json("tasks", "--discard", id_)["items"][0]["is_deleting"]
     shop.nodes["a"].until(f"discards the task {id_}")
-    eventually(lambda: shop.json("keys")["items"] == [], 30)
+    until(lambda: shop.json("keys")["items"] == [], 30)
 
 
 def test_a_key_that_does_not_start_keeps_its_task(shop):

@@ -6,8 +6,8 @@ from contextlib import closing
 
 import pytest
 
-from otpy.testing import eventually
-from tests.tools.looking import Terminal, rows
+from tests.helpers.waiting import until
+from tests.tools.looking import rows
 from tests.tools.mailing import Mailing
 from tests.tools.manual_commands import TASKS
 
@@ -29,7 +29,7 @@ def shop(node):
 def test_each_command_of_the_manual_answers(shop, line):
     shop.do("mail('a')")
     later = shop.do("mail('bc', 1, 9000)")
-    shop.do("until(failed=1, pending=2)")
+    shop.do("await_statuses(failed=1, pending=2)")
     words = [later.pop() if x == "ID" else x for x in shlex.split(line, comments=True)[1:]]
     is_listing = words[1:] in ([], ["--counts"])
     assert "send_mail" in shop.look(*words, code=int(is_listing))
@@ -37,7 +37,7 @@ def test_each_command_of_the_manual_answers(shop, line):
 
 def test_ids_can_follow_one_flag_or_several_and_precede_the_horde(shop):
     a, b, c, d = shop.do("mail('abcd')")
-    shop.do("until(failed=4)")
+    shop.do("await_statuses(failed=4)")
     assert "Done for 3 of 3 tasks" in shop.look("tasks", "--discard", a, b, a, "--discard", c)
     expected = "Discarded send_mail of mail_shop.User d in users.\n"
     assert shop.look("tasks", "--discard", d, "users") == expected
@@ -48,12 +48,12 @@ def test_all_failed_tasks_of_a_function_are_retried_once(shop):
     shop.do("mail(range(3), 20) and None")
     shop.do("mail([0], 1, 9000)")
     shop.do("call(0, 'start', 'charge')")
-    shop.do("until(failed=61, pending=1)")
+    shop.do("await_statuses(failed=61, pending=1)")
     shop.do("repair()")
-    with closing(Terminal(shop, "tasks", "--retry", "--function", "send_mail")) as terminal:
-        terminal.until("50%  30 of 60 tasks", "Done for 60 of 60 tasks")
-        assert terminal.end() == 0
-    shop.do("until(failed=1, pending=1)")
+    with shop.terminal("tasks", "--retry", "--function", "send_mail") as terminal:
+        terminal.prints("50%  30 of 60 tasks", "Done for 60 of 60 tasks")
+        assert terminal.wait() == 0
+    shop.do("await_statuses(failed=1, pending=1)")
     assert shop.do("SENT.total()") == 60
     assert shop.json("tasks", "--function", "send_mail")["items"][0]["state"] == "scheduled"
     (task,) = shop.json("tasks", "--function", "send_mail")["items"]
@@ -65,18 +65,18 @@ def test_all_failed_tasks_of_a_function_are_retried_once(shop):
 def test_requests_are_grouped_by_name_and_retried_in_their_order(shop):
     shop.do("call('ann', 'pay', 'bob', 8)")
     shop.do("call('ann', 'pay', 'eve', 1)")
-    shop.do("until(failed=9)")
+    shop.do("await_statuses(failed=9)")
     (row,) = rows(shop.look("tasks", "--counts", code=1))
     assert (row["FUNCTION"], row["FAILED"], row["WAITING"]) == ("User.deposit", "9", "0")
     shop.do("repair()")
     shop.look("tasks", "--retry", "--function", "User.deposit")
-    shop.do("until()")
+    shop.do("await_statuses()")
     assert shop.do("call('bob', 'notes')") == [*range(8)]
 
 
 def test_one_error_does_not_hold_up_the_other_tasks(shop):
     a, b = shop.do("mail('xy')")
-    shop.do("until(failed=2)")
+    shop.do("await_statuses(failed=2)")
     shop.do("break_key('x')")
     document = shop.json("tasks", "--discard", a, b, "typo", code=1)
     assert [task["id"] for task in document["items"]] == [b]
@@ -98,7 +98,7 @@ def test_an_unclear_choice_is_refused(node, words, message):
 
 def test_a_task_is_shown_without_its_secret(shop):
     (id_,) = shop.do("mail(['ann'])")
-    shop.do("until(failed=1)")
+    shop.do("await_statuses(failed=1)")
     text = shop.look("tasks", "--show", id_)
     assert "arguments: to='ann.0@example.com', token=***" in text
     assert "hunter2" not in text + shop.look("tasks", "--show", id_, "--json")
@@ -108,19 +108,19 @@ def test_a_task_is_shown_without_its_secret(shop):
 def test_fail_runs_on_error_and_refuses_a_running_task(shop):
     (running,) = shop.do("call('ann', 'start', 'linger')")
     (planned,) = shop.do("call('ann', 'start', 'linger', 9000)")
-    shop.do("until(running=1, pending=1)")
+    shop.do("await_statuses(running=1, pending=1)")
     output, errors = shop.run("tasks", "--fail", running, planned, code=1)
     assert "Ended linger of mail_shop.User ann in users as failed" in output
     assert re.search(f"keeps the task {running}: .*running", errors)
-    shop.do("until(running=1)")
+    shop.do("await_statuses(running=1)")
     assert shop.do("call('ann', 'notes')") == ["TaskFailed"]
     shop.look("tasks", "--discard", running)
 
 
 def test_fail_ends_the_stuck_tasks_of_a_function(shop):
     shop.do("call('ann', 'start_without_code')")
-    shop.do("until(stuck=1)")
+    shop.do("await_statuses(stuck=1)")
     # The command is refused if it meets one of the short attempts.
-    eventually(lambda: shop.look("tasks", "--fail", "--function", "ship"), 30)
-    shop.do("until()")
+    until(lambda: shop.look("tasks", "--fail", "--function", "ship"), 30)
+    shop.do("await_statuses()")
     assert shop.do("call('ann', 'notes')") == ["TaskFailed"]

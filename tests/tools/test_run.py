@@ -13,9 +13,9 @@ import urllib.request
 
 import pytest
 
-from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
 from tests.helpers.ports import free_port
+from tests.helpers.waiting import until
 
 UP = " runs shop:"  # the line of the log when the tree is up
 
@@ -368,7 +368,6 @@ def test_the_log_shows_the_steps_of_the_program_and_not_the_start_of_each_child(
     everything.until("Start Call")
 
 
-@pytest.mark.always
 def test_run_12_sigusr1_shows_what_each_process_does(run):
     program = run("shop:busy")
     program.until("computes", UP)
@@ -429,7 +428,7 @@ def test_run_14_and_16_probes_tell_why_it_is_not_ready(run):
     program = run(
         "shop:one", "--name", "a@127.0.0.1", "--ops", f"127.0.0.1:{port}", "--min-nodes", "2"
     )
-    eventually(lambda: get(port, "readyz") == (503, "it starts"))
+    until(lambda: get(port, "readyz") == (503, "it starts"))
     assert get(port, "startupz") == (503, "it starts")
     assert get(port, "livez") == (200, "ok")
     other = run("shop:one", "--name", "b@127.0.0.1", "--min-nodes", "2")
@@ -441,7 +440,7 @@ def test_run_14_and_16_probes_tell_why_it_is_not_ready(run):
     assert "python_info" in text
     assert get(port, "else")[0] == 404
     other.child.kill()
-    eventually(lambda: get(port, "readyz") == (503, "1 of 2 nodes"))
+    until(lambda: get(port, "readyz") == (503, "1 of 2 nodes"))
     assert get(port, "livez") == (200, "ok")
 
 
@@ -487,7 +486,7 @@ def read_only(folder):
 
 def test_without_a_writable_folder_it_runs_alone_and_warns(run, tmp_path):
     prefix = (*read_only(tmp_path), "env", "-u", "OTPY_COOKIE")
-    program = run("shop:one", prefix=prefix, HOME=str(tmp_path))
+    program = run("shop:one", prefix=prefix)
     program.until("this node runs alone", "has a random cookie", "begins one", "runs shop:one")
     assert program.end(signal.SIGTERM) == 0
 

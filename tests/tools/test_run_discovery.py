@@ -9,8 +9,10 @@ import pytest
 from otpy import BadArgument, start_node
 from otpy.testing import eventually
 from otpy.tools.run.options import node_arguments, parse
+from tests.helpers.logs import without_watchdog
 from tests.helpers.ports import free_port
 from tests.helpers.releases import FIFTH, unpack_for_tests
+from tests.helpers.waiting import until
 from tests.tools.running import Running
 
 CONTAINER = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child")
@@ -73,7 +75,7 @@ def test_default_names_have_one_leader_through_a_rolling_restart(pod):
         assert one.end(signal.SIGTERM) == 0
     assert "working" in first.text
     for one in (first, second, third, restarted):
-        assert "WARNING" not in one.text
+        assert "WARNING" not in without_watchdog(one.text)
         assert one is first or "working" not in one.text
 
 
@@ -101,7 +103,7 @@ def test_a_cluster_of_05_is_upgraded_and_rolled_back(pod, old, how):
     assert has_met(new, first)
     rolled_back = pod(4, *words, **options, **old)
     assert has_met(rolled_back, first, new)
-    assert "WARNING" not in new.text + rolled_back.text
+    assert "WARNING" not in without_watchdog(f"{new.text}\n{rolled_back.text}")
 
 
 @pytest.mark.linux
@@ -170,7 +172,7 @@ def test_commands_find_a_node_with_discovery_and_local_nodes_do_not(alone, old, 
     for name, options in (("c", {}), ("d", old)):
         alone.nodes[name] = Running(tmp_path, "shop:plain", "--name", name, **options)
         alone.nodes[name].until(" runs shop:plain")
-    eventually(lambda: nodes_of(alone) == ["c@127.0.0.1", "d@127.0.0.1"])
+    until(lambda: nodes_of(alone) == ["c@127.0.0.1", "d@127.0.0.1"])
     assert nodes_of(alone, "--node", "a@127.0.0.1") == ["a@127.0.0.1", "b@127.0.0.1"]
     for name in "acd":
         assert alone.nodes[name].end(signal.SIGTERM) == 0

@@ -2,15 +2,14 @@
 
 import os
 import signal
-import subprocess
-import sys
-from contextlib import suppress
 
 import pytest
 
 from otpy import cron
 from otpy.testing import eventually
+from tests.helpers import programs
 from tests.helpers.ports import free_port
+from tests.helpers.programs import PYTHON, own_home
 
 PATIENCE = 60.0
 LOSING = """
@@ -114,16 +113,12 @@ def test_the_last_line_is_the_same_if_the_kill_of_the_tree_takes_effect_late(run
 def test_closing_the_terminal_is_a_graceful_stop(tmp_path, command, up, nodes, code):
     (tmp_path / "printing.py").write_text(PRINTING)
     window, terminal = os.openpty()
-    words = [sys.executable, "-m", *command.format(port=free_port()).split()]
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
-    program = subprocess.Popen(
-        [sys.executable, "-c", IN_TERMINAL, *words],
-        stdin=terminal,
-        cwd=tmp_path,
-        env=os.environ | own,
-    )
-    os.close(terminal)
-    try:
+    words = [PYTHON, "-m", *command.format(port=free_port()).split()]
+    options = {"cwd": tmp_path, "env": own_home(tmp_path), "start_new_session": True}
+    with programs.running(
+        [PYTHON, "-c", IN_TERMINAL, *words], stdin=terminal, **options
+    ) as program:
+        os.close(terminal)
         with open(window, "rb") as screen:
             for _ in range(nodes):
                 assert any(up in line for line in screen)
@@ -132,10 +127,6 @@ def test_closing_the_terminal_is_a_graceful_stop(tmp_path, command, up, nodes, c
         (tmp_path / "may end").touch()
         assert program.wait(PATIENCE) == code
         assert len(list(tmp_path.glob("*.ended"))) == 2 * nodes
-    finally:
-        with suppress(ProcessLookupError):
-            os.killpg(program.pid, signal.SIGKILL)
-        program.wait()
 
 
 def test_the_guardian_keeps_the_deadline_after_a_hangup(run, tmp_path):

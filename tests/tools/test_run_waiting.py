@@ -6,8 +6,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from otpy.testing import eventually
 from tests.helpers.ports import free_port
+from tests.helpers.waiting import until
 
 MODULE = """
 from otpy import Global, election
@@ -25,5 +25,5 @@ def test_the_probe_fails_and_ls_names_the_cause(run, alone, tmp_path):
     with pytest.raises(HTTPError, match="503") as answer:
         urlopen(f"http://127.0.0.1:{port}/problemz", timeout=30)
     assert b"start_waits of migration" in answer.value.read()
-    eventually(lambda: "because there is no quorum" in alone.look("ls", code=1))
+    until(lambda: "because there is no quorum" in alone.look("ls", code=1))
     assert program.end(signal.SIGTERM) == 0

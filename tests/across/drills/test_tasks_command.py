@@ -25,7 +25,7 @@ FROM generate_series(1, 1000000) AS n"""
 def timed(shop, *words, code=0):
     """Run the command in a new interpreter, print its time, and return its output."""
     began = time.monotonic()
-    with shop.begin("tasks", *words, cwd=shop.folder) as command:
+    with shop.begin("tasks", *words, preload=None, cwd=shop.folder) as command:
         output, errors = command.communicate()
     seconds = time.monotonic() - began
     print(f"{seconds:5.1f} s, {len(output.splitlines()):4} lines: otpy tasks", *words)
@@ -43,7 +43,7 @@ def test_failed_tasks_among_a_million_rows(tmp_path):
         server.sql("VACUUM ANALYZE otpy_keys")
         shop.start("a", MAIL_STORE=server.url())
         shop.do("mail(range(100)) and None")
-        shop.do("until(failed=100)")
+        shop.do("await_statuses(failed=100)")
         assert timed(shop, code=1).count("send_mail of") == 100
         assert " 100 " in timed(shop, "--counts", code=1)
         assert "100 of 100" in timed(shop, "--discard", "--function", "send_mail")
@@ -51,8 +51,8 @@ def test_failed_tasks_among_a_million_rows(tmp_path):
         for keys, tasks in ((1000, 1), (1, 1000)):
             shop.do("REPAIRED.clear()")
             shop.do(f"mail(range({keys}), {tasks}) and None")
-            shop.do("until(failed=1000)")
+            shop.do("await_statuses(failed=1000)")
             shop.do("repair()")
             assert "1,000 of 1,000" in timed(shop, "--retry", "--function", "send_mail")
-            shop.do("until()")
+            shop.do("await_statuses()")
         assert shop.do("SENT.total()") == 2000

@@ -29,7 +29,7 @@ def test_our_command_shows_and_fails_the_task_of_a_released_node(shop, home):
     (planned,) = shop.do("mail(['ann'], 1, 9000)")
     assert "token=***" in shop.look("tasks", "--show", planned)
     shop.look("tasks", "--fail", planned)
-    shop.do("until(failed=1)")
+    shop.do("await_statuses(failed=1)")
 
 
 @pytest.mark.long
@@ -38,14 +38,14 @@ def test_our_command_with_a_node_of_05(shop, home):
     shop.start("a", fresh=True, PYTHONPATH=home)
     (planned,) = shop.do("mail(['ann'], 1, 9000)")
     shop.do("mail(['ann'], 2)")
-    shop.do("until(failed=2, pending=1)")
+    shop.do("await_statuses(failed=2, pending=1)")
     (row,) = shop.json("tasks", "--counts", code=1)["items"]
     assert (row["failed"], row["scheduled"]) == (2, 1)
     assert "arguments: unknown" in shop.look("tasks", "--show", planned)
     assert "its node runs otpy 0.5" in shop.look("tasks", "--fail", planned, code=1)
     shop.do("repair()")
     shop.look("tasks", "--retry", "--function", "send_mail")
-    shop.do("until(pending=1)")
+    shop.do("await_statuses(pending=1)")
 
     shop.start("b")
     assert "token=***" in eventually(lambda: shop.look("tasks", "--show", planned), 30)
@@ -62,5 +62,5 @@ def test_the_released_command_with_our_node(shop, home):
         command = [sys.executable, "-m", "otpy", "tasks", *words]
         environment = shop.environment | {"PYTHONPATH": home}
         subprocess.run(command, cwd=home, env=environment, check=True)
-    shop.do("until()")
+    shop.do("await_statuses()")
     assert shop.do("SENT.total()") == 1
