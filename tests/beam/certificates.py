@@ -1,13 +1,11 @@
 """Certificates of authorities that exist for one test, and the settings of Erlang for them."""
 
 import re
-import shutil
 import subprocess
 from copy import copy
 
-import pytest
-
 from otpy.beam import Tls
+from tests.helpers import needs
 from tests.helpers.paths import DOCS
 
 MANUAL = DOCS / "beam.md"
@@ -17,15 +15,13 @@ NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"
 
 
 def openssl(*command):
-    subprocess.run(["openssl", *map(str, command)], check=True, capture_output=True)
+    subprocess.run([needs.program("openssl"), *map(str, command)], check=True, capture_output=True)
 
 
 class Authority:
     """An authority that signs certificates, with its files in a directory."""
 
     def __init__(self, directory):
-        if shutil.which("openssl") is None:
-            pytest.skip("openssl is not installed")
         self.directory = directory
         self.ca = self.cert = directory / "ca.pem"
         self.key = directory / "ca.key"

@@ -1,7 +1,8 @@
 import pytest
 
 from otpy import process
-from tests.beam.nodes import Elixir, Epmd, python, until
+from otpy.testing import eventually
+from tests.beam.nodes import STEP_TIMEOUT, Elixir, Epmd, python
 
 
 @pytest.fixture(scope="session")
@@ -22,7 +23,7 @@ def one_elixir(epmd, tmp_path_factory):
 @pytest.fixture
 def elixir(one_elixir):
     """The Elixir node, once it has noticed the end of the node of the test before."""
-    until(lambda: one_elixir.run("Node.list(:connected)") == "[]")
+    eventually(lambda: one_elixir.run("Node.list(:connected)") == "[]", STEP_TIMEOUT)
     return one_elixir
 
 

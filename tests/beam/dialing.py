@@ -10,12 +10,9 @@ from otpy import (
 )
 from otpy import node as nodes
 from otpy.beam import Atom
+from otpy.testing import eventually
 from tests.beam.counter import Counter
-from tests.beam.nodes import (
-    STEP_TIMEOUT,
-    python,
-    until,
-)
+from tests.beam.nodes import STEP_TIMEOUT, python
 
 
 def both_dial_at_once(epmd, elixir, **beam):
@@ -39,6 +36,9 @@ def both_dial_at_once(epmd, elixir, **beam):
                 # A handshake of this round that the Elixir node read only in the next one would
                 # take the place of its own attempt there, and fail.
                 dialed = node.router.beams._dialed
-                until(lambda dialed=dialed: all(one.over for one in list(dialed.values())))
+                eventually(
+                    lambda dialed=dialed: all(one.over for one in list(dialed.values())),
+                    STEP_TIMEOUT,
+                )
                 elixir.run(f'Node.disconnect(:"{name}@127.0.0.1")')
                 process.receive(NodeDown, timeout=STEP_TIMEOUT)

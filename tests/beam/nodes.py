@@ -1,31 +1,29 @@
 """Real BEAM nodes on loopback, with an EPMD of their own."""
 
+import atexit
 import base64
-import os
 import shutil
 import socket
 import subprocess
+import tempfile
 import threading
-import time
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
-
-import pytest
 
 from otpy import start_node
 from otpy.beam import Beam
 from otpy.beam._options import BeamTimings
+from otpy.testing import eventually
+from tests.helpers import costs, needs, programs
 from tests.helpers.ports import free_port
+from tests.helpers.programs import own_home
 
 COOKIE = "loopback-only"
-SCRIPT = Path(__file__).with_name("node.exs")
+SOURCE = Path(__file__).with_name("node.ex")
 STEP_TIMEOUT = 60.0  # seconds that anything may take on an overloaded machine
 PATIENT = BeamTimings(handshake_timeout=STEP_TIMEOUT)
-needs_elixir = pytest.mark.skipif(
-    shutil.which("elixir") is None or shutil.which("epmd") is None,
-    reason="Elixir and Erlang are not installed",
-)
 
 
 class Epmd:
@@ -36,12 +34,12 @@ class Epmd:
         self.start()
 
     def start(self):
-        self.process = subprocess.Popen(
-            ["epmd", "-port", str(self.port), "-address", "127.0.0.1"],
+        self.process = programs.start(
+            [needs.program("epmd"), "-port", self.port, "-address", "127.0.0.1"],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )
-        until(self.answers)
+        eventually(self.answers, STEP_TIMEOUT)
 
     def answers(self):
         try:
@@ -51,37 +49,37 @@ class Epmd:
         return True
 
     def stop(self):
-        self.process.kill()
-        self.process.wait()
+        programs.end(self.process)
 
 
-def until(holds, seconds=STEP_TIMEOUT):
-    """Wait until ``holds()`` is true; return that value."""
-    end = time.monotonic() + seconds
-    while not (value := holds()):
-        assert time.monotonic() < end, f"not within {seconds} s"
-        time.sleep(0.01)
-    return value
+@cache
+def compiled_modules():
+    """Return a folder with the modules of ``node.ex``, so that no node has to compile them."""
+    folder = tempfile.mkdtemp()
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    with costs.not_charged():
+        programs.run([needs.program("elixirc"), "-o", folder, SOURCE])
+    return folder
 
 
 class Elixir:
-    """An Elixir node, which runs ``node.exs``."""
+    """An Elixir node, which runs ``node.ex``."""
 
     def __init__(self, epmd, name, home, *kernel, cookie=COOKIE):
         self.name = f"{name}@127.0.0.1"
         self.log = Path(home, f"{name}.log")
-        env = dict(os.environ, ERL_EPMD_PORT=str(epmd.port), HOME=str(home), LC_ALL="C.UTF-8")
         patient = ["net_setuptime", str(int(STEP_TIMEOUT))]  # for its handshakes
         options = " ".join(["inet_dist_use_interface", "{127,0,0,1}", *patient, *kernel])
-        command = ["elixir", "--name", self.name, "--cookie", cookie]
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                [*command, "--erl", f"-kernel {options}", str(SCRIPT)],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                env=env,
-            )
+        command = [needs.program("elixir"), "--name", self.name, "--cookie", cookie]
+        command += ["--erl", f"-kernel {options}", "-pa", compiled_modules()]
+        self.process = programs.start(
+            [*command, "-e", "Evaluate.main()"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            log=self.log,
+            env=own_home(home, ERL_EPMD_PORT=epmd.port, LC_ALL="C.UTF-8"),
+            text=False,
+        )
         self.lock = threading.Lock()
         assert self._line() == "up"
 
@@ -100,10 +98,7 @@ class Elixir:
             return base64.b64decode(self._line()[3:]).decode()
 
     def stop(self):
-        self.process.kill()
-        self.process.wait()
-        self.process.stdin.close()
-        self.process.stdout.close()
+        programs.end(self.process)
 
 
 def join(nodes):
@@ -111,7 +106,9 @@ def join(nodes):
     for one in nodes[1:]:
         nodes[0].run(f'Node.connect(:"{one.name}")')
     for one in nodes:
-        until(lambda one=one: one.run("length(Node.list())") == f"{len(nodes) - 1}")
+        eventually(
+            lambda one=one: one.run("length(Node.list())") == f"{len(nodes) - 1}", STEP_TIMEOUT
+        )
         one.run(":global.sync()")
 
 

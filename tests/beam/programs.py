@@ -1,22 +1,15 @@
 """Elixir as a program: tests ask it what a term is."""
 
-import shutil
 import subprocess
 
-import pytest
-
 from otpy.runtime._current import current
-
-needs_elixir = pytest.mark.skipif(
-    shutil.which("elixir") is None, reason="there is no elixir on the PATH"
-)
+from tests.helpers import needs
 
 
 def elixir(code, given=""):
     """Run a piece of Elixir with ``given`` as its standard input; return what it prints."""
-    done = subprocess.run(
-        ["elixir", "-e", code], input=given, capture_output=True, text=True, timeout=120
-    )
+    command = [needs.program("elixir"), "-e", code]
+    done = subprocess.run(command, input=given, capture_output=True, text=True, timeout=120)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

@@ -5,9 +5,7 @@ import pytest
 from otpy import At, CallExit, GenServer, NoReply, Ok, Reply, gen_server, pool, process
 from otpy.beam import Atom
 from tests.beam.counter import HERE, Counter
-from tests.beam.nodes import STEP_TIMEOUT, needs_elixir
-
-pytestmark = needs_elixir
+from tests.beam.nodes import STEP_TIMEOUT
 
 
 @pytest.fixture

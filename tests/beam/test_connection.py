@@ -21,24 +21,16 @@ from otpy import (
 from otpy import node as nodes
 from otpy.beam import Atom, Beam
 from otpy.terms.errors import BadArgument, NodeError, NodeNameTaken
+from otpy.testing import eventually
 from tests.beam.counter import HERE, Counter
 from tests.beam.dialing import both_dial_at_once
-from tests.beam.nodes import (
-    COOKIE,
-    STEP_TIMEOUT,
-    Elixir,
-    Epmd,
-    changed_timings,
-    needs_elixir,
-    python,
-    until,
-)
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, Epmd, changed_timings, python
 from tests.beam.peer import TICK, Peer, port_of
 from tests.beam.servers import start_there
 from tests.helpers.ports import free_port
+from tests.helpers.waiting import until
 
 PY = "py@127.0.0.1"
-pytestmark = needs_elixir
 
 
 def test_dist_01_the_registration_ends_with_the_node(epmd):
@@ -94,7 +86,7 @@ def test_dist_05_no_call_fails_when_both_sides_dial_at_once(epmd, elixir):
 
 def test_dist_06_a_node_that_is_back_early_replaces_its_old_connection(epmd, node):
     first = Peer(epmd, PY, creation=1)
-    until(lambda: nodes.list_("hidden"))
+    eventually(lambda: nodes.list_("hidden"), STEP_TIMEOUT)
     nodes.monitor_nodes(True, node_type="hidden")
     second = Peer(epmd, PY, creation=2)
     assert second.accepted
@@ -111,7 +103,7 @@ def test_dist_05_a_connection_counts_before_the_release_is_known(epmd, node):
         first = Peer(epmd, PY, asked=False)
         second = Peer(epmd, PY)
         assert (first.statuses[0], second.statuses[0]) == (b"sok", b"salive")
-        until(lambda: nodes.list_("hidden") == [second.name])
+        eventually(lambda: nodes.list_("hidden") == [second.name], STEP_TIMEOUT)
     for peer in (first, second):
         peer.close()
 
@@ -147,7 +139,7 @@ def test_dist_07_ticks_are_answered_while_user_code_is_busy(epmd):
 def test_dist_07_the_answer_to_a_tick_is_not_answered(epmd, node):
     """A C node answers each tick. Two nodes that do so would never stop."""
     peer = Peer(epmd, PY)
-    until(lambda: nodes.list_("hidden"))
+    eventually(lambda: nodes.list_("hidden"), STEP_TIMEOUT)
     beams_ = node.router.beams
     beams_.sockets.soon(beams_.connections[peer.name].tick)
     assert peer.receive() == []
@@ -203,7 +195,7 @@ def test_dist_09_everything_over_a_connection_ends_with_it(epmd, tmp_path, node)
     other.run(":sys.suspend(:counter)")
     caller = process.spawn(calls)
     watched = process.monitor(caller)
-    until(lambda: node.procs[caller].waiting)
+    eventually(lambda: node.procs[caller].waiting, STEP_TIMEOUT)
     other.stop()
     assert process.receive(Exit, timeout=STEP_TIMEOUT) == Exit(linked, "noconnection")
     downs = [process.receive(Down, timeout=STEP_TIMEOUT) for _ in range(2)]
@@ -219,7 +211,7 @@ def test_a_call_is_forgotten_on_both_nodes_when_its_process_has_ended(elixir, no
     until(lambda: elixir.run(monitors) == "9")
     for pid in callers[1:]:
         process.exit(pid, "kill")
-    until(lambda: not any(map(process.alive, callers[1:])))
+    eventually(lambda: not any(map(process.alive, callers[1:])), STEP_TIMEOUT)
     beams_ = node.router.beams
     connection = beams_.connections[elixir.name]
     beams_.sockets.soon(connection.tick)
@@ -322,7 +314,7 @@ def test_a_message_of_a_node_that_leaves_at_once_arrives(epmd, node):
     peer.send_to("main", "hello")
     peer.close()
     assert process.receive(str, timeout=STEP_TIMEOUT) == "hello"
-    until(lambda: not nodes.list_("hidden"))
+    eventually(lambda: not nodes.list_("hidden"), STEP_TIMEOUT)
 
 
 def test_a_process_waits_for_a_node_that_takes_too_little(epmd, node):
@@ -336,13 +328,13 @@ def test_a_process_waits_for_a_node_that_takes_too_little(epmd, node):
             sent.append(number)
 
     process.spawn(sends)
-    until(lambda: node.connections.busy)
+    eventually(lambda: node.connections.busy, STEP_TIMEOUT)
     count = len(sent)
     assert count < 200
     total = 0
     while total < 200:
         total += len(peer.receive()) == 2
-    until(lambda: len(sent) == 200)
+    eventually(lambda: len(sent) == 200, STEP_TIMEOUT)
     peer.close()
 
 
@@ -357,10 +349,10 @@ def test_processes_that_wait_for_a_connection_go_on_when_it_is_up(elixir, node):
 
     before = gen_server.call(At("counter", elixir.name), Atom("next"))
     elixir.run(f'Node.disconnect(:"{PY}")')
-    until(lambda: not nodes.list_("hidden"))
+    eventually(lambda: not nodes.list_("hidden"), STEP_TIMEOUT)
     for _ in range(3):
         process.spawn(sends)
-    until(lambda: len(done) == 3)
+    eventually(lambda: len(done) == 3, STEP_TIMEOUT)
     assert max(done) > before
     assert not node.connections.busy
 
@@ -402,7 +394,7 @@ def test_the_name_of_a_node_decides_between_mesh_and_beam(epmd, elixir, tmp_path
         with two.attached():
             gen_server.start(Counter, 0, name="counter")
         with one.attached():
-            until(lambda: nodes.list_() == [two.name])
+            eventually(lambda: nodes.list_() == [two.name], STEP_TIMEOUT)
             value = {1, 2}  # a set, which no BEAM has
             assert gen_server.call(At("counter", two.name), value) == value
             assert gen_server.call(At("counter", elixir.name), (Atom("echo"), 1)) == 1
@@ -420,12 +412,12 @@ def test_a_beam_node_with_the_name_of_another_node_is_refused(epmd, tmp_path, ca
         start_node("two@127.0.0.1", cookie="x" * 40, discovery=found) as two,
         node.attached(),
     ):
-        until(lambda: nodes.list_() == [two.name])
+        eventually(lambda: nodes.list_() == [two.name], STEP_TIMEOUT)
         for name in (node.name, two.name):
             peer = Peer(epmd, PY, name=name)
             assert (peer.accepted, peer.statuses) == (False, [b"snot_allowed"])
             told = f"the node {name} has the name of another node"
-            until(lambda told=told: told in caplog.text)
+            eventually(lambda told=told: told in caplog.text, STEP_TIMEOUT)
             peer.close()
         assert nodes.list_("hidden") == []
         assert nodes.ping(two.name) == "pong"

@@ -6,9 +6,8 @@ import otpy
 from otpy import GenServer, Ok, Reply, Via, aio, gen_server, process
 from otpy.beam import Atom, global_, pg
 from tests.beam.classes import Get
-from tests.beam.nodes import needs_elixir, python, until
-
-pytestmark = needs_elixir
+from tests.beam.nodes import python
+from tests.helpers.waiting import until
 
 
 class Later(GenServer):

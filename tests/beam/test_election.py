@@ -7,9 +7,8 @@ from otpy import node as nodes_
 from otpy.beam import Atom
 from otpy.election import BeamGlobal, Leader
 from otpy.terms.errors import StoreError
-from tests.beam.nodes import Elixir, join, needs_elixir
+from tests.beam.nodes import Elixir, join
 
-pytestmark = needs_elixir
 # A candidate in Elixir, which tells the process "log" of Python when it leads.
 CANDIDATE = """
 log = {:log, :"py@127.0.0.1"}

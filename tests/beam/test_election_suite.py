@@ -6,7 +6,7 @@ from otpy import LocalDirectory, node
 from otpy.beam import Atom
 from otpy.election import BeamGlobal
 from otpy.testing import eventually
-from tests.beam.nodes import needs_elixir, python
+from tests.beam.nodes import python
 from tests.election.fixtures import leader_class, log, start
 from tests.election.leader_suite import (
     test_elec_01_every_election_calls_the_same_callbacks,
@@ -16,7 +16,6 @@ from tests.election.leader_suite import (
     test_every_request_is_handled_once_and_by_a_leader,
 )
 
-pytestmark = needs_elixir
 __all__ = [
     "leader_class",
     "log",

@@ -22,7 +22,7 @@ from otpy.beam._machines.etf import (
 from otpy.terms.atom import Atom, to_bytes
 from otpy.terms.errors import NotSendable
 from otpy.terms.pid import Creation, Pid, Ref
-from tests.beam.programs import elixir, needs_elixir
+from tests.beam.programs import elixir
 from tests.beam.samples import FUN, SAMPLES
 
 TERMS = """[1, -1, 255, 256, 300, -300, -2_147_483_648, 2_147_483_648, 1_000_000_000_000, 3.5, -0.0,
@@ -46,7 +46,6 @@ def refused(data):
     return False
 
 
-@needs_elixir
 def test_etf_01_every_term_comes_back_identical_from_elixir():
     shown = elixir(
         f"for t <- {TERMS}, do: IO.puts(Base.encode64(:erlang.term_to_binary(t, minor_version: 2)))"

@@ -21,8 +21,9 @@ from otpy.beam._machines.frames import Frames
 from otpy.beam._machines.handshake import FLAGS
 from otpy.terms.pid import Pid
 from otpy.terms.signals import Message
+from otpy.testing import eventually
 from tests.beam.frames import THERE, codec, frame
-from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, python, until
+from tests.beam.nodes import STEP_TIMEOUT, python
 from tests.beam.peer import FRAGMENT, OTP_23, PLAIN, TICK, Peer
 
 PY = "py@127.0.0.1"
@@ -94,7 +95,6 @@ def test_a_frame_that_gets_no_fragments_for_long_is_given_up():
     assert not assembly._partial
 
 
-@needs_elixir
 def test_a_message_whose_sender_was_killed_takes_no_memory_for_ever(epmd, caplog):
     with python(epmd, beam={"net_ticktime": 0.5}) as node, node.attached():
         peer = Peer(epmd, PY, flags=FLAGS)
@@ -105,7 +105,7 @@ def test_a_message_whose_sender_was_killed_takes_no_memory_for_ever(epmd, caplog
             peer.sock.sendall(TICK)
             return "whose sender has ended in the middle of it" in caplog.text
 
-        until(dropped)
+        eventually(dropped, STEP_TIMEOUT)
         assert nodes.list_("hidden") == [peer.name]
         peer.close()
 
@@ -126,7 +126,6 @@ def test_unfinished_frames_together_have_a_limit_and_one_that_goes_on_is_kept(si
     assert begun - given_up == len(assembly._partial) < 0.6 * begun
 
 
-@needs_elixir
 @pytest.mark.parametrize("asked", [True, False], ids=["later", "just after the handshake"])
 def test_frames_that_never_end_are_dropped_and_the_connection_stays(epmd, caplog, asked):
     options = {"beam": {"max_message": 1 << 20}, "timings": {"release_timeout": 600.0}}
@@ -138,17 +137,19 @@ def test_frames_that_never_end_are_dropped_and_the_connection_stays(epmd, caplog
             peer.sock.sendall(b"".join(list(cut(data, number))[:-1]))
         peer.send_to("main", 7)
         assert process.receive(int, timeout=STEP_TIMEOUT) == 7
-        until(lambda: caplog.text.count("unfinished messages took over 16777216 bytes") == 6)
+        eventually(
+            lambda: caplog.text.count("unfinished messages took over 16777216 bytes") == 6,
+            STEP_TIMEOUT,
+        )
         peer.close()
 
 
-@needs_elixir
 def test_a_frame_over_the_limit_is_not_collected_just_after_the_handshake(epmd):
     options = {"beam": {"max_message": 1 << 20}, "timings": {"release_timeout": 600.0}}
     with python(epmd, **options) as node, node.attached():
         peer = Peer(epmd, PY, asked=False)
         peer.sock.sendall((1 << 30).to_bytes(4) + bytes(8 << 20))
-        until(lambda: nodes.list_("hidden") == [peer.name])
+        eventually(lambda: nodes.list_("hidden") == [peer.name], STEP_TIMEOUT)
         assert not node.router.beams._greetings
         peer.close()
 
@@ -169,7 +170,6 @@ def test_frames_for_a_node_that_knows_no_fragments_are_changed():
         assert plain.passed_through(packed) == plain.pack(terms)
 
 
-@needs_elixir
 def test_dist_13_a_short_message_passes_a_long_one(epmd, node):
     peer = Peer(epmd, PY, flags=FLAGS)
     to = At("any", peer.name)
@@ -187,15 +187,14 @@ def test_dist_13_a_short_message_passes_a_long_one(epmd, node):
         if terms and terms != [FRAGMENT]:
             got.append(terms[1][:6])
     assert got == ["beside", "xxxxxx", "behind"]
-    until(lambda: not node.connections.busy)
+    eventually(lambda: not node.connections.busy, STEP_TIMEOUT)
     peer.close()
 
 
-@needs_elixir
 def test_dist_12_a_message_stays_behind_the_long_one_of_its_sender(epmd, node):
     """Also if the sender does not wait until the long one is sent."""
     peer = Peer(epmd, PY, flags=FLAGS)
-    until(lambda: nodes.list_("hidden"))
+    eventually(lambda: nodes.list_("hidden"), STEP_TIMEOUT)
     (connection,) = node.router.beams.connections.values()
     one, other = (process.spawn(process.receive) for _ in range(2))
     to = At("any", peer.name)
@@ -210,7 +209,6 @@ def test_dist_12_a_message_stays_behind_the_long_one_of_its_sender(epmd, node):
     peer.close()
 
 
-@needs_elixir
 def test_dist_13_a_message_arrives_between_the_fragments_of_another(epmd, node):
     process.register(process.self_pid(), "main")
     peer = Peer(epmd, PY, flags=FLAGS)
@@ -223,7 +221,6 @@ def test_dist_13_a_message_arrives_between_the_fragments_of_another(epmd, node):
     peer.close()
 
 
-@needs_elixir
 @pytest.mark.parametrize("flags", [PLAIN, FLAGS, OTP_23])
 def test_dist_12_and_13_messages_of_one_process_keep_their_order(epmd, node, flags):
     peer = Peer(epmd, PY, flags=flags)
@@ -244,11 +241,10 @@ def test_dist_12_and_13_messages_of_one_process_keep_their_order(epmd, node, fla
             name, number, _ = terms[1]
             got[name].append(number)
     assert got == {name: list(range(40)) for name in range(4)}
-    until(lambda: not node.connections.busy)
+    eventually(lambda: not node.connections.busy, STEP_TIMEOUT)
     peer.close()
 
 
-@needs_elixir
 def test_dist_13_elixir_and_python_exchange_messages_of_all_sizes_at_once(elixir, node):
     class Echo(GenServer):
         def init(self, arg):
@@ -282,4 +278,4 @@ def test_dist_13_elixir_and_python_exchange_messages_of_all_sizes_at_once(elixir
     |> length()
     """
     assert elixir.run(code) == str(len(sizes))
-    until(lambda: len(done) == len(sizes))
+    eventually(lambda: len(done) == len(sizes), STEP_TIMEOUT)

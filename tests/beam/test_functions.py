@@ -17,9 +17,9 @@ from otpy import (
     rpc,
 )
 from otpy.beam import Atom, Beam
-from tests.beam.nodes import needs_elixir, python, until
+from tests.beam.nodes import python
+from tests.helpers.waiting import until
 
-pytestmark = needs_elixir
 HERE = ':"py@127.0.0.1"'
 
 

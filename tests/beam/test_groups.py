@@ -1,7 +1,5 @@
 """BPG: groups with members on otpy and on BEAM nodes."""
 
-import subprocess
-import sys
 import textwrap
 
 import pytest
@@ -23,11 +21,15 @@ from otpy.beam import Atom, pg
 from otpy.beam import elixir as module
 from otpy.node import monitor_nodes
 from otpy.runtime._current import current
-from tests.beam.nodes import Elixir, needs_elixir, python, until
+from otpy.testing import eventually
+from tests.beam.nodes import STEP_TIMEOUT, Elixir, python
 from tests.beam.programs import code_of
+from tests.helpers import programs
+from tests.helpers.forking import NODE
 from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
+from tests.helpers.waiting import until
 
-pytestmark = needs_elixir
 USERS = Atom("users")
 START = "case :pg.start_link() do {:ok, pid} -> Process.unlink(pid); _ -> :ok end"
 # Starts a process that joins a group and leaves when it is told to.
@@ -88,7 +90,7 @@ def test_bpg_02_both_sides_see_joins_and_leaves(scope, nodes):
     assert before == []
     one, two, _ = nodes
     assert one.run(MEMBER) == two.run(MEMBER) == "1"
-    until(lambda: len(pg.get_members(USERS)) == 2)
+    eventually(lambda: len(pg.get_members(USERS)) == 2, STEP_TIMEOUT)
     mine = idle()
     pg.join(USERS, [mine, mine])
     for beam in nodes:
@@ -97,7 +99,7 @@ def test_bpg_02_both_sides_see_joins_and_leaves(scope, nodes):
     assert pg.which_groups() == [USERS]
     one.run(":pg.leave(:users, Process.get(:member))")
     two.run("send(Process.get(:member), :stop)")
-    until(lambda: pg.get_members(USERS) == [mine, mine])
+    eventually(lambda: pg.get_members(USERS) == [mine, mine], STEP_TIMEOUT)
     events = [process.receive(GroupJoin, GroupLeave, timeout=60) for _ in range(5)]
     assert [type(event) for event in events if event.pids[0] != mine] == 2 * [GroupJoin] + 2 * [
         GroupLeave
@@ -181,14 +183,10 @@ with python(Epmd, "killed") as node, node.attached():
 
 
 def test_bpg_03_the_members_of_a_killed_program_disappear(epmd, nodes):
-    command = [sys.executable, "-c", MEMBERS, str(epmd.port), nodes[0].name]
-    program = subprocess.Popen(command, cwd=ROOT)
-    try:
+    command = [PYTHON, "-c", MEMBERS, epmd.port, nodes[0].name]
+    with programs.running(command, preload=NODE, cwd=ROOT):
         for beam in nodes:
             until(lambda beam=beam: members(beam) == 1)
-    finally:
-        program.kill()
-        program.wait()
     for beam in nodes:
         until(lambda beam=beam: members(beam) == 0)
 
@@ -230,7 +228,7 @@ def test_bpg_05_a_pg_that_restarts_is_greeted_again(scope, nodes):
     two.run(START)
     until(lambda: members(two) == 1)
     assert two.run(MEMBER) == "1"
-    until(lambda: len(pg.get_members(USERS)) == 2)
+    eventually(lambda: len(pg.get_members(USERS)) == 2, STEP_TIMEOUT)
 
 
 def test_bsec_07_a_node_that_has_sent_all_its_atoms_goes_on(scope, nodes, node):
@@ -258,7 +256,10 @@ def test_bpg_06_the_server_greets_again_after_its_restart(node, nodes):
     old = supervisor.which_children(boss)[0].pid
     process.exit(old, "kill")
     until(lambda: members(nodes[1]) == 0)  # as in OTP, memberships end with their scope
-    until(lambda: supervisor.which_children(boss)[0].pid not in (old, None, "restarting"))
+    eventually(
+        lambda: supervisor.which_children(boss)[0].pid not in (old, None, "restarting"),
+        STEP_TIMEOUT,
+    )
     pg.join(USERS, mine)
     for beam in nodes:
         until(lambda beam=beam: members(beam) == 1)
@@ -312,7 +313,7 @@ def test_bpg_09_the_recipe_for_phoenix_pubsub_works_both_ways(node, nodes):
     known = {}
     exec(textwrap.dedent(pg.__doc__.rpartition("::\n")[2]), known)
     scope, group = known["SCOPE"], known["GROUP"]
-    until(lambda: len(pg.get_members(group, scope=scope)) == 2)
+    eventually(lambda: len(pg.get_members(group, scope=scope)) == 2, STEP_TIMEOUT)
     known["broadcast"]("prices", (Atom("changed"), 3))
     received = "receive do {_, {_, 3}, _} = told -> told after 60_000 -> :nothing end"
     assert one.run(received) == '{"prices", {:changed, 3}, Phoenix.PubSub}'

@@ -1,14 +1,14 @@
 """The examples of the page about Elixir, from top to bottom, with an Elixir node."""
 
-import os
 import re
-import subprocess
-import sys
 
-from tests.beam.nodes import Elixir, needs_elixir, until
+from tests.beam.nodes import Elixir
+from tests.helpers import programs
+from tests.helpers.forking import NODE
 from tests.helpers.paths import DOCS
+from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.waiting import until
 
-pytestmark = needs_elixir
 END_LINKED = """
 {:links, before} = Process.get(:links)
 {:links, now} = Process.info(self(), :links)
@@ -49,12 +49,8 @@ def test_the_first_program_of_the_manual_runs(epmd, tmp_path):
     page = (DOCS / "beam.md").read_text()
     ((_, program), (_, text)) = re.findall(r"```(python|elixir) program\n(.*?)```", page, re.DOTALL)
     elixir = Elixir(epmd, "first", tmp_path, cookie="secret")
-    own = dict.fromkeys(("TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
-    env = dict(os.environ, ERL_EPMD_PORT=str(epmd.port), **own)
-    with subprocess.Popen([sys.executable, "-c", program], env=env) as counter:
-        try:
-            until(lambda: elixir.run(':sys.get_state({:counter, :"py@127.0.0.1"})') == "0")
-            check(elixir, text)
-        finally:
-            counter.kill()
+    env = own_home(tmp_path, ERL_EPMD_PORT=epmd.port)
+    with programs.running([PYTHON, "-c", program], preload=NODE, env=env):
+        until(lambda: elixir.run(':sys.get_state({:counter, :"py@127.0.0.1"})') == "0")
+        check(elixir, text)
     elixir.stop()

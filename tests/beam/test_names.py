@@ -28,9 +28,10 @@ from otpy import (
 )
 from otpy import node as nodes_
 from otpy.beam import Atom, Beam, global_
-from tests.beam.nodes import Elixir, changed_timings, join, needs_elixir, python, until
+from otpy.testing import eventually
+from tests.beam.nodes import STEP_TIMEOUT, Elixir, changed_timings, join, python
+from tests.helpers.waiting import until
 
-pytestmark = needs_elixir
 SHOP = Atom("shop")
 NO_CHECKS = {"check_interval": 3600.0}
 
@@ -225,7 +226,7 @@ def test_bglob_03_and_08_a_name_survives_the_node_that_registered_it(epmd, beams
     assert answer(first) == "{:python, 1}"
     first.stop()
     until(lambda: [answer(beam) for beam in beams] == 3 * ["{:python, 1}"])
-    until(lambda: global_.whereis_name(SHOP) == server)
+    eventually(lambda: global_.whereis_name(SHOP) == server, STEP_TIMEOUT)
 
 
 def test_bglob_03_a_node_that_stops_ends_the_holders_of_names_once(epmd, beams):
@@ -293,13 +294,15 @@ def test_bglob_05_one_holder_remains_when_one_connection_of_several_breaks(unche
         won += taken
         if taken:  # the holder in Python hears of it, and all nodes agree
             assert end_of(ended) == "killed"
-            until(lambda last=last: holders(beams) == {f':"{last.name}"'})
+            eventually(lambda last=last: holders(beams) == {f':"{last.name}"'}, STEP_TIMEOUT)
         else:
-            until(lambda: [answer(beam) for beam in beams] == 3 * ["{:python, 1}"])
+            eventually(
+                lambda: [answer(beam) for beam in beams] == 3 * ["{:python, 1}"], STEP_TIMEOUT
+            )
             assert process.alive(server)
             gen_server.stop(server)
         last.run("Process.exit(Process.get(:rival), :kill)")
-        until(lambda: holders(beams) == {"nil"})
+        eventually(lambda: holders(beams) == {"nil"}, STEP_TIMEOUT)
     assert won  # else nothing has been tested
 
 
@@ -338,7 +341,9 @@ def test_bglob_05_names_have_a_server_again_when_it_was_ended(unchecked, beams):
     ):
         server = process.whereis("beam_names")
         end(server)
-        until(lambda server=server: process.whereis("beam_names") not in (server, None))
+        eventually(
+            lambda server=server: process.whereis("beam_names") not in (server, None), STEP_TIMEOUT
+        )
         until(lambda: [answer(beam) for beam in beams] == 3 * ["{:python, 1}"])
     last = beams[1]
     if last.run(BREAK.replace("TRIES", "100")) == "true":

@@ -6,7 +6,7 @@ longest runs with the first one only.
 
 import itertools
 import os
-import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -32,30 +32,31 @@ from otpy import (
 from otpy import node as nodes_
 from otpy.beam import Atom, charlist, global_, pg
 from otpy.beam._machines.etf import MAX_BITS, MapPairs, NativeRecord
+from otpy.testing import eventually
 from tests.beam.certificates import Authority, erlang_options
-from tests.beam.nodes import COOKIE, STEP_TIMEOUT, needs_elixir, python, until
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT, python
+from tests.helpers import needs, programs
+from tests.helpers.programs import own_home
+from tests.helpers.waiting import until
 
-PROGRAMS = [
-    path for path in os.environ.get("OTPY_ERL", "").split(os.pathsep) if Path(path).is_file()
-]
+# Without the variable, each test has one case, which reports that its program is missing.
+PROGRAMS = os.environ.get("OTPY_ERL", "").split(os.pathsep)
 REMOTE = Path(__file__).with_name("remote.erl")
 USERS = Atom("users")
-pytestmark = [
-    pytest.mark.skipif(not PROGRAMS, reason="OTPY_ERL names no program"),
-]
+pytestmark = pytest.mark.full_run
 
 
-def begin(program, name, epmd, home, *options):
-    """Start a node of a release, with ``pg``."""
+def running_node(program, name, epmd, home, *options):
+    """Run a node of a release, with ``pg``, during a block."""
+    needs.server(None if Path(program).is_file() else f"OTPY_ERL names no program: {program!r}")
     root = str(Path(program).resolve().parents[1])  # a package may have been moved
-    env = dict(os.environ, ERL_EPMD_PORT=str(epmd.port), HOME=str(home), ERL_ROOTDIR=root)
+    env = own_home(home, ERL_EPMD_PORT=epmd.port, ERL_ROOTDIR=root)
     kernel = ["-kernel", "inet_dist_use_interface", "{127,0,0,1}", "start_pg", "true"]
     command = [program, "-name", name, "-setcookie", COOKIE, *kernel, *options, "-noinput"]
-    with (home / f"{name}.log").open("w") as log:
-        return subprocess.Popen(command, env=env, stdout=log, stderr=log)
+    return programs.running(command, env=env, log=home / f"{name}.log")
 
 
-@pytest.fixture(scope="module", params=PROGRAMS or [""])
+@pytest.fixture(scope="module", params=PROGRAMS)
 def erlang(request, epmd, tmp_path_factory):
     """The name of a node that runs one of the releases, with the module ``remote``."""
     name = "release@127.0.0.1"
@@ -63,32 +64,30 @@ def erlang(request, epmd, tmp_path_factory):
         f'{{ok, Module, Code}} = compile:file("{REMOTE}", [binary]),'
         "{module, _} = code:load_binary(Module, [], Code)."
     )
-    node = begin(request.param, name, epmd, tmp_path_factory.mktemp("erlang"), "-eval", load)
-    yield name
-    node.kill()
-    node.wait()
+    with running_node(request.param, name, epmd, tmp_path_factory.mktemp("erlang"), "-eval", load):
+        yield name
 
 
-@pytest.fixture(params=PROGRAMS[:1] or [""])
+@pytest.fixture(params=PROGRAMS[:1])
 def three(request, epmd, tmp_path):
     """The names of three nodes of the first release, which form one cluster."""
     names = [f"{name}@127.0.0.1" for name in "cde"]
-    running = [begin(request.param, name, epmd, tmp_path) for name in names]
-    yield names
-    for node in running:
-        node.kill()
-        node.wait()
+    with ExitStack() as stack:
+        for name in names:
+            stack.enter_context(running_node(request.param, name, epmd, tmp_path))
+        yield names
 
 
 @pytest.fixture
 def two(epmd, tmp_path):
     """The names of nodes of the first two releases, which may be unable to connect."""
-    names = ["one@127.0.0.1", "other@127.0.0.1"]
-    running = [begin(*one, epmd, tmp_path) for one in zip(PROGRAMS, names, strict=False)]
-    yield names
-    for node in running:
-        node.kill()
-        node.wait()
+    needs.server(None if len(PROGRAMS) > 1 else "OTPY_ERL names fewer than two programs")
+    one, other = "one@127.0.0.1", "other@127.0.0.1"
+    with (
+        running_node(PROGRAMS[0], one, epmd, tmp_path),
+        running_node(PROGRAMS[1], other, epmd, tmp_path),
+    ):
+        yield [one, other]
 
 
 def answers(name):
@@ -239,12 +238,14 @@ def test_dist_11_an_unlink_loses_and_doubles_no_exit_signal(node, remote):
         partner.end(turn)
         assert process.receive(Down, timeout=STEP_TIMEOUT) == Down(ref, partner.pid, turn)
         expected = [Exit(partner.pid, turn)] if turn % 3 == 1 else []
-        until(lambda expected=expected: process.info(here, "messages") == {"messages": expected})
+        eventually(
+            lambda expected=expected: process.info(here, "messages") == {"messages": expected},
+            STEP_TIMEOUT,
+        )
         if expected:
             process.receive(Exit)
 
 
-@needs_elixir
 def test_bmap_08_pids_and_references_are_the_same_on_nodes_of_two_releases(node, remote, elixir):
     """Elixir runs on another release, of which some connect with this one."""
     known = process.self_pid(), process.make_ref()
@@ -277,14 +278,13 @@ def test_bpg_01_and_02_groups_work_with_this_release(node, erlang):
     until(lambda: erpc.call(erlang, ":pg.get_members", USERS) == [process.self_pid()])
     theirs = erpc.call(erlang, ":erlang.whereis", Atom("user"))
     erpc.call(erlang, ":pg.join", USERS, theirs)
-    until(lambda: theirs in pg.get_members(USERS))
+    eventually(lambda: theirs in pg.get_members(USERS), STEP_TIMEOUT)
     erpc.call(erlang, ":pg.leave", USERS, theirs)
-    until(lambda: pg.get_members(USERS) == [process.self_pid()])
+    eventually(lambda: pg.get_members(USERS) == [process.self_pid()], STEP_TIMEOUT)
     pg.leave(USERS, process.self_pid())
     until(lambda: erpc.call(erlang, ":pg.get_members", USERS) == [])
 
 
-@pytest.mark.skipif(len(PROGRAMS) < 2, reason="OTPY_ERL names one program")
 def test_bpg_02_and_bglob_02_releases_that_do_not_connect_share_groups_and_names(node, two):
     for name in two:
         until(lambda name=name: answers(name))
@@ -345,14 +345,16 @@ def test_bglob_05_one_holder_remains_with_this_release(epmd, three):
                 if rival != "no":
                     assert process.receive(Down, timeout=60) == Down(ended, holder, "killed")
                     with watcher.attached():
-                        until(lambda rival=rival: holders() == {rival})
+                        eventually(lambda rival=rival: holders() == {rival}, STEP_TIMEOUT)
                         process.exit(rival, "kill")
                 else:
-                    until(lambda holder=holder: global_.whereis_name(shop) == holder)
+                    eventually(
+                        lambda holder=holder: global_.whereis_name(shop) == holder, STEP_TIMEOUT
+                    )
                     process.exit(holder, "kill")
                     process.receive(Down, timeout=60)
             with watcher.attached():
-                until(lambda: holders() == {"undefined"})
+                eventually(lambda: holders() == {"undefined"}, STEP_TIMEOUT)
         assert won
 
 
@@ -377,13 +379,11 @@ def test_bsec_02_and_dist_14_tls_works_with_this_release(program, epmd, tmp_path
         node.attached(),
     ):
         nodes_.monitor_nodes(True, node_type="hidden")
-        erlang = begin(program, name, epmd, tmp_path, *options)
-        assert process.receive(NodeUp, timeout=STEP_TIMEOUT).node == name  # it has dialed
-        nodes_.disconnect(name)
-        text = "x" * 1_000_000
-        assert erpc.call(name, ":erlang.byte_size", text, timeout=STEP_TIMEOUT) == len(text)
-        erlang.kill()
-        erlang.wait()
+        with running_node(program, name, epmd, tmp_path, *options):
+            assert process.receive(NodeUp, timeout=STEP_TIMEOUT).node == name  # it has dialed
+            nodes_.disconnect(name)
+            text = "x" * 1_000_000
+            assert erpc.call(name, ":erlang.byte_size", text, timeout=STEP_TIMEOUT) == len(text)
 
 
 def release_of(name):
@@ -442,10 +442,6 @@ def test_an_exit_whose_reason_cannot_be_read_arrives_and_ends_no_connection(epmd
 def test_a_node_without_a_name_gets_one_when_it_dials(node, epmd, tmp_path, program):
     process.register(process.self_pid(), "here")
     greets = f"true = net_kernel:connect_node('{node.name}'), {{here, '{node.name}'}} ! node()."
-    nameless = begin(program, "undefined@127.0.0.1", epmd, tmp_path, "-eval", greets)
-    try:
+    with running_node(program, "undefined@127.0.0.1", epmd, tmp_path, "-eval", greets):
         name = process.receive(str, timeout=STEP_TIMEOUT)
         assert erpc.call(str(name), ":erlang.node") == name
-    finally:
-        nameless.kill()
-        nameless.wait()

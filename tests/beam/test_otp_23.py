@@ -14,7 +14,8 @@ from otpy.beam._machines.handshake import UNLINK_ID
 from otpy.beam._machines.otp23 import check
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import CallSignal, Message
-from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
+from otpy.testing import eventually
+from tests.beam.nodes import STEP_TIMEOUT
 from tests.beam.peer import OTP_23, Peer
 from tests.beam.samples import FUN, SAMPLES
 
@@ -34,7 +35,7 @@ LONG = [
 def old(epmd, node):
     """A node of OTP 23.3 that is connected with ``node``."""
     peer = Peer(epmd, PY, flags=OTP_23)
-    until(lambda: nodes.list_("hidden"))
+    eventually(lambda: nodes.list_("hidden"), STEP_TIMEOUT)
     yield peer
     peer.close()
 
@@ -63,7 +64,6 @@ def test_dist_03_only_identifiers_that_are_too_long_are_found():
                 check(packed(ordinary, [ordinary, term, "behind"], ordinary))
 
 
-@needs_elixir
 def test_dist_03_a_long_identifier_costs_its_sender_no_connection(node, old):
     there = At("any", old.name)
     for long in LONG:
@@ -75,7 +75,6 @@ def test_dist_03_a_long_identifier_costs_its_sender_no_connection(node, old):
     assert received(old)[1] == "behind"
 
 
-@needs_elixir
 def test_dist_03_a_long_identifier_is_dropped_that_was_sent_before_the_node_was_up(
     node, old, caplog
 ):
@@ -93,7 +92,6 @@ def test_dist_03_a_long_identifier_is_dropped_that_was_sent_before_the_node_was_
     assert not connection.link.calls
 
 
-@needs_elixir
 def test_bgs_05_a_late_answer_of_otp_23_reaches_no_mailbox(node, old):
     with pytest.raises(TimeoutError):
         gen_server.call(At("any", old.name), Atom("slow"), timeout=0.05)
@@ -105,7 +103,6 @@ def test_bgs_05_a_late_answer_of_otp_23_reaches_no_mailbox(node, old):
     assert process.receive(timeout=STEP_TIMEOUT) == "behind"
 
 
-@needs_elixir
 def test_a_message_to_an_alias_of_otp_23_is_dropped(node, old):
     for text in ("nobody", "x" * 100_000):  # the sender of a long message waits until it is sent
         process.send(Ref(3, old.name, 7, 6), text)
@@ -113,10 +110,9 @@ def test_a_message_to_an_alias_of_otp_23_is_dropped(node, old):
     assert received(old)[1] == "behind"
 
 
-@needs_elixir
 def test_dist_15_the_end_of_a_link_before_otp_23_3(epmd, node):
     old = Peer(epmd, PY, flags=OTP_23_2)
-    until(lambda: nodes.list_("hidden"))
+    eventually(lambda: nodes.list_("hidden"), STEP_TIMEOUT)
     here = process.self_pid()
     there = Pid(0, old.name, 7, 100)
     for _ in range(2):  # the second link needs the end of the first

@@ -1,10 +1,7 @@
 """The example with a model: an Elixir application asks it, through its web server."""
 
 import json
-import os
 import re
-import subprocess
-import sys
 import threading
 import urllib.error
 import urllib.parse
@@ -15,14 +12,16 @@ import pytest
 
 from examples.product_search.search import Search
 from otpy import supervisor
-from tests.beam.nodes import COOKIE, needs_elixir, python, until
+from tests.beam.nodes import COOKIE, python
+from tests.helpers import programs
 from tests.helpers.paths import DOCS, ROOT
+from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.waiting import until
 
 EXAMPLE = ROOT / "examples" / "product_search"
 MODULES = ("search.ex", "search_controller.ex")
 STAND_IN = Path(__file__).with_name("shop_web.exs")
-PROGRAM = [sys.executable, "-m", "examples.product_search"]
-pytestmark = needs_elixir
+PROGRAM = [PYTHON, "-m", "examples.product_search"]
 
 
 @pytest.fixture(scope="module")
@@ -81,15 +80,12 @@ def test_a_controller_asks_the_model_and_the_model_comes_back(epmd, elixir, shop
 
     away = (503, "The search is not available now.")
     assert best() == away
-    own = dict.fromkeys(("TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
-    env = {**os.environ, **own, "ERL_EPMD_PORT": str(epmd.port), "BEAM_COOKIE": COOKIE}
-    with subprocess.Popen(PROGRAM, cwd=ROOT, env=env) as program:
-        try:
-            until(lambda: best() == 19)
-            assert elixir.run('GenServer.stop({:search, :"search@127.0.0.1"}, :broken)') == ":ok"
-            until(lambda: best() == 19)
-        finally:
-            program.kill()
+    # The model is in the cache of the user's real home.
+    env = own_home(tmp_path, HOME=Path.home(), ERL_EPMD_PORT=epmd.port, BEAM_COOKIE=COOKIE)
+    with programs.running(PROGRAM, cwd=ROOT, env=env):
+        until(lambda: best() == 19)
+        assert elixir.run('GenServer.stop({:search, :"search@127.0.0.1"}, :broken)') == ":ok"
+        until(lambda: best() == 19)
     assert best() == away
 
 

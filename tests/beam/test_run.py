@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from tests.beam.nodes import COOKIE, needs_elixir
+from tests.beam.nodes import COOKIE
 from tests.tools.running import Running
 
 MODULE = f"""
@@ -42,7 +42,6 @@ def run(tmp_path, epmd):
         one.close()
 
 
-@needs_elixir
 @pytest.mark.parametrize("beam", ["beam", "from_function"])
 def test_elixir_calls_a_program_under_otpy_run(run, elixir, beam):
     program = run("--name", "counting@127.0.0.1", "--beam", f"counting:{beam}")
@@ -52,7 +51,6 @@ def test_elixir_calls_a_program_under_otpy_run(run, elixir, beam):
     assert elixir.run("Node.list(:connected)") == "[]"
 
 
-@needs_elixir
 def test_what_is_no_beam_is_refused_in_one_line(run):
     for name, told in (
         ("counting:children", "--beam counting:children is [(<class 'counting.Counter'>, 7)]"),

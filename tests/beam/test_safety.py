@@ -11,14 +11,15 @@ from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, gen_server, proce
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, pg
 from otpy.beam._epmd import Places, Unreachable, is_loopback
+from otpy.testing import eventually
 from tests.beam.counter import HERE, Counter
-from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, needs_elixir, python, until
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, python
 from tests.beam.peer import Peer, port_of
 from tests.helpers.paths import DOCS
+from tests.helpers.waiting import until
 
 MANUAL = DOCS / "beam.md"
 PY = "py@127.0.0.1"
-pytestmark = needs_elixir
 
 
 @pytest.mark.parametrize(
@@ -67,7 +68,7 @@ def test_bsec_03_the_cookie_is_neither_shown_nor_logged(epmd, caplog):
 def test_bsec_04_a_wrong_cookie_ends_the_handshake(epmd, tmp_path, node, caplog):
     stranger = Elixir(epmd, "stranger", tmp_path, cookie="another")
     assert stranger.run(f'Node.ping(:"{PY}")') == ":pang"
-    until(lambda: "stranger@127.0.0.1 has another cookie" in caplog.text)
+    eventually(lambda: "stranger@127.0.0.1 has another cookie" in caplog.text, STEP_TIMEOUT)
     assert nodes.ping(stranger.name) == "pang"
     assert nodes.list_("hidden") == []
     stranger.stop()
@@ -111,7 +112,7 @@ def test_bsec_09_an_incomplete_handshake_ends_and_few_are_open(epmd):
         place = ("127.0.0.1", port_of(epmd, PY).port)
         silent = [socket.create_connection(place, STEP_TIMEOUT) for _ in range(12)]
         greetings = node.router.beams._greetings
-        until(lambda: len(greetings) == 5)
+        eventually(lambda: len(greetings) == 5, STEP_TIMEOUT)
         peer = Peer(epmd, PY)  # has its turn when the others have timed out
         assert peer.accepted
         assert [sock.recv(1) for sock in silent] == [b""] * 12

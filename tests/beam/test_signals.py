@@ -6,10 +6,9 @@ from otpy import At, CallExit, Down, Exit, NodeDown, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.beam import Atom
 from otpy.terms.pid import Pid
-from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
+from otpy.testing import eventually
+from tests.beam.nodes import STEP_TIMEOUT
 from tests.beam.servers import Server, start_there
-
-pytestmark = needs_elixir
 
 
 def received(kind):
@@ -29,7 +28,7 @@ def test_bgs_04_elixir_gets_the_reason_of_a_server_of_otpy(elixir, node):
         gen_server.start(Server, None, name="server")
         answer = elixir.run(f'GenServer.call({{:server, :"py@127.0.0.1"}}, {{:stop, {told}}})')
         assert answer.startswith(f"** {{:exit, {{{shown}, {{GenServer, :call,")
-        until(lambda: process.whereis("server") is None)
+        eventually(lambda: process.whereis("server") is None, STEP_TIMEOUT)
 
 
 def test_bgs_05_an_answer_after_the_time_out_reaches_no_mailbox(elixir, node):
@@ -98,9 +97,9 @@ def test_dist_11_no_exit_arrives_after_an_unlink(elixir, node):
     pid = start_there(elixir)
     process.link(pid)
     process.unlink(pid)
-    until(lambda: not process.info(process.self_pid(), "links")["links"])
+    eventually(lambda: not process.info(process.self_pid(), "links")["links"], STEP_TIMEOUT)
     me = node.procs[process.self_pid()]
-    until(lambda: not me.unlinking)  # the acknowledgement has arrived
+    eventually(lambda: not me.unlinking, STEP_TIMEOUT)  # the acknowledgement has arrived
     gen_server.stop(pid)
     assert process.info(process.self_pid(), "messages") == {"messages": []}
 

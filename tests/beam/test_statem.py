@@ -3,9 +3,7 @@
 from otpy import At, GenStatem, gen_server, gen_statem
 from otpy.beam import Atom
 from otpy.gen_statem import Call, Cast, KeepStateAndData, NextState, Ok, Reply
-from tests.beam.nodes import needs_elixir
 
-pytestmark = needs_elixir
 DOOR = """
 defmodule Door do
   @behaviour :gen_statem

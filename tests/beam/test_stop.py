@@ -4,9 +4,7 @@ import socket
 from struct import pack
 
 from otpy import At, process
-from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, python
-
-pytestmark = needs_elixir
+from tests.beam.nodes import STEP_TIMEOUT, python
 
 
 def test_a_node_that_stops_during_a_handshake_closes_the_connection(epmd):

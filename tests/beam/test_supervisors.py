@@ -2,10 +2,9 @@
 
 from otpy import At, ChildSpec, Exit, GenServer, Ok, Reply, Stop, gen_server, process, supervisor
 from otpy.beam import Atom
-from tests.beam.nodes import STEP_TIMEOUT, needs_elixir, until
+from otpy.testing import eventually
+from tests.beam.nodes import STEP_TIMEOUT
 from tests.beam.servers import Server
-
-pytestmark = needs_elixir
 
 CHILD = """
 defmodule PythonChild do
@@ -41,7 +40,7 @@ def test_bgs_07_a_supervisor_of_elixir_restarts_and_ends_a_child_in_python(elixi
     assert elixir.run(code) == "true"
     first = process.whereis("child")
     process.exit(first, "crash")
-    second = until(lambda: (pid := process.whereis("child")) != first and pid)
+    second = eventually(lambda: (pid := process.whereis("child")) != first and pid, STEP_TIMEOUT)
     ref = process.monitor(second)
     assert elixir.run("Supervisor.terminate_child(:boss, PythonChild)") == ":ok"
     down = process.receive(timeout=STEP_TIMEOUT)
@@ -109,7 +108,7 @@ def test_bgs_09_a_supervisor_of_otpy_restarts_and_ends_a_child_in_elixir(elixir,
 
     first = child()
     process.exit(first, Atom("crash"))
-    second = until(lambda: (pid := child()) != first and pid)
+    second = eventually(lambda: (pid := child()) != first and pid, STEP_TIMEOUT)
     assert gen_server.call(second, Atom("next")) == 7
     ref = process.monitor(second)
     supervisor.stop(boss)

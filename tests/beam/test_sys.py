@@ -5,9 +5,6 @@ import pytest
 from otpy import At, CallExit, gen_server, sys
 from otpy.beam import Atom
 from tests.beam.counter import HERE, Counter
-from tests.beam.nodes import needs_elixir
-
-pytestmark = needs_elixir
 
 
 @pytest.fixture

@@ -12,22 +12,15 @@ import pytest
 from otpy import At, BadArgument, NodeError, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, Tls
+from otpy.testing import eventually
 from tests.beam.certificates import Authority, erlang_options
 from tests.beam.counter import HERE, Counter
 from tests.beam.dialing import both_dial_at_once
-from tests.beam.nodes import (
-    COOKIE,
-    STEP_TIMEOUT,
-    Elixir,
-    changed_timings,
-    needs_elixir,
-    python,
-    until,
-)
+from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, changed_timings, python
 from tests.beam.peer import TICK, Peer, port_of
+from tests.helpers.waiting import until
 
 PY = "py@127.0.0.1"
-pytestmark = needs_elixir
 
 
 @pytest.fixture(scope="module")
@@ -118,7 +111,7 @@ def test_bsec_02_an_expired_certificate_is_refused(epmd, elixir, authority, tls,
         ):
             caplog.clear()
             assert dials()
-            until(lambda: "not accepted: certificate has expired" in caplog.text)
+            eventually(lambda: "not accepted: certificate has expired" in caplog.text, STEP_TIMEOUT)
         assert nodes.ping(elixir.name) == "pong"
     other.stop()
 
@@ -138,7 +131,7 @@ def test_bsec_02_an_authority_may_be_below_the_common_one(epmd, elixir, authorit
 def test_bsec_02_a_node_without_tls_gets_in_neither_way(epmd, elixir, node, tmp_path, caplog):
     plain = Elixir(epmd, "plain", tmp_path)
     assert plain.run(f'Node.ping(:"{PY}")') == ":pang"
-    until(lambda: "the node at 127.0.0.1 does not speak TLS" in caplog.text)
+    eventually(lambda: "the node at 127.0.0.1 does not speak TLS" in caplog.text, STEP_TIMEOUT)
     with changed_timings(node, handshake_timeout=0.5):  # Erlang waits in silence
         assert nodes.ping(plain.name) == "pang"
     assert "a node without TLS does not answer this one" in caplog.text
@@ -151,7 +144,7 @@ def test_bsec_02_a_node_without_tls_says_that_others_use_it(epmd, elixir, caplog
         assert nodes.ping(elixir.name) == "pang"
         assert f"the node {elixir.name} speaks TLS, and this node does not" in caplog.text
         assert elixir.run(f'Node.ping(:"{PY}")') == ":pang"
-        until(lambda: "the node at 127.0.0.1 speaks TLS" in caplog.text)
+        eventually(lambda: "the node at 127.0.0.1 speaks TLS" in caplog.text, STEP_TIMEOUT)
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
@@ -167,7 +160,7 @@ def test_bsec_09_connections_that_are_reset_at_once_do_not_end_the_listener(epmd
         peer = Peer(epmd, PY, tls=client(tls) if encrypted else None)
         assert peer.accepted
         peer.close()
-        until(lambda: not node.router.beams._greetings)
+        eventually(lambda: not node.router.beams._greetings, STEP_TIMEOUT)
 
 
 def test_bsec_02_a_client_needs_a_certificate(epmd, node, tls, caplog):
@@ -175,7 +168,9 @@ def test_bsec_02_a_client_needs_a_certificate(epmd, node, tls, caplog):
     context.verify_flags &= ~getattr(ssl, "VERIFY_X509_STRICT", 0)
     with pytest.raises((OSError, EOFError)):
         Peer(epmd, PY, tls=context).read(1)
-    until(lambda: "the node at 127.0.0.1 fails the handshake of TLS" in caplog.text)
+    eventually(
+        lambda: "the node at 127.0.0.1 fails the handshake of TLS" in caplog.text, STEP_TIMEOUT
+    )
 
 
 def test_bsec_02_the_certificate_must_name_the_host_that_is_dialed(
@@ -233,7 +228,7 @@ def test_messages_of_all_sizes_pass_in_both_directions_at_once(elixir, node, dia
     sizes = [1, 16_000, 17_000, 70_000, 1_000_000]
     for size in sizes:
         process.spawn(calls, size)
-    until(lambda: len(done) == len(sizes))
+    eventually(lambda: len(done) == len(sizes), STEP_TIMEOUT)
 
 
 def test_a_process_waits_for_a_node_that_takes_too_little_with_tls(epmd, node, tls):
@@ -246,13 +241,13 @@ def test_a_process_waits_for_a_node_that_takes_too_little_with_tls(epmd, node, t
             sent.append(number)
 
     process.spawn(sends)
-    until(lambda: node.connections.busy)
+    eventually(lambda: node.connections.busy, STEP_TIMEOUT)
     assert len(sent) < 50
     for number in range(50):
         while len(terms := peer.receive()) < 2:
             pass
         assert terms[1] == str(number) * 500_000
-    until(lambda: len(sent) == 50)
+    eventually(lambda: len(sent) == 50, STEP_TIMEOUT)
     peer.close()
 
 

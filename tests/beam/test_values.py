@@ -33,7 +33,7 @@ from otpy.beam._machines.reasons import reason_in, reason_out
 from otpy.distribution import codec
 from otpy.terms.errors import BadArgument, NotSendable
 from tests.beam.classes import Colour, Count, Get, Line, Order, Put
-from tests.beam.nodes import needs_elixir, python
+from tests.beam.nodes import python
 from tests.beam.programs import code_of
 
 ORDERS = """
@@ -102,7 +102,6 @@ def store(node):
     return '{:store, :"py@127.0.0.1"}'
 
 
-@needs_elixir
 @pytest.mark.parametrize(
     ("term", "shown"),
     [
@@ -121,7 +120,6 @@ def test_bmap_table_terms_arrive_as_values_and_go_back(elixir, echo, term, shown
     assert elixir.run(f"GenServer.call({echo}, {term}) === {term}") == "true"
 
 
-@needs_elixir
 def test_bmap_table_values_arrive_as_terms(elixir, node):
     there = At("counter", elixir.name)
 
@@ -134,7 +132,6 @@ def test_bmap_table_values_arrive_as_terms(elixir, node):
     assert to_bytes(gen_server.call(there, (Atom("echo"), b"\xff\0"))) == b"\xff\0"
 
 
-@needs_elixir
 def test_bmap_table_pids_and_references_can_be_called_monitored_and_sent_on(elixir, node):
     there = At("counter", elixir.name)
     me = process.self_pid()
@@ -181,7 +178,6 @@ def test_bmap_03_words_of_otpy_are_atoms_in_exit_reasons(word):
     assert type(reason_out((word, 1))[0]) is Atom
 
 
-@needs_elixir
 @pytest.mark.parametrize(
     ("reason", "shown"),
     [
@@ -204,7 +200,6 @@ def test_bmap_03_any_other_reason_that_is_a_str_arrives_as_a_binary(elixir, echo
     assert elixir.run(code) == shown
 
 
-@needs_elixir
 def test_bmap_05_a_tagged_tuple_is_an_object_for_callbacks_that_name_its_class(elixir, store):
     assert elixir.run(f'GenServer.call({store}, {{:put, "a", <<255>>, :blue}})') == '{:ok, "bytes"}'
     assert elixir.run(f'GenServer.call({store}, {{:get, "a"}})') == "<<255>>"
@@ -217,7 +212,6 @@ def test_bmap_05_a_tagged_tuple_is_an_object_for_callbacks_that_name_its_class(e
     assert gen_server.call("store", Get("a")) == b"c"
 
 
-@needs_elixir
 @pytest.mark.parametrize(
     ("request_", "why"),
     [
@@ -243,7 +237,6 @@ def test_bmap_05_a_wrong_type_is_answered_and_not_handled(elixir, store, request
     assert elixir.run(f"GenServer.call({store}, {{:count, 3}})") == "3"  # it still runs
 
 
-@needs_elixir
 def test_bmap_05_a_struct_is_an_object_everywhere(elixir, echo):
     assert elixir.run(ORDERS) == ":ok"
     order = Order(7, 1.5, [Line("a"), Line("b", 2)], Atom("new"))
@@ -354,7 +347,6 @@ def test_bmap_05_a_misfit_names_the_path_to_the_value(value, annotation, why):
         fit(value, annotation)
 
 
-@needs_elixir
 def test_bmap_06_elixir_gives_the_atom_of_a_module(elixir, node):
     assert module("Shop.Cart") == "Elixir.Shop.Cart"
     elixir.run("{:ok, _} = GenServer.start(Counter, 41, name: Shop.Cart)")
@@ -385,7 +377,6 @@ def test_bmap_07_what_has_no_term_raises_in_the_sender_with_its_path(value, path
     assert error.value.path == path
 
 
-@needs_elixir
 def test_bmap_07_the_sender_gets_the_error(elixir, node):
     with pytest.raises(NotSendable, match=r"\[1\]"):
         gen_server.call(At("counter", elixir.name), (Atom("echo"), {1, 2}))
@@ -393,7 +384,6 @@ def test_bmap_07_the_sender_gets_the_error(elixir, node):
         process.send(At("counter", elixir.name), {1, 2})
 
 
-@needs_elixir
 def test_bmap_08_a_pid_keeps_its_meaning_when_it_is_sent_on(epmd, elixir, tmp_path):
     """Two otpy nodes in one mesh, and an Elixir node, send each other's pids around."""
     there = At("counter", elixir.name)
@@ -419,7 +409,6 @@ def test_bmap_08_a_pid_keeps_its_meaning_when_it_is_sent_on(epmd, elixir, tmp_pa
             process.exit(kept, "kill")
 
 
-@needs_elixir
 def test_bmap_08_a_node_without_beam_gets_noconnection(epmd, elixir, tmp_path):
     mesh = {"discovery": [LocalDirectory(tmp_path)]}
     plain = start_node("plain@127.0.0.1", cookie="x" * 40, **mesh)
@@ -439,7 +428,6 @@ def test_bmap_08_a_node_without_beam_gets_noconnection(epmd, elixir, tmp_path):
             process.exit(beam[1], "kill")
 
 
-@needs_elixir
 def test_bmap_09_the_crash_of_a_server_is_an_exception_with_the_frames_of_python(elixir, echo):
     code = f"""
     try do
@@ -453,7 +441,6 @@ def test_bmap_09_the_crash_of_a_server_is_an_exception_with_the_frames_of_python
     assert ":python.handle_call/0" in shown
 
 
-@needs_elixir
 def test_bmap_07_parts_of_a_reason_without_a_term_become_texts(elixir, echo):
     answer = elixir.run(f"GenServer.call({echo}, :unsendable)")
     assert answer.startswith("""** {:exit, {{"odd", "{1, 2}"}, {GenServer, :call, """)
@@ -474,7 +461,6 @@ def test_bmap_07_every_reason_has_a_term():
     assert reason_out(("shutdown", ("failed", crash)))[1][1][0]["message"] == "(ValueError) oops"
 
 
-@needs_elixir
 def test_bmap_09_an_exception_of_elixir_is_a_crash(elixir, node):
     server = gen_server.call(At("counter", elixir.name), (Atom("start"), module("Counter"), 1))[1]
     with pytest.raises(CallExit) as error:

@@ -28,6 +28,12 @@ defmodule Counter do
 end
 
 defmodule Evaluate do
+  def main do
+    {:ok, _} = GenServer.start(Counter, 0, name: :counter)
+    IO.puts("up")
+    loop()
+  end
+
   def loop do
     case IO.read(:stdio, :line) do
       line when is_binary(line) ->
@@ -47,7 +53,3 @@ defmodule Evaluate do
     end
   end
 end
-
-{:ok, _} = GenServer.start(Counter, 0, name: :counter)
-IO.puts("up")
-Evaluate.loop()
