@@ -58,8 +58,9 @@ def long_unless_latest(*values: str):
 
 
 each_compatible_release = pytest.mark.parametrize("release", [*map(long_unless_latest, COMPATIBLE)])
-# All releases as parameters. Those between 0.3 and the latest are long, to keep CI short.
-ALL_RELEASES = [*map(pytest.param, RELEASES[:3]), *map(long_unless_latest, RELEASES[3:])]
+# All releases as parameters. A run with a budget takes one case, which must be the latest's.
+ALL_RELEASES = [pytest.param(one, marks=pytest.mark.full_run) for one in RELEASES[:-1]]
+ALL_RELEASES.append(pytest.param(LATEST))
 
 
 def releases_since(release: str) -> tuple[str, ...]:

@@ -5,13 +5,17 @@ import os
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 import otpy
-from tests.helpers.forking import Forked
+from tests.helpers import programs
+from tests.helpers.forking import NODE
+from tests.helpers.logs import without_watchdog
+from tests.helpers.programs import PYTHON
 from tests.helpers.releases import unpack_for_tests
 
 Version = str  # "current", or the commit of a release
@@ -19,6 +23,22 @@ HERE = Path(__file__).parent
 CURRENT = Path(otpy.__file__).parents[1]
 COOKIE = "the cookie of both versions"
 SHOWN = 4000  # characters of a node's log that a failure shows
+PRELOAD = (*NODE, "mixed_node")
+
+
+def environment_for(otpy_home: Path) -> dict[str, str]:
+    """The environment of a program that runs the ``otpy`` in this folder."""
+    return {
+        **os.environ,
+        "PYTHONPATH": f"{otpy_home}{os.pathsep}{HERE}",
+        "PYTHONSAFEPATH": "1",  # not the otpy of the present directory
+    }
+
+
+def running_with(otpy_home: Path, *words: Any, **options: Any) -> AbstractContextManager[Any]:
+    """Run Python with the ``otpy`` in this folder during a block. Input and output are pipes."""
+    usual = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "env": environment_for(otpy_home)}
+    return programs.running([PYTHON, *words], preload=PRELOAD, **usual | options)
 
 
 class Member:
@@ -33,19 +53,15 @@ class Member:
         if options.pop("durable", False):
             told["state_dir"] = str(folder / f"state-{short}")
         program = f"import {options.pop('imports', 'mixed_node')}, mixed_node; mixed_node.main()"
-        with self._log.open("a") as log:
-            self._process = Forked(
-                ["-c", program, self.name, json.dumps(told | options)],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                cookie=COOKIE,
-                env={
-                    **os.environ,
-                    "PYTHONPATH": f"{otpy_home}{os.pathsep}{HERE}",
-                    "PYTHONSAFEPATH": "1",  # not the otpy of the present directory
-                },
-            )
+        self._process = programs.start(
+            [PYTHON, "-c", program, self.name, json.dumps(told | options)],
+            preload=PRELOAD,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            log=self._log,
+            cookie=COOKIE,
+            env=environment_for(otpy_home),
+        )
         self._home = otpy_home
 
     def started(self) -> None:
@@ -72,7 +88,7 @@ class Member:
 
     def complaints(self) -> str:
         """The warnings and errors that the node has logged."""
-        return self._log.read_text()
+        return without_watchdog(self._log.read_text())
 
     def stop(self) -> None:
         """Stop the node gracefully, and wait for its end."""
@@ -82,11 +98,7 @@ class Member:
 
     def kill(self) -> None:
         """End the OS process at once."""
-        self._process.kill()
-        self._process.wait()
-        for pipe in (self._process.stdin, self._process.stdout):
-            assert pipe is not None
-            pipe.close()
+        programs.end(self._process)
 
 
 Start = Callable[..., list[Member]]

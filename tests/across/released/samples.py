@@ -12,7 +12,8 @@ from tests.helpers.releases import FIFTH, FOURTH, SIXTH, THIRD, releases_since
 def each_sample(name, *older, since=THIRD):
     """Run a test with this ``sample`` of each release that has it, and with older samples."""
     names = [*older, *(f"{release}/{name}" for release in releases_since(since))]
-    return pytest.mark.parametrize("sample", [FORMATS / one for one in names], ids=names)
+    cases = [pytest.param(FORMATS / one, id=one, marks=pytest.mark.every_case) for one in names]
+    return pytest.mark.parametrize("sample", cases)
 
 
 def is_since(release, sample):

@@ -24,6 +24,7 @@ import tempfile
 import textwrap
 from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
+from functools import cache
 from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, get_args, get_type_hints, is_typeddict
@@ -62,6 +63,7 @@ PARTS = {
     "Pid": "bits creation node number started",
     "RequestIds": "",
 }
+UNUSED_PLUGINS = ("anyio", "cacheprovider", "huggingface_hub", "hypothesispytest", "randomly")
 FIXTURES = """
 import inspect, pytest
 
@@ -219,6 +221,7 @@ def member(value: Any) -> str:
     return described(value) if inspect.isfunction(value) else "attribute"
 
 
+@cache  # a base class is asked for with each of its subclasses
 def instance_attributes(cls: Any) -> set[str]:
     """The public attributes that instances have: fields, and what ``__init__`` assigns."""
     found = {*inspect.get_annotations(cls)}
@@ -327,7 +330,7 @@ def monitoring() -> Iterator[str]:
 
 def fixtures() -> Iterator[str]:
     """The fixtures of the pytest plugin, their scope, and what they give."""
-    pytest = ("-m", "pytest", "-p", "no:randomly", "-p", "no:cacheprovider")
+    pytest = ("-m", "pytest", "--assert=plain", *(f"-pno:{name}" for name in UNUSED_PLUGINS))
     with tempfile.TemporaryDirectory() as folder:
         (Path(folder) / "pytest.ini").write_text("[pytest]\n")
         line = r"^(\w+)(?: \[(\w+) scope\])? -- .*otpy/testing/plugin\.py"

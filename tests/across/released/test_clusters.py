@@ -159,17 +159,29 @@ def test_a_lease_that_needs_the_vote_of_the_other_version_is_granted(pair: Pair)
     assert first < second
 
 
+@pytest.mark.parametrize(
+    ("versions", "watching"),
+    [
+        pytest.param({"a": LATEST, "b": LATEST}, LATEST, id="latest"),
+        pytest.param(
+            {"a": FIRST, "b": SECOND, "c": THIRD, "d": FOURTH, "e": LATEST},
+            SECOND,
+            id="older",
+            marks=pytest.mark.full_run,
+        ),
+    ],
+)
 def test_in_a_rolling_upgrade_one_node_leads_all_the_time(
-    start_members: Callable[[], Start],
+    start_members: Callable[[], Start], versions: dict[str, Version], watching: Version
 ) -> None:
     start = start_members()
-    members = start(a=FIRST, b=SECOND, c=THIRD, d=FOURTH, e=LATEST, witness=SECOND)
+    members = start(**versions, witness=watching)
     witness, names = members[-1], [member.name for member in members]
     ask_all(members, "sees", names)
     ask_all(members[:-1], "lead", "leader")
     led(members, "leader")
     witness.ask("note_gaps", "leader")
-    for number, short in enumerate("abcde"):
+    for number, short in enumerate(versions):
         members[number].stop()
         (members[number],) = start(**{short: "current"})
         members[number].ask("lead", "leader")

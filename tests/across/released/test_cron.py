@@ -1,8 +1,5 @@
 """A current node shares a ledger of cron with 0.3 and later, and refuses to with 0.2."""
 
-import os
-import subprocess
-import sys
 from collections import Counter
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -12,7 +9,7 @@ import pytest
 from otpy import cron, process
 from otpy.cron import Cron
 from otpy.testing import eventually
-from tests.across.released.members import home_of
+from tests.across.released.members import home_of, running_with
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
 from tests.helpers.releases import SECOND, THIRD, each_release_since
 
@@ -40,19 +37,13 @@ for line in sys.stdin:
 @contextmanager
 def released_node(home, *arguments):
     """Run the release; yield a function that returns the expression by which its report runs."""
-    environment = {**os.environ, "PYTHONPATH": str(home), "PYTHONSAFEPATH": "1"}
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    command = [sys.executable, "-c", PROGRAM, *arguments]
-    with subprocess.Popen(command, env=environment, **pipes) as program:
+    with running_with(home, "-c", PROGRAM, *arguments) as program:
 
         def expression():
             print(file=program.stdin, flush=True)
             return program.stdout.readline().strip()
 
-        try:
-            yield expression
-        finally:
-            program.kill()
+        yield expression
 
 
 class Effects:
@@ -132,6 +123,7 @@ def test_a_canary_shares_slots_and_stored_entries_and_leaves_no_schedule_behind(
     assert "outdated" not in caplog.text
 
 
+@pytest.mark.full_run
 def test_no_job_starts_beside_a_node_of_0_2_until_that_is_killed(
     node,
     ledger,  # noqa: F811

@@ -1,16 +1,13 @@
 """Candidates of a release and of the current version share an election in each store."""
 
-import os
-import subprocess
 from contextlib import ExitStack
 from urllib.parse import urlsplit
 
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.members import home_of
+from tests.across.released.members import home_of, running_with
 from tests.election.fixtures import STORES
-from tests.helpers.forking import Forked
 from tests.helpers.releases import COMPATIBLE, SECOND, THIRD, long_unless_latest
 
 # It stops gracefully at the end of its input.
@@ -54,11 +51,7 @@ SHARED += [(store, SECOND) for store in ("etcd", "consul", "postgres", "kubernet
 
 @pytest.mark.parametrize(("store", "release"), [long_unless_latest(*one) for one in SHARED])
 def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
-    store,
-    release,
-    servers,
-    tmp_path,
-    tmp_path_factory,
+    store, release, servers, tmp_path, tmp_path_factory
 ):
     server, log = servers(store), tmp_path / release
     address = f"127.0.0.1:{getattr(server, 'port', None) or urlsplit(server.url).port}"
@@ -66,16 +59,8 @@ def test_the_versions_take_turns_after_a_stop_and_after_a_kill(
 
     def start(version, who):
         home = home_of(version, tmp_path_factory)
-        program = Forked(
-            ["-c", CANDIDATE, store, address, log.name, who],
-            ("otpy.election.behaviour",),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=tmp_path,
-            env={**os.environ, "PYTHONPATH": home, "PYTHONSAFEPATH": "1"},
-        )
-        stack.enter_context(program)
-        stack.callback(program.kill)
+        words = ["-c", CANDIDATE, store, address, log.name, who]
+        program = stack.enter_context(running_with(home, *words, cwd=tmp_path))
         assert program.stdout.readline().strip() == str(home)
         return program
 

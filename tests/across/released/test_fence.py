@@ -10,6 +10,7 @@ from otpy.testing import eventually
 from tests.across.released.members import ask_all
 from tests.helpers.releases import SIXTH
 from tests.helpers.stopping import stop
+from tests.helpers.waiting import until
 
 TABLES = """
 DROP TABLE IF EXISTS invoice, otpy_elections;
@@ -45,7 +46,7 @@ class Hosts:
     def await_invoice(self, host):
         count = "SELECT count(*) FROM invoice WHERE host = %s"
         before = self.server.sql(count, host)
-        eventually(lambda: self.server.sql(count, host) > before)
+        until(lambda: self.server.sql(count, host) > before)
 
     def writers(self):
         """Check the numbers and tokens of the invoices, and return the hosts that wrote in turn."""
@@ -105,5 +106,5 @@ def test_a_successor_of_06_ends_no_transaction_but_the_former_leader_is_refused(
     former.answer()
     eventually(lambda: "is over, so the fence refuses" in former.complaints())
     assert "LeaseLost" in former.complaints()
-    eventually(lambda: not postgres.sql(MARKS))
+    until(lambda: not postgres.sql(MARKS))
     assert hosts.writers() == ["a", "b"]

@@ -80,6 +80,7 @@ def hold(name: Any, quorum: Any) -> global_.Lease:
 
 
 @pytest.mark.parametrize("row", VALUES["names"], ids=lambda row: str(row["name"]))
+@pytest.mark.every_case
 def test_a_stored_lease_keeps_its_promise_its_members_and_its_tokens(
     leasing: Node, began: float, row: dict[str, Any]
 ) -> None:

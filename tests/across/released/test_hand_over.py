@@ -14,6 +14,7 @@ def pair(request, start_members):
 
 
 @pytest.mark.parametrize("pair", [FIRST, SECOND], indirect=True)  # they cannot prove "not handled"
+@pytest.mark.full_run
 def test_a_call_that_waits_gets_the_answer_of_a_released_node(pair):
     old, new = pair
     old.ask("mixed_calls:start_server")

@@ -1,14 +1,11 @@
 """A program switches to ``election.in_database`` in a rolling deploy from 0.6, and back."""
 
-import os
-import subprocess
 from contextlib import ExitStack
 
 import pytest
 
-from tests.across.released.members import home_of
+from tests.across.released.members import home_of, running_with
 from tests.election.fixtures import url_of
-from tests.helpers.forking import Forked
 from tests.helpers.releases import SIXTH
 
 # It prints who leads at its start, and then its own token. It stops at the end of its input.
@@ -53,17 +50,7 @@ def test_the_versions_compete_for_one_row(kind, servers, tmp_path, tmp_path_fact
 
     def start(version, who):
         home = home_of(version, tmp_path_factory)
-        program = Forked(
-            ["-c", CANDIDATE, url, who],
-            ("otpy.election.behaviour",),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=tmp_path,
-            env={**os.environ, "PYTHONPATH": home, "PYTHONSAFEPATH": "1"},
-        )
-        stack.enter_context(program)
-        stack.callback(program.kill)
-        return program
+        return stack.enter_context(running_with(home, "-c", CANDIDATE, url, who, cwd=tmp_path))
 
     with ExitStack() as stack:
         leader = start(SIXTH, "old")

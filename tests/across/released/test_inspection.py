@@ -31,6 +31,7 @@ def answers(cluster: Cluster, question: str, **options: Any) -> dict[str, Any]:
     return found
 
 
+@pytest.mark.full_run
 def test_cli_02_its_row_has_what_it_knows(looked: Cluster) -> None:
     found = answers(looked, "node")
     old, new = found[OLD], found[NEW]
@@ -42,6 +43,7 @@ def test_cli_02_its_row_has_what_it_knows(looked: Cluster) -> None:
     assert new["busy_ratio"] is not None
 
 
+@pytest.mark.full_run
 def test_cli_02_its_processes_have_the_same_keys(looked: Cluster) -> None:
     found = answers(looked, "processes", most=100)
     (echo,) = [row for row in found[OLD]["items"] if row["name"] == "echo"]
@@ -49,17 +51,20 @@ def test_cli_02_its_processes_have_the_same_keys(looked: Cluster) -> None:
     assert set(echo) == set(found[NEW]["items"][0])
 
 
+@pytest.mark.full_run
 def test_cli_02_it_evaluates_an_expression(looked: Cluster) -> None:
     found = answers(looked, "eval", expression="len(node.name)")
     assert {one["value"] for one in found.values()} == {str(len(OLD))}
 
 
 @pytest.mark.parametrize("question", ["tree", "events", "history", "totals"])
+@pytest.mark.full_run
 def test_cli_02_it_says_what_it_cannot_tell(looked: Cluster, question: str) -> None:
     found = answers(looked, question)
     assert (found[OLD]["error"], found[NEW]["error"]) == ("unknown_question", None)
 
 
+@pytest.mark.full_run
 def test_cli_02_its_processes_are_filtered_and_counted(looked: Cluster) -> None:
     found = answers(looked, "processes", match="Echo")[OLD]
     assert [row["name"] for row in found["items"]] == ["echo"]
@@ -74,6 +79,7 @@ def test_cli_02_its_processes_are_filtered_and_counted(looked: Cluster) -> None:
     assert all(row["class"] is None or row["class"].strip(".") for row in everything)
 
 
+@pytest.mark.full_run
 def test_cli_02_its_global_names_are_listed(looked: Cluster) -> None:
     for match, kind, wanted in (
         ("", None, ["warmer"]),

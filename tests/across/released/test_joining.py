@@ -1,13 +1,11 @@
 """Services and commands of a release and of this version meet through ``OTPY_CLUSTER`` alone."""
 
-import os
-import subprocess
+from contextlib import ExitStack
 
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.members import home_of
-from tests.helpers.forking import Forked
+from tests.across.released.members import environment_for, home_of, running_with
 from tests.helpers.releases import SIXTH, each_release_since
 
 PATIENT = 60.0  # seconds
@@ -37,22 +35,16 @@ children = [Job]
 def otpy_of(kind, servers, tmp_path, tmp_path_factory):
     """A function that starts a command of a version, without a node name or a cookie."""
     url = servers(kind).url() if kind == "postgres" else servers(kind).url
-    env = {**os.environ, "OTPY_CLUSTER": url, "OTPY_HOST": "127.0.0.1"}
-    env.pop("OTPY_COOKIE", None)
     (tmp_path / "service.py").write_text(SERVICE)
-    programs = []
 
     def start(version, *words):
-        own = env | {"PYTHONPATH": home_of(version, tmp_path_factory), "PYTHONSAFEPATH": "1"}
-        program = Forked(["-m", "otpy", *words], env=own, cwd=tmp_path, stdout=subprocess.PIPE)
-        programs.append(program)
-        return program
+        home = home_of(version, tmp_path_factory)
+        env = environment_for(home) | {"OTPY_CLUSTER": url, "OTPY_HOST": "127.0.0.1"}
+        env.pop("OTPY_COOKIE", None)
+        return stack.enter_context(running_with(home, "-m", "otpy", *words, env=env, cwd=tmp_path))
 
-    yield start
-    for program in programs:
-        program.kill()
-        program.wait()
-        program.stdout.close()
+    with ExitStack() as stack:
+        yield start
 
 
 @pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=pytest.mark.long)])

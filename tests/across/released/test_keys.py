@@ -96,6 +96,7 @@ def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new
     assert old.complaints() == new.complaints() == ""
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("release", [FOURTH])
 def test_stored_states_does_not_ask_a_node_of_04(old_and_new):
     old, new = old_and_new

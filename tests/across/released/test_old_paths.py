@@ -67,6 +67,7 @@ def test_a_module_that_was_merged_into_others_has_its_names():
 
 
 @pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.every_case
 def test_a_pickle_of_each_public_value_loads_as_that_value(release):
     pickles = dict(map(str.split, (HERE / "pickles" / f"{release}.txt").read_text().splitlines()))
     assert {"otpy:Ok", "otpy:IGNORE", "otpy:Pid", "otpy:CallExit"} <= {*pickles}

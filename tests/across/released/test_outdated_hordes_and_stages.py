@@ -9,6 +9,8 @@ from otpy.testing import eventually
 from tests.across.released.members import ask_all
 from tests.helpers.releases import OUTDATED, SECOND, releases_since
 
+pytestmark = pytest.mark.full_run
+
 IMPORTS = {"imports": "mixed_hordes, mixed_stages"}
 TIMEOUT = 30.0  # seconds
 TITLES = {"users": "horde.registry users", "carts": "the horde carts"}

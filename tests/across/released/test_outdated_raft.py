@@ -9,6 +9,8 @@ from tests.ra.programs import NODES, Programs, programs  # noqa: F401 - a fixtur
 
 # ruff: noqa: F811
 
+pytestmark = pytest.mark.full_run
+
 A, B, C = NODES
 SHOP = """
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A *batch* is a set of keys whose tasks cannot end until the test releases it. Th
 table themselves, because a request would wake a key that the nodes have forgotten.
 """
 
-from contextlib import closing
-
 import pytest
 
 from otpy.distribution.codec import decode
@@ -14,13 +12,9 @@ from otpy.horde._storage.table import PARTS
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
 from tests.helpers.releases import FIFTH, each_release_since
-from tests.helpers.servers import postgres
 
 pytest.importorskip("opentelemetry.trace")
-pytestmark = [
-    each_release_since(FIFTH),
-    pytest.mark.skipif(bool(postgres.MISSING), reason=str(postgres.MISSING)),
-]
+pytestmark = each_release_since(FIFTH)
 
 PATIENT = 90.0  # seconds
 PLACES = 2
@@ -87,13 +81,13 @@ class Shop:
 
 
 @pytest.fixture
-def shop(start_members, release):
+def shop(start_members, release, own_server):
+    server = own_server("postgres")
     members = start_members()({"imports": "mixed_queues"}, a=release, b="current")
     ask_all(members, "sees", [one.name for one in members])
-    with closing(postgres.Server()) as server:
-        yield Shop(server, members)
-        for member in members:
-            member.kill()
+    yield Shop(server, members)
+    for member in members:
+        member.kill()
 
 
 def test_pending_tasks_survive_a_deploy_from_a_release_and_back(shop):

@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from tests.helpers.releases import SECOND, each_compatible_release
 
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
@@ -57,6 +59,7 @@ def test_a_rolling_deploy_to_a_specification_and_its_roll_back(start_members, re
         assert new.ask("mixed_members:add", 1) == total
 
 
+@pytest.mark.full_run
 def test_a_release_reads_lease_files_with_a_checksum(start_members):
     start, tokens = start_members(), []
     for version in ("current", SECOND, "current"):

@@ -1,18 +1,12 @@
 """otpy 0.5 saves and deletes keys without their rows, and ``refresh_rows`` repairs the table."""
 
-from contextlib import closing
-
 import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
 from tests.helpers.releases import FIFTH
-from tests.helpers.servers import postgres
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(bool(postgres.MISSING), reason=str(postgres.MISSING)),
-]
+pytestmark = pytest.mark.long
 
 
 class Shop:
@@ -49,13 +43,13 @@ class Shop:
 
 
 @pytest.fixture
-def shop(start_members):
+def shop(start_members, own_server):
+    server = own_server("postgres")
     members = start_members()({"imports": "mixed_rows"}, a=FIFTH, b="current", c="current")
     ask_all(members, "sees", [one.name for one in members])
-    with closing(postgres.Server()) as server:
-        yield Shop(server, members)
-        for member in members:
-            member.kill()
+    yield Shop(server, members)
+    for member in members:
+        member.kill()
 
 
 def test_rows_are_filled_after_an_upgrade_and_repaired_after_a_rollback(shop):

@@ -112,6 +112,7 @@ def test_the_surface_has_each_module_of_the_reference() -> None:
 
 
 @pytest.mark.parametrize(("public", "place"), MODULES)
+@pytest.mark.every_case
 def test_a_module_can_be_imported_where_it_was(public: str, place: str) -> None:
     module = importlib.import_module(place)
     inside = re.compile(rf"{re.escape(public)}\.(\w+)")
@@ -171,9 +172,11 @@ def test_what_is_added_breaks_nobody(old: str, new: str) -> None:
         ("function (a)", "session (a)"),
     ],
 )
+@pytest.mark.full_run
 def test_what_is_taken_away_or_changed_is_found(old: str, new: str) -> None:
     assert breaks({"x": old}, {"x": new}) != []
 
 
+@pytest.mark.full_run
 def test_a_name_that_is_gone_is_found() -> None:
     assert breaks({"x": "value"}, {}) == ["x: is not there"]

@@ -56,6 +56,7 @@ def test_the_reason_of_a_call_by_a_via_name_reaches_a_released_node(pair):
 
 
 @pytest.mark.parametrize(("what", "reason"), [("point", "noproc"), ("deque", "upgrade that node")])
+@pytest.mark.full_run
 def test_a_message_that_waits_for_the_session_gets_the_form_of_its_node(
     start_members, what, reason
 ):
@@ -79,6 +80,7 @@ def with_03(pair):
     return pair
 
 
+@pytest.mark.full_run
 def test_the_release_reads_the_fields_of_an_instance_with_attributes(with_03):
     old, new = with_03
     for write, read in (("encode", "decode"), ("encode_stored", "decode_exact")):
@@ -88,6 +90,7 @@ def test_the_release_reads_the_fields_of_an_instance_with_attributes(with_03):
     assert len({one.ask("mixed_invoices:encoded_invoices", "encode_key") for one in with_03}) == 1
 
 
+@pytest.mark.full_run
 def test_a_released_node_gets_the_fields_and_a_new_kind_of_value_is_refused(with_03):
     old, new = with_03
     assert new.ask("mixed_invoices:outcome", "send invoice", old.name) == "False"
@@ -106,6 +109,7 @@ def test_a_release_since_0_4_gets_attributes_and_the_new_kinds_of_values(pair):
         assert far.ask("mixed_invoices:decoded_invoices", data, "decode_exact") == [True, True]
 
 
+@pytest.mark.full_run
 def test_a_broadcast_that_an_old_node_cannot_read_reaches_nobody(start_members):
     sender, new, old = members = start_members()(a="current", b="current", old=THIRD)
     ask_all(members, "sees", [member.name for member in members])

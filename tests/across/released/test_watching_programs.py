@@ -4,9 +4,9 @@ import pytest
 
 from tests.across.released.members import ask_all
 from tests.helpers.releases import FIFTH, SIXTH, each_release_since
-from tests.horde.key_tables import database_servers, db, only
+from tests.horde.key_tables import db, only
 
-__all__ = ["database_servers", "db"]
+__all__ = ["db"]
 
 
 @pytest.fixture

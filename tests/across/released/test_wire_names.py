@@ -17,6 +17,7 @@ import pytest
 
 from tests.across.released.members import CURRENT, HERE, home_of
 from tests.across.released.signatures import RECORD, RECORDS, Parameters, read
+from tests.helpers.paths import ROOT
 from tests.helpers.releases import LATEST, long_unless_latest
 
 NEW_MODULE = """
@@ -29,7 +30,7 @@ def run(home: Path, *args: str, given: str = "", scripts: Path = HERE) -> dict[s
     """Run the script with the version in a folder."""
     done = subprocess.run(
         [sys.executable, str(scripts / "wire_names.py"), *args],
-        env={**os.environ, "PYTHONPATH": f"{home}{os.pathsep}{HERE}"},
+        env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, (home, HERE, ROOT)))},
         input=given,
         capture_output=True,
         text=True,
@@ -67,6 +68,7 @@ def test_the_current_version_reads_and_sends_each_name_as_it_was_released() -> N
 
 
 @pytest.mark.parametrize("release", [*map(long_unless_latest, RECORDS)])
+@pytest.mark.full_run
 def test_the_record_is_what_the_release_has(release, tmp_path_factory) -> None:
     assert run(home_of(release, tmp_path_factory)) == RECORDS[release]
 
@@ -132,5 +134,6 @@ def test_the_record_has_what_is_known_to_travel(name: str) -> None:
         ("class", None),
     ],
 )
+@pytest.mark.full_run
 def test_a_change_is_found(was: str, now: str | None) -> None:
     assert list(changes(was, now))

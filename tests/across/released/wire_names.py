@@ -29,11 +29,11 @@ from typing import Any
 import msgspec
 import surface
 from django.conf import settings
-from released import is_recorded
 
 import otpy
 from otpy.distribution import codec
 from otpy.terms.errors import OtpyError
+from tests.helpers.releases import is_recorded
 
 HOME = Path(otpy.__file__).parents[1]
 
