@@ -36,7 +36,7 @@ from otpy.election import Leader
 from otpy.runtime._current import current
 from otpy.simulation.scheduler import Simulation
 from otpy.terms.pid import Pid
-from tests.across.conformance.runner import until
+from otpy.testing import eventually
 
 LONG = 30.0  # seconds; no test that passes waits for them
 KINDS = ("thread", "green", "async", "simulated thread", "simulated green", "simulated async")
@@ -298,12 +298,12 @@ def begin(behaviour, kind, job, **options):
 def await_shutdown(pid):
     """Wait until a supervisor's request to end has reached a process."""
     procs = current().node.procs
-    until(lambda: (proc := procs.get(pid)) is None or proc.ending.is_awaited)
+    eventually(lambda: (proc := procs.get(pid)) is None or proc.ending.is_awaited)
 
 
 def await_waiting(pid):
     proc = current().node.procs[pid]
-    until(lambda: proc.waiting)
+    eventually(lambda: proc.waiting)
 
 
 def ending(pid):

@@ -16,8 +16,7 @@ from otpy import (
     task,
 )
 from otpy.terms.pid import Pid
-from otpy.testing import capture_log
-from tests.across.conformance.runner import until
+from otpy.testing import capture_log, eventually
 from tests.behaviours.finishing import (
     CLASSES,
     KINDS,
@@ -63,7 +62,7 @@ def test_the_call_may_be_older_than_the_shutdown(request, kind):
         await_shutdown(last)
         gen_server.cast(pid, "top")
         top = process.whereis("top")
-        until(lambda: process.info(top, "message_queue_len")["message_queue_len"])
+        eventually(lambda: process.info(top, "message_queue_len")["message_queue_len"])
         process.exit(last, "kill")
         assert ending(pid) == ["shutdown"]
         task.await_(stopping, LONG)

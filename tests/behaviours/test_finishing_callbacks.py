@@ -20,8 +20,7 @@ from otpy import (
     supervisor,
     task,
 )
-from otpy.testing import capture_log
-from tests.across.conformance.runner import until
+from otpy.testing import capture_log, eventually
 from tests.behaviours.finishing import (
     BASES,
     FOR_ANSWERS,
@@ -202,7 +201,7 @@ def test_a_green_holder_of_a_name_ends_when_the_thread_of_its_task_does(node):
     holder = node.procs[gen_server.whereis(Global("holder"))]
     assert began.wait(LONG)
     stopping = task.async_(supervisor.stop, top)
-    until(lambda: holder.ending.work is not None)
+    eventually(lambda: holder.ending.work is not None)
     may_end.set()
     task.await_(stopping, LONG)
 

@@ -24,8 +24,8 @@ from otpy import (
     sys,
     task,
 )
+from otpy.testing import eventually
 from tests.across.conformance.runner import run as run
-from tests.across.conformance.runner import until
 from tests.behaviours.finishing import await_shutdown
 
 
@@ -66,7 +66,7 @@ def calling(run, request, timeout=20.0, wait=True):
 
 
 def queued(pid, count):
-    until(lambda: process.info(pid, "message_queue_len")["message_queue_len"] == count)
+    eventually(lambda: process.info(pid, "message_queue_len")["message_queue_len"] == count)
 
 
 def test_only_the_request_in_the_mailbox_goes_to_the_successor(run):
@@ -74,7 +74,7 @@ def test_only_the_request_in_the_mailbox_goes_to_the_successor(run):
         handled = []
         _, first = tree(run, handled, backoff=0.02)
         held = calling(run, "hold")
-        until(lambda: handled)
+        eventually(lambda: handled)
         waiting, plain = calling(run, "next"), calling(run, "plain", wait=False)
         queued(first, 2)
         process.exit(first, "kill")
@@ -108,8 +108,8 @@ def test_a_request_that_a_suspended_server_holds_back_goes_to_the_successor(run)
         sys.suspend(first)
         sys.statistics(first, True)
         waiting = calling(run, "next")
-        until(lambda: process.info(first, "message_queue_len")["message_queue_len"])
-        until(lambda: process.info(first, "status")["status"] == "waiting")
+        eventually(lambda: process.info(first, "message_queue_len")["message_queue_len"])
+        eventually(lambda: process.info(first, "status")["status"] == "waiting")
         process.exit(first, "kill")
         assert (task.await_(waiting), handled) == (process.whereis("server"), ["next"])
 
@@ -121,7 +121,7 @@ def test_a_shutdown_lets_a_callback_finish_although_it_waits(run):
         handled = []
         top, first = tree(run, handled)
         held = calling(run, "hold")
-        until(lambda: handled)
+        eventually(lambda: handled)
         stopping = task.async_(supervisor.stop, top, green=run.green)
         await_shutdown(first)
         process.send(first, "go on")

@@ -10,9 +10,11 @@ from otpy import At, GenServer, NoReply, Ok, Reply, gen_server, process
 from otpy import node as nodes
 from otpy.testing import eventually
 from tests.distribution.ways import await_switch
-from tests.helpers.forking import Forked
-from tests.helpers.nodes import Cluster
+from tests.helpers import programs
+from tests.helpers.forking import NODE, Forked
+from tests.helpers.nodes import COOKIE, Cluster
 from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
 from tests.helpers.stopping import stop
 
 FAR = "far@127.0.0.1"
@@ -44,22 +46,19 @@ def open_sink() -> None:
 def far(cluster: Cluster) -> Iterator[Program]:
     """Another program with a node and a sink; the test is a process of node a."""
     cluster.start("a")
-    program = Forked(
-        ["-m", "tests.cluster.busy_node", FAR, str(cluster.directory)],
+    with programs.running(
+        [PYTHON, "-m", "tests.cluster.busy_node", FAR, cluster.directory],
+        preload=NODE,
+        cookie=COOKIE,
         cwd=ROOT,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-    )
-    with program:
-        try:
-            assert program.stdout is not None
-            assert FAR in program.stdout.readline()
-            with cluster.nodes["a"].attached():
-                eventually(lambda: FAR in nodes.list_())
-                await_switch(cluster.meshes["a"].routing.up[FAR])
-                yield program
-        finally:
-            program.kill()
+    ) as program:
+        assert FAR in program.stdout.readline()
+        with cluster.nodes["a"].attached():
+            eventually(lambda: FAR in nodes.list_())
+            await_switch(cluster.meshes["a"].routing.up[FAR])
+            yield program
 
 
 def flood(count: int = ENOUGH) -> None:

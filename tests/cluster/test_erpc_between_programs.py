@@ -3,7 +3,6 @@
 
 import os
 import subprocess
-import sys
 
 import pytest
 
@@ -16,6 +15,8 @@ from tests.cluster.far_node import (  # noqa: F401 - pytest finds them here
     HERE,
     far,
 )
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 
 
 def test_values_and_exceptions_come_from_another_program(far: Cluster) -> None:
@@ -41,19 +42,17 @@ with start_node("plain@127.0.0.1", cookie=sys.argv[1], directory=sys.argv[2]):
 
 def test_a_program_that_only_starts_a_node_runs_what_others_ask_for(tmp_path):
     cookie = "cookie of the tests"
-    command = [sys.executable, "-c", PROGRAM, cookie, str(tmp_path)]
+    command = [PYTHON, "-c", PROGRAM, cookie, str(tmp_path)]
     with (
-        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program,
+        programs.running(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program,
         start_node(HERE, cookie=cookie, directory=tmp_path) as node,
         node.attached(),
     ):
-        assert program.stdout.readline() == b"there\n"
+        assert program.stdout.readline() == "there\n"
         for call in (erpc.call, rpc.call, rpc.block_call):
             assert call("plain@127.0.0.1", os.getpid, timeout=60) == program.pid
-        program.stdin.close()
 
 
-@pytest.mark.always
 def test_calls_keep_their_order_and_time_outs_leave_nothing(far: Cluster) -> None:
     reqids = erpc.reqids_new()
     for number in range(200):
@@ -73,6 +72,7 @@ def test_calls_keep_their_order_and_time_outs_leave_nothing(far: Cluster) -> Non
     assert erpc.call(FAR, add, 1, 2, timeout=5) == 3
 
 
+@pytest.mark.always
 def test_a_program_that_is_killed_ends_every_call(far: Cluster) -> None:
     for _ in range(10):
         erpc.cast(FAR, for_ever, self_pid())

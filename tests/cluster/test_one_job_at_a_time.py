@@ -2,9 +2,8 @@
 
 import os
 import signal
-import subprocess
-import sys
 import threading
+from contextlib import ExitStack
 
 import pytest
 
@@ -25,7 +24,9 @@ from tests.cluster.witnessed import (
     Worker,
     noted,
 )
+from tests.helpers import programs
 from tests.helpers.ports import free_port
+from tests.helpers.programs import PYTHON
 
 NAMES = ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"]
 
@@ -274,20 +275,16 @@ application = asgi.Lifespan(app, [(Worker, folder)], strategy="one_for_one", nod
 def test_a_web_server_that_gets_sigterm_lets_its_job_end_first(tmp_path):
     (tmp_path / "served.py").write_text(APP)
     servers = []
-    try:
+    with ExitStack() as stack:
         for name in NAMES[:2]:
-            command = [sys.executable, "-m", "uvicorn", "served:application", "--lifespan", "on"]
+            command = [PYTHON, "-m", "uvicorn", "served:application", "--lifespan", "on"]
             command += ["--port", str(free_port()), "--app-dir", str(tmp_path)]
             root = os.getcwd()
             path = f"{root}:{os.environ.get('PYTHONPATH', '')}"
             env = os.environ | {"FOLDER": str(tmp_path), "NODE": name, "PYTHONPATH": path}
-            servers.append(subprocess.Popen(command, env=env))
+            servers.append(stack.enter_context(programs.running(command, env=env)))
             in_the_midst(tmp_path)
         servers[0].send_signal(signal.SIGTERM)
         in_the_midst(tmp_path, 2)
         assert servers[0].wait(20) in (0, -signal.SIGTERM)
         assert "two" not in noted(tmp_path)
-    finally:
-        for server in servers:
-            server.kill()
-            server.wait()

@@ -26,6 +26,8 @@ from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Timings
 from otpy.testing import Proxy, eventually
 from tests.distribution import ways
 from tests.distribution.meshes import meshed, needs_ipv6
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 
 pytestmark = pytest.mark.linux
 
@@ -307,12 +309,12 @@ with contextlib.suppress(ConnectionError):
 @contextmanager
 def other_user(role, name, secret=b""):
     """Run a program as another user, and check that its connection ends without any data."""
-    command = [sys.executable, "-S", "-c", OTHER_USER, role, name, secret.hex()]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as child:
+    command = [PYTHON, "-S", "-c", OTHER_USER, role, name, secret.hex()]
+    with programs.running(command, stdout=subprocess.PIPE) as child:
         if not child.stdout.readline():
             pytest.skip("it needs root")
         yield
-    assert child.returncode == 0
+        assert child.wait() == 0
 
 
 def test_another_user_is_refused_even_with_the_secret(stream):

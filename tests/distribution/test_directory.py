@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import asdict
 from pathlib import Path
 
@@ -18,6 +19,8 @@ from otpy.distribution.cookie import check_strength, default_cookie, secret_key
 from otpy.distribution.directory import Directory, user_directories
 from otpy.distribution.strategies import OpenDirectory
 from otpy.terms.errors import NodeError, NodeNameTaken, WeakCookie
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 
 
 def entry(name: str, port: int = 1000, pid: int | None = None) -> Entry:
@@ -25,7 +28,7 @@ def entry(name: str, port: int = 1000, pid: int | None = None) -> Entry:
 
 
 def dead_pid() -> int:
-    with subprocess.Popen([sys.executable, "-c", ""]) as child:
+    with programs.running([PYTHON, "-c", ""]) as child:
         child.wait()
         return child.pid
 
@@ -88,11 +91,11 @@ def test_a_change_that_does_not_show_in_the_time_is_seen(tmp_path: Path) -> None
 
 def test_a_node_that_died_since_the_files_were_read_is_not_listed(tmp_path: Path) -> None:
     table = Directory(tmp_path)
-    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as child:
+    with programs.running([PYTHON, "-c", "input()"], stdin=subprocess.PIPE) as child:
         table.add(entry("a@127.0.0.1", 1, child.pid))
         os.utime(tmp_path, (1000, 1000))
         assert len(table.all()) == 1
-        child.communicate(b"\n")
+        child.communicate("\n")
     assert table.all() == []
     assert list(tmp_path.iterdir()) == []
 
@@ -228,15 +231,12 @@ sys.stdin.read()
 """
 
 
+@contextmanager
 def run_holder(directory, *more):
-    holder = subprocess.Popen(
-        [sys.executable, "-c", HOLDER, str(directory), *more],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-    assert holder.stdout.readline() == "there\n"
-    return holder
+    command = [PYTHON, "-c", HOLDER, directory, *more]
+    with programs.running(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout.readline() == "there\n"
+        yield holder
 
 
 def give_pid(file, pid):

@@ -15,6 +15,7 @@ from otpy._system.siblings import start_time
 from otpy.runtime._current import current
 from otpy.runtime.connections import NodeExited
 from otpy.testing import eventually
+from tests.helpers import programs
 
 pytestmark = pytest.mark.linux
 WAIT = 60.0
@@ -23,9 +24,8 @@ EXITS = []  # on each node, the names that it has been told
 
 @pytest.fixture
 def child():
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as started:
+    with programs.running(["cat"], stdin=subprocess.PIPE) as started:
         yield started
-        started.kill()
 
 
 def identity_of(pid):
@@ -101,7 +101,7 @@ def fork():
     return pid
 
 
-@pytest.mark.parametrize("has_child", [False, True])
+@pytest.mark.parametrize("has_child", [pytest.param(False, marks=pytest.mark.always), True])
 def test_the_witness_of_a_kill_tells_the_others(cluster, has_child):
     """A forked child keeps the connections of the killed node open, and they never time out."""
     nodes = cluster(3, net_ticktime=3600)

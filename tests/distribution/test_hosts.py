@@ -13,6 +13,7 @@ from otpy.distribution.directory import Directory
 from otpy.distribution.mesh import Mesh
 from otpy.testing import eventually
 from tests.distribution.meshes import needs_ipv6
+from tests.helpers.logs import without_watchdog
 
 COOKIE = "the cookie of these tests, long enough"
 FAR = "a@127.0.0.2"
@@ -118,4 +119,4 @@ def test_nodes_meet_whose_names_have_ipv6_addresses_only(tmp_path):
         pytest.skip("no network of its own to be had")
     program = [sys.executable, "-c", MEETING, tmp_path / "nodes"]
     done = subprocess.run([*apart, hosts, *program], capture_output=True, text=True, timeout=60)
-    assert (done.stdout, done.stderr) == ("met\n", "")
+    assert (done.stdout, without_watchdog(done.stderr)) == ("met\n", "")

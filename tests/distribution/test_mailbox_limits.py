@@ -22,7 +22,7 @@ from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import eventually
 from tests.distribution import ways
 from tests.helpers.nodes import cluster as cluster
-from tests.runtime.limited import FULL, LIMIT, SERVERS, Green, Thread, got, paused, until
+from tests.runtime.limited import FULL, LIMIT, SERVERS, Green, Thread, got, paused
 
 MANY = list(range(50))
 FLOOD = list(range(4 * FIRST_BURST))
@@ -103,9 +103,9 @@ def test_a_remote_sender_waits_and_holds_up_no_other_traffic(pair, send, by_name
 
     def body():
         with paused(dest):
-            until(lambda: dest in credits())
+            eventually(lambda: dest in credits())
             producer = task.async_(produce, send, dest, sent, green=green)
-            until(lambda: waits(dest))
+            eventually(lambda: waits(dest))
             for _ in MANY:
                 assert gen_server.call(other, "got") == []
             assert len(sent) <= 2 * LIMIT
@@ -128,7 +128,7 @@ def flood(send, dest):
     """Send to a suspended server until the sender waits; return what it has got in the end."""
     sent, began = [], process.monotonic_time()
     producer = task.async_(produce, send, dest, sent, FLOOD, green=True)
-    until(lambda: (waits(dest) and credits()[dest].owner) or len(sent) == len(FLOOD))
+    eventually(lambda: (waits(dest) and credits()[dest].owner) or len(sent) == len(FLOOD))
     sys.get_state(dest, timeout=30)  # a round trip, in which more credit could arrive
     is_bounded = len(sent) <= FIRST_BURST + 2 * LIMIT
     is_starved = not current().node.simulated and process.monotonic_time() >= began + ANSWER_TIMEOUT
@@ -144,7 +144,7 @@ def test_the_first_burst_of_a_remote_sender_is_bounded(pair, send, by_name):
     here, there = pair
     pid = there(start_suspended)
     if not here(lambda: current().node.simulated):  # a starved start does not wait long enough
-        here(until, lambda: pid.node in current().node.delivery.limiting)
+        here(eventually, lambda: pid.node in current().node.delivery.limiting)
     assert here(flood, send, At("server", pid.node) if by_name else pid) == FLOOD
 
 
@@ -259,9 +259,9 @@ def test_a_coroutine_awaits_room_on_another_node(pair):
 
     def body():
         with paused(pid):
-            until(lambda: pid in credits())
+            eventually(lambda: pid in credits())
             producer = task.async_(produce_async)
-            until(lambda: waits(pid))
+            eventually(lambda: waits(pid))
         return task.await_(producer, 30)
 
     assert here(body) == MANY
@@ -273,12 +273,12 @@ def test_waiting_senders_go_on_when_the_receiver_ends_and_its_successor_has_a_li
     def body(pid):
         dest = At("server", pid.node)
         with paused(dest):
-            until(lambda: dest in credits())
+            eventually(lambda: dest in credits())
             producer = task.async_(produce, gen_server.cast, dest, [])
-            until(lambda: waits(dest))
+            eventually(lambda: waits(dest))
             process.exit(pid, "kill")
             task.await_(producer, 30)
-        until(lambda: not credits())
+        eventually(lambda: not credits())
 
     for _ in range(2):
         here(body, there(start, Green, "wait"))
@@ -294,12 +294,12 @@ def test_waiting_senders_go_on_when_the_session_ends(cluster, both_ways):
         return failed.value.reason
 
     with nodes["a"].attached(), paused(pid):
-        until(lambda: pid in credits())
+        eventually(lambda: pid in credits())
         producer = task.async_(produce, gen_server.cast, pid, [])
         limit = nodes["b"].procs[pid].limit
-        until(lambda: limit.used >= LIMIT and limit.waiters and waits(pid))
+        eventually(lambda: limit.used >= LIMIT and limit.waiters and waits(pid))
         caller = task.async_(call)
-        until(lambda: len(waits(pid)) == 2)
+        eventually(lambda: len(waits(pid)) == 2)
         cluster.partition("a", "b")
         assert task.await_many([producer, caller], 30) == [None, ("nodedown", pid.node)]
         assert not credits()
@@ -313,7 +313,7 @@ def test_the_node_of_a_waiting_sender_keeps_its_lease():
     def body():
         holder = gen_server.start(Green, None, name=Global("job", quorum=3))
         with paused(pid):
-            until(lambda: pid in credits())
+            eventually(lambda: pid in credits())
             producer = task.async_(produce, gen_server.cast, pid, [])
             process.sleep(30)
             assert waits(pid)

@@ -5,7 +5,6 @@ import os
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable
@@ -29,6 +28,8 @@ from otpy.terms.signals import DownSignal, ExitSignal, Signal, SpawnedSignal
 from otpy.testing.assertions import eventually
 from tests.distribution.fakes import FakeNode
 from tests.distribution.meshes import Join, meshed
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 from tests.helpers.time_limits import within
 
 pytestmark = pytest.mark.usefixtures("both_ways")
@@ -303,9 +304,7 @@ sys.stdin.read()
 
 def test_a_killed_process_is_seen_through_its_closed_connection(join: Join, tmp_path: Path) -> None:
     a = join(A)
-    with subprocess.Popen(
-        [sys.executable, "-c", CHILD, str(tmp_path)], stdin=subprocess.PIPE
-    ) as child:
+    with programs.running([PYTHON, "-c", CHILD, str(tmp_path)], stdin=subprocess.PIPE) as child:
         eventually(lambda: a.router.nodes() == [B])
         child.send_signal(signal.SIGKILL)
         child.wait()
@@ -332,12 +331,11 @@ def test_a_node_of_another_protocol_is_refused_and_said_so_on_both_sides(
     caplog.set_level(logging.WARNING, logger="otpy.mesh")
     a, b = join(A), join(B)
     ours, theirs = PROTOCOL, PROTOCOL + 1
-    with subprocess.Popen(
-        [sys.executable, "-c", NEWER, str(tmp_path)],
+    with programs.running(
+        [PYTHON, "-c", NEWER, str(tmp_path)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        text=True,
     ) as newer:
         assert newer.stderr is not None
         # Each side refuses the other's hello, and hears why its own was refused.

@@ -28,9 +28,8 @@ from otpy.gen_stage import (
     ProducerConsumer,
 )
 from otpy.runtime._current import current
-from otpy.testing import ClusterSimulation, Simulation, capture_log
+from otpy.testing import ClusterSimulation, Simulation, capture_log, eventually
 from tests.across.conformance.runner import run as run
-from tests.across.conformance.runner import until
 
 KEPT = {"max_deliveries": 1}
 
@@ -119,7 +118,7 @@ def test_a_busy_pipeline_handles_every_emitted_event_before_it_ends(run, options
         source = Committing if options else Source
         first = patient((source, (book, {"endless": True})))
         top = supervisor.start_link([first, patient((Middle, kept)), *sinks])
-        until(lambda: len(book.handled) > 50)
+        eventually(lambda: len(book.handled) > 50)
         supervisor.stop(top)
         assert sorted(book.handled) == book.emitted
         assert book.done == (book.emitted if options else [])
@@ -145,7 +144,7 @@ def test_a_consumer_that_stops_alone_finishes_its_batch_and_leaves_the_buffer(ho
             supervisor.terminate_child(top, "sink")
         assert 10 <= len(book.handled) <= 18
         supervisor.start_child(top, sink(book))
-        until(lambda: book.handled == book.emitted)
+        eventually(lambda: book.handled == book.emitted)
 
     assert simulated(body) == ""
 
@@ -229,7 +228,7 @@ def test_a_consumer_that_is_killed_in_its_shutdown_blames_no_event():
         process.sleep(1.0)
         supervisor.stop(top)
         supervisor.start_link([sink(book, **KEPT)])
-        until(lambda: book.handled or book.failed)
+        eventually(lambda: book.handled or book.failed)
         assert (book.handled, book.failed) == (["tea"], [])
 
     assert "killed" in simulated(body)

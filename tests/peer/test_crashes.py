@@ -91,6 +91,7 @@ def test_a_kill_from_outside_ends_a_server_that_traps_exits(forks, state):
     assert down(ref).type == "SIGKILL"
 
 
+@pytest.mark.always
 def test_the_supervisor_restarts_it_and_a_waiting_call_reaches_the_successor(forks):
     child = supervisor.child_spec((Named, "ocr"), backoff=0.01)
     supervisor.start_link([child], strategy="one_for_one")

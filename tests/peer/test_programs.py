@@ -8,8 +8,10 @@ import sys
 import pytest
 
 from otpy.testing import eventually
+from tests.helpers import programs
 from tests.helpers.os_processes import runs
 from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
 
 SCRIPT = """
 import logging
@@ -100,7 +102,7 @@ def test_a_class_without_a_file_is_told_to_move(tmp_path):
 @pytest.mark.linux
 def test_a_hanging_child_and_its_programs_end_after_kill_9_of_the_parent():
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen([sys.executable, "-c", HOLDS], cwd=ROOT, **pipes) as parent:
+    with programs.running([PYTHON, "-c", HOLDS], cwd=ROOT, **pipes) as parent:
         heir, *others = map(int, parent.stdout.readline().split())
         try:
             assert len(others) == 4

@@ -161,6 +161,7 @@ def test_a_worker_is_replaced_after_so_many_requests(forks):
     assert process.receive(timeout=0) == ("terminate", "normal")
 
 
+@pytest.mark.always
 def test_crashes_fail_only_their_own_requests_however_many_they_are(forks):
     boss = supervisor.start_link(
         [pool.child_spec(Server, name="ocr", size=1)], strategy="one_for_one", max_restarts=0

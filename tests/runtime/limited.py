@@ -84,12 +84,3 @@ def got(server):
 
 def length(pid):
     return process.info(pid, "message_queue_len")["message_queue_len"]
-
-
-def until(probe):
-    """Poll from any kind of process until ``probe()`` is true."""
-    for _ in range(30_000):
-        if probe():
-            return
-        process.sleep(0.001)
-    raise AssertionError("it never became true")

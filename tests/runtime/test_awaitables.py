@@ -9,6 +9,7 @@ import types
 import pytest
 
 from otpy.terms.awaitables import is_awaitable, is_coroutine, is_coroutine_function
+from tests.helpers.logs import without_watchdog
 
 
 async def later(value=None):
@@ -76,4 +77,4 @@ def test_the_start_of_a_node_loads_no_module_that_takes_long(tmp_path):
         "    print(*slow & set(sys.modules) - needed)"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
-    assert (done.stdout, done.stderr) == ("\n", "")
+    assert (done.stdout, without_watchdog(done.stderr)) == ("\n", "")

@@ -34,6 +34,7 @@ print("done", flush=True)
 """
 
 
+@pytest.mark.always
 def test_a_program_ends_while_processes_send_to_its_main_thread():
     done = subprocess.run(
         [sys.executable, "-c", SENDING], capture_output=True, text=True, timeout=30

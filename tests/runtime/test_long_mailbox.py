@@ -8,9 +8,9 @@ from otpy import Down, Node, aio, gen_server, process, self_pid, sys, task
 from otpy.runtime._current import current
 from otpy.runtime._watch import vitals
 from otpy.simulation.scheduler import Simulation
-from otpy.testing import capture_log
+from otpy.testing import capture_log, eventually
 from tests.helpers.work import counted, fewest_steps
-from tests.runtime.limited import SERVERS, Thread, got, length, paused, suspended, until
+from tests.runtime.limited import SERVERS, Thread, got, length, paused, suspended
 
 WAITING = 20_000
 
@@ -143,7 +143,7 @@ def test_a_mailbox_can_be_read_while_its_process_takes_from_it(node, eager_switc
     with paused(pid):
         for number in range(WAITING):
             process.send(pid, number)
-        until(lambda: length(pid) == WAITING)
+        eventually(lambda: length(pid) == WAITING)
     task.await_(task.async_(read_until_empty), 60)
     assert len(got(pid)) == WAITING
 
@@ -153,6 +153,6 @@ def test_a_process_that_is_killed_while_it_takes_messages_sends_its_down(node, e
         pid, ref = gen_server.start_monitor(Thread, None)
         with paused(pid):
             node.procs[pid].put_many([None] * WAITING)
-        until(lambda pid=pid: length(pid) < WAITING)
+        eventually(lambda pid=pid: length(pid) < WAITING)
         process.exit(pid, "kill")
         assert process.receive(Down, timeout=30) == Down(ref, pid, "killed")

@@ -45,7 +45,7 @@ from otpy.runtime._current import current
 from otpy.runtime.limits import BYPASSING, REPORT_INTERVAL
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.simulation.scheduler import Simulation
-from otpy.testing import capture_log
+from otpy.testing import capture_log, eventually
 from tests.across.conformance.runner import run as run
 from tests.runtime.limited import (
     FULL,
@@ -57,7 +57,6 @@ from tests.runtime.limited import (
     length,
     paused,
     suspended,
-    until,
 )
 
 pytestmark = pytest.mark.otpy_leaves_processes
@@ -122,7 +121,7 @@ def test_a_full_mailbox_keeps_the_first_or_the_last_messages(run, cls, way, over
         with paused(pid):
             for number in MANY:
                 WAYS[way](pid, number)
-            until(lambda: length(pid) == LIMIT)
+            eventually(lambda: length(pid) == LIMIT)
         assert got(pid) == kept
 
     run(body)
@@ -141,7 +140,7 @@ def test_a_sender_waits_for_room_and_nothing_is_lost(run, cls, way):
 
         with paused(pid):
             producer = task.async_(produce, green=run.green)
-            until(lambda: waiters(pid))
+            eventually(lambda: waiters(pid))
             assert (len(sent), length(pid)) == (LIMIT, LIMIT)
         task.await_(producer, 30)
         assert got(pid) == MANY
@@ -167,10 +166,10 @@ def test_the_limit_holds_while_a_server_is_suspended(run, cls, overflow, kept):
         with suspended(pid):
             producer = task.async_(produce, green=run.green)
             if overflow == "wait":
-                until(lambda: waiters(pid))
+                eventually(lambda: waiters(pid))
             else:
                 task.await_(producer, 30)
-        until(lambda: got(pid) == kept)
+        eventually(lambda: got(pid) == kept)
 
     run(body)
 
@@ -262,7 +261,8 @@ def test_exits_downs_replies_and_own_timers_pass_a_full_mailbox_and_stay(run, ov
         request = gen_server.send_request(echo, "got")
         job = task.async_(int, "7")
         process.send_after(self_pid(), "tick", 0)
-        until(lambda: length(self_pid()) == LIMIT + 7)  # the task has sent a Down and an Exit, too
+        # The task has sent a Down and an Exit, too.
+        eventually(lambda: length(self_pid()) == LIMIT + 7)
         if overflow != "exit":
             for number in MANY:
                 process.send(self_pid(), number)
@@ -298,10 +298,10 @@ def test_senders_get_room_in_turn_and_one_that_is_killed_takes_none(run, cls):
             fill(pid)
             for name in "abc":
                 senders[name] = process.spawn(gen_server.cast, pid, name, green=run.green)
-                until(lambda: waiters(pid) == len(senders))
+                eventually(lambda: waiters(pid) == len(senders))
             process.exit(senders["a"], "kill")
-            until(lambda: waiters(pid) == 2)
-        until(lambda: len(got(pid)) == LIMIT + 2)
+            eventually(lambda: waiters(pid) == 2)
+        eventually(lambda: len(got(pid)) == LIMIT + 2)
         assert sorted(got(pid)[LIMIT:]) == ["b", "c"]
         assert current().node.procs[pid].limit.used == 0
 
@@ -321,7 +321,7 @@ def test_waiting_senders_go_on_when_the_receiver_ends(run, cls):
             fill(pid)
             caster = task.async_(gen_server.cast, pid, "late", green=run.green)
             caller = task.async_(call, pid, green=run.green)
-            until(lambda: waiters(pid) == 2)
+            eventually(lambda: waiters(pid) == 2)
             process.exit(pid, "kill")
             assert task.await_many([caster, caller], 30) == [None, "noproc"]
 
@@ -349,7 +349,7 @@ def test_a_coroutine_awaits_room_or_learns_how_to(run, cls):
         with paused(pid):
             producer = task.async_(produce, pid)
             process.receive(str, timeout=30)
-            until(lambda: waiters(pid))
+            eventually(lambda: waiters(pid))
         assert task.await_(producer, 30) == MANY
 
     run(body)
@@ -494,7 +494,7 @@ class LimitedTask(Task, max_queue=LIMIT):
 
 def enters():
     process.spawn(gen_server.enter_loop, LimitedServer, [], name="entered")
-    until(lambda: current().node.procs[process.whereis("entered")].server)
+    eventually(lambda: current().node.procs[process.whereis("entered")].server)
     got("entered")
     return process.whereis("entered")
 
@@ -551,7 +551,7 @@ def test_a_plain_thread_that_tells_a_pykka_reference_waits_for_room():
         teller = threading.Thread(target=lambda: [ref.tell(number) for number in MANY])
         with paused(pid):
             teller.start()
-            until(lambda: waiters(pid))
+            eventually(lambda: waiters(pid))
         teller.join(30)
         assert got(pid) == MANY
 

@@ -8,6 +8,7 @@ import pytest
 
 from otpy._system.futexes import GET_SLOTS, PR_FUTEX_HASH
 from otpy._system.kernel import prctl_result
+from tests.helpers.logs import without_watchdog
 
 PRELUDE = """
 import ctypes, os, sys, threading
@@ -50,7 +51,7 @@ def run(code):
     program = f"{PRELUDE}\n{dedent(code)}\nos._exit(0)"
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
     done = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, without_watchdog(done.stderr)) == (0, "")
 
 
 def test_the_table_keeps_up_with_thread_processes():

@@ -4,10 +4,13 @@ Python runs a handler between any two instructions of the main thread. Each prog
 itself some hundred times, so that the signal also comes while otpy holds one of its locks.
 """
 
-import subprocess
 import sys
 
 import pytest
+
+from tests.helpers import programs
+from tests.helpers.forking import NODE
+from tests.helpers.programs import PYTHON
 
 BEGIN = """
 import faulthandler, os, random, signal, tempfile, time
@@ -123,9 +126,7 @@ os._exit(0)
 
 
 def run(text):
-    ended = subprocess.run(
-        [sys.executable, "-c", BEGIN + text], capture_output=True, text=True, timeout=120
-    )
+    ended = programs.run([PYTHON, "-c", BEGIN + text], code=None, preload=NODE)
     assert ended.stdout == "fine\n", ended.stderr[-3000:]
 
 

@@ -9,6 +9,7 @@ import threading
 import pytest
 
 from otpy import BadArgument, GenServer, Node, Ok, gen_server, process
+from tests.helpers.logs import without_watchdog
 
 
 class Ending(GenServer):
@@ -48,7 +49,7 @@ def test_a_node_is_stopped_in_order_at_the_exit_of_the_program():
     done = subprocess.run(
         [sys.executable, "-c", AT_EXIT], capture_output=True, text=True, timeout=30
     )
-    assert (done.stdout, done.stderr) == ("ended with normal\nstopped\n", "")
+    assert (done.stdout, without_watchdog(done.stderr)) == ("ended with normal\nstopped\n", "")
 
 
 def no_thread(_):

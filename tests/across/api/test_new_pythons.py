@@ -16,6 +16,7 @@ from otpy import Cron, ReceiveTimeout, cron, process, pykka_child, supervisor
 from otpy.beam import tagged
 from otpy.beam._typed_requests import wanted_by
 from otpy.tools.run.target import _is_maker
+from tests.helpers.logs import without_watchdog
 
 needs_3_14 = pytest.mark.skipif(sys.version_info < (3, 14), reason="it is new in Python 3.14")
 
@@ -86,4 +87,4 @@ def test_a_thread_that_inherits_the_context_of_a_task_is_a_process_of_its_own():
     """
     command = [sys.executable, "-X", "thread_inherit_context=1", "-c", textwrap.dedent(source)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, without_watchdog(done.stderr)) == (0, "")

@@ -1,9 +1,6 @@
 """No option that can hold a secret gives it away, whether it is written correctly or not."""
 
 import logging
-import os
-import subprocess
-import sys
 import traceback
 
 import pytest
@@ -31,7 +28,10 @@ from otpy.testing import eventually
 from otpy.tools.cli import main
 from otpy.tools.run.log_formats import JsonFormatter
 from otpy.tools.run.options import OPTIONS, parse
+from tests.helpers import programs
+from tests.helpers.forking import NODE
 from tests.helpers.ports import free_port
+from tests.helpers.programs import PYTHON, own_home
 
 HEAD, TAIL = "Kq7vTz9", "Lm2Wx4"
 SECRET = HEAD + TAIL
@@ -239,7 +239,7 @@ def test_the_commands_that_look_at_a_node_show_no_secret(tmp_path, logged):
         def init(self, settings):
             return Ok(settings)
 
-    environment = {**os.environ, "OTPY_COOKIE": SECRET * 3, "HOME": str(tmp_path)}
+    environment = own_home(tmp_path, OTPY_COOKIE=SECRET * 3)
     port = free_port()
     children = [(Worker, SETTINGS), (Job, SETTINGS), (Cron, {"crontab": JOBS, "ledger": URL})]
     with (
@@ -255,8 +255,8 @@ def test_the_commands_that_look_at_a_node_show_no_secret(tmp_path, logged):
             (["events"], "ConnectionError"),
             (["inspect", "Worker"], "localhost:***@"),
         ):
-            command = [sys.executable, "-m", "otpy", *words, "--json", f"--node=a@127.0.0.1:{port}"]
-            done = subprocess.run(command, env=environment, capture_output=True, text=True)
+            command = [PYTHON, "-m", "otpy", *words, "--json", f"--node=a@127.0.0.1:{port}"]
+            done = programs.run(command, code=None, preload=NODE, env=environment)
             assert expected in done.stdout, done.stderr
             assert_hidden(done.stdout, done.stderr)
     assert_hidden(*logged())

@@ -4,7 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 from otpy import Pid, process, registry, self_pid
-from tests.across.conformance.runner import Runner, until
+from otpy.testing import eventually
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import gone
 
 
@@ -63,7 +64,7 @@ def keeper(name: str, index: int = 0) -> Pid:
 
 def cleaned(name: str, count: int = 0) -> None:
     """Return when the registry has so many entries."""
-    until(lambda: registry.count(name) == count)
+    eventually(lambda: registry.count(name) == count)
 
 
 def links() -> list[Any]:

@@ -71,12 +71,3 @@ def cpus(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int
 
     monkeypatch.setattr(os, "sched_getaffinity", mask, raising=False)
     return 3
-
-
-def until(probe: Callable[[], Any]) -> None:
-    """Look again and again, from a process of any kind, until it is true."""
-    for _ in range(20_000):
-        if probe():
-            return
-        process.sleep(0.0001)
-    raise AssertionError("it never became true")

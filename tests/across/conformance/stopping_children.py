@@ -10,8 +10,9 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy.testing import eventually
 from tests.across.conformance.children import Child
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 
 
 def slow(run: Runner, names: str, **options: Any) -> list[ChildSpec]:
@@ -52,4 +53,4 @@ def waits(pid: Pid, count: int) -> None:
         assert info is not None
         return bool(info["message_queue_len"] >= count)
 
-    until(look)
+    eventually(look)

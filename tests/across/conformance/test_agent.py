@@ -28,8 +28,9 @@ from otpy import (
     supervisor,
     sys,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 
 
 def raises(*_: Any) -> Any:
@@ -215,7 +216,7 @@ def test_agent_09_an_agent_is_a_child(run: Runner) -> None:
         assert [agent.get(pid, lambda n: n) for pid in (first, second, third)] == [1, 20, 3]
         assert agent.get("named agent", lambda n: n) == 3
         process.exit(first, "kill")
-        until(lambda: supervisor.which_children(boss)[-1].pid != first)
+        eventually(lambda: supervisor.which_children(boss)[-1].pid != first)
         supervisor.stop(boss)
 
     run(body)

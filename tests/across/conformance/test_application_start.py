@@ -21,6 +21,7 @@ from otpy import (
     supervisor,
     sys,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.applications import (
     Bare,
@@ -34,7 +35,7 @@ from tests.across.conformance.applications import (
     told,
     top,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 
 
 def test_app_01_a_dependency_that_does_not_run_is_named(run: Runner) -> None:
@@ -196,7 +197,7 @@ def test_app_12_two_starts_at_once_get_the_one_result(run: Runner) -> None:
         [(_, master)] = told(1)
         controller = process.whereis("application_controller")
         # Both have asked, and the controller, which answers one after the other, has read that.
-        until(lambda: waiting_starters(controller) == 2)
+        eventually(lambda: waiting_starters(controller) == 2)
         process.send(master, "go on")
         assert told(2) == [("bad", (Calls, "start", ("normal", slow)))] * 2
         assert starts == ["start"]

@@ -15,6 +15,7 @@ from otpy import (
     supervisor,
     sys,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.applications import (
     Bare,
@@ -27,7 +28,7 @@ from tests.across.conformance.applications import (
     told,
     top,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 
 
 def end(name: str, reason: Any) -> None:
@@ -35,7 +36,7 @@ def end(name: str, reason: Any) -> None:
     ref = process.monitor(name)
     process.send(name, reason)
     process.receive(Down, where=lambda down: down.ref == ref, timeout=5)
-    until(lambda: name not in names())
+    eventually(lambda: name not in names())
 
 
 def test_app_05_what_does_not_run_is_not_stopped_and_what_runs_not_unloaded(run: Runner) -> None:
@@ -195,7 +196,7 @@ def test_app_22_what_does_not_stop_in_time_is_killed(run: Runner, capture_report
         application.stop("shop", timeout=0.05)
         [(_, pid)] = told(1)
         assert names() == []
-        until(lambda: not process.alive(pid))
+        eventually(lambda: not process.alive(pid))
 
     run(body)
     assert "application shop did not stop in time; what is left is killed" in capture_reports.texts
@@ -224,7 +225,7 @@ def test_app_22_a_restart_loop_does_not_hold_a_stop_up(
     def body() -> None:
         load("shop", (Calls, loop))
         application.start("shop")
-        until(lambda: len(capture_reports.records) > 10)
+        eventually(lambda: len(capture_reports.records) > 10)
         application.stop("shop", timeout=5)
         assert names() == []
 

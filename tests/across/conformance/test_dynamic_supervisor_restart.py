@@ -17,10 +17,11 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.children import Door, down, gated, short, specs, told
 from tests.across.conformance.dynamic_supervisors import restarting, running, start
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.stopping_children import mortal, slow, waits
 from tests.across.conformance.waiting import nothing_more, wait
 
@@ -171,7 +172,7 @@ def test_dsup_11_a_restarting_child_is_terminated_by_its_old_pid(
 
     def body() -> None:
         boss, first, door = restarting(run)
-        until(lambda: running(boss) == ["restarting"])
+        eventually(lambda: running(boss) == ["restarting"])
         dynamic_supervisor.terminate_child(boss, first)
         assert dynamic_supervisor.count_children(boss) == (0, 0, 0, 0)
         asked = door.asked
@@ -193,7 +194,7 @@ def test_dsup_11_one_that_is_stopped_does_not_wait_for_restarting_children(
 
     def body() -> None:
         boss, _, _ = restarting(run)
-        until(lambda: running(boss) == ["restarting"])
+        eventually(lambda: running(boss) == ["restarting"])
         dynamic_supervisor.stop(boss)
         nothing_more()
 
@@ -423,7 +424,7 @@ def test_log_09_how_its_children_are_called_in_reports(
         boss = start(name="boss", extra_arguments=(1,))
         first = dynamic_supervisor.start_child(boss, ChildSpec("x", (begin, (2,))))
         ends(first, "kill")
-        until(lambda: len(running(boss)) == 1)
+        eventually(lambda: len(running(boss)) == 1)
         first_line, why, pid, call = capture_reports.texts[0].splitlines()
         assert first_line == "Child 'undefined' of Supervisor 'boss' terminated"
         assert (why, pid) == ("** (exit) 'killed'", f"Pid: {first!r}")

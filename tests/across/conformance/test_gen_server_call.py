@@ -23,8 +23,9 @@ from otpy import (
     self_pid,
     sys,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import (
     ask,
     async_server,
@@ -214,7 +215,7 @@ def test_gs_24_a_call_that_waits_behind_a_stop_gets_its_reason(run: Runner) -> N
         assert process.receive(timeout=5) == "busy"
         cast(pid, lambda s: Stop("stopped", s))
         process.spawn(client, green=run.green)
-        until(lambda: queue_of(pid) >= 2)
+        eventually(lambda: queue_of(pid) >= 2)
         process.send(pid, "go")
         assert process.receive(timeout=5) == "stopped"
 

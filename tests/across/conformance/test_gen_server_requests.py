@@ -25,7 +25,8 @@ from otpy import (
     sys,
 )
 from otpy.runtime._current import current
-from tests.across.conformance.runner import Runner, until
+from otpy.testing import eventually
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Book, Server, async_server, cast, kind
 from tests.across.conformance.waiting import gone, nothing_more
 from tests.helpers.nodes import Cluster, cluster
@@ -64,9 +65,9 @@ def test_gs_64_a_wait_may_be_repeated_and_a_receive_gives_up(run: Runner) -> Non
         nothing_more()
         assert process.info(self_pid(), "monitors") == {"monitors": []}
         given_up = gen_server.send_request(pid, keep)
-        until(lambda: current().node.procs[pid].deferred)
+        eventually(lambda: current().node.procs[pid].deferred)
         assert gen_server.receive_response(given_up, 0) == "timeout"
-        until(lambda: not current().node.procs[pid].deferred)
+        eventually(lambda: not current().node.procs[pid].deferred)
         with pytest.raises(BadArgument, match="no answer can come"):
             gen_server.receive_response(request, 5)
         gen_server.stop(pid)
@@ -108,7 +109,7 @@ def test_gs_66_errors_are_answers(run: Runner) -> None:
         assert error(far) == ("error", (("nodedown", "nowhere@nohost"), far))
         pid = gen_server.start(kind(run), 0)
         waiting = gen_server.send_request(pid, keep)
-        until(lambda: sys.get_state(pid) != 0)
+        eventually(lambda: sys.get_state(pid) != 0)
         process.exit(pid, "kill")
         assert gen_server.receive_response(waiting, 5) == ("error", ("killed", pid))
         with pytest.raises(NotAName, match="expected a registry"):
@@ -309,7 +310,7 @@ def test_gs_15_a_name_must_be_the_process_s_own(run: Runner) -> None:
 
         process.spawn(registers, green=run.green)
         process.spawn(by_book, green=run.green)
-        until(lambda: gen_server.whereis("me") and gen_server.whereis(Via(book, "other")))
+        eventually(lambda: gen_server.whereis("me") and gen_server.whereis(Via(book, "other")))
         assert gen_server.call("me", "x") == ("x", 0)
         assert gen_server.call(Via(book, "other"), "x") == ("x", 1)
         gen_server.stop("me")

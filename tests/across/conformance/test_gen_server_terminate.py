@@ -22,8 +22,9 @@ from otpy import (
     process,
     self_pid,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import (
     Server,
     cast,
@@ -141,7 +142,7 @@ def test_gs_51_a_server_that_does_not_trap_outlives_its_parents_normal_end(run: 
         ref = process.monitor(boss)
         process.send(boss, "end")
         assert process.receive(Down, timeout=5) == Down(ref, boss, "normal")
-        until(lambda: boss not in links_of(pid))
+        eventually(lambda: boss not in links_of(pid))
         assert gen_server.call(pid, "x") == ("x", 0)
         gen_server.stop(pid)
 

@@ -43,6 +43,7 @@ from otpy.gen_statem import (
     Stop,
     StopAndReply,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.machines import (
     Machine,
@@ -55,7 +56,7 @@ from tests.across.conformance.machines import (
     kind,
     where,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import names
 from tests.across.conformance.waiting import gone, nothing_more
 
@@ -112,7 +113,7 @@ def test_statem_20_callers_of_one_that_stops_get_its_reason(run: Runner) -> None
             process.send(me, ("failed", failed.value.reason))
 
         process.spawn(waits, green=run.green)
-        until(lambda: sys.get_status(pid)["postponed"])
+        eventually(lambda: sys.get_status(pid)["postponed"])
         gen_statem.cast(pid, does(Stop("other")))
         assert heard() == ("failed", "other")
 
@@ -153,7 +154,7 @@ def test_statem_22_a_reply_may_come_later_from_a_kept_from(run: Runner) -> None:
         ]
         for how in ways:
             process.spawn(asks, green=run.green)
-            until(lambda: where(pid)[1] != 0)
+            eventually(lambda: where(pid)[1] != 0)
             how(where(pid)[1])
             assert heard() == ("answer", "later")
             gen_statem.cast(pid, does(KeepState(0)))

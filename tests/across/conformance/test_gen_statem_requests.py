@@ -37,6 +37,7 @@ from otpy.gen_statem import (
     Stop,
 )
 from otpy.terms.messages import Response
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.machines import (
     Machine,
@@ -47,7 +48,7 @@ from tests.across.conformance.machines import (
     kind,
     where,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import gone, nothing_more
 
 
@@ -96,7 +97,7 @@ def test_statem_31_an_answer_that_was_given_up_never_comes(run: Runner) -> None:
     def body() -> None:
         pid = gen_statem.start(kind(run), 0)
         request = gen_statem.send_request(pid, keep)
-        until(lambda: sys.get_state(pid) != ("a", 0))
+        eventually(lambda: sys.get_state(pid) != ("a", 0))
         assert gen_statem.receive_response(request, 0) == "timeout"
         gen_statem.cast(pid, answer)
         where(pid)
@@ -216,7 +217,7 @@ def test_statem_24_a_machine_that_was_entered_ends_as_any_other(run: Runner) -> 
 
         boss = process.spawn(parent, green=run.green)
         pid = process.receive(tuple, timeout=5)[0]
-        until(lambda: where(pid) == ("a", me))
+        eventually(lambda: where(pid) == ("a", me))
         process.exit(boss, "gone")
         assert heard() == ("terminate", "gone", "a")
         gone(pid)
@@ -241,7 +242,7 @@ def test_statem_24_a_name_must_be_the_process_s_own(run: Runner) -> None:
             gen_statem.enter_loop(kind(run), "a", 0, name="me")
 
         process.spawn(registers, green=run.green)
-        until(lambda: gen_statem.whereis("me"))
+        eventually(lambda: gen_statem.whereis("me"))
         assert sys.get_state("me") == ("a", 0)
         gen_statem.stop("me")
 

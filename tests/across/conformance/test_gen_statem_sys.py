@@ -40,6 +40,7 @@ from otpy.gen_statem import (
     StateTimeout,
     Stop,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.machines import (
     LATE,
@@ -56,7 +57,7 @@ from tests.across.conformance.machines import (
     kind,
     where,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import gone, nothing_more
 
 
@@ -226,7 +227,7 @@ def test_statem_24_a_supervisor_restarts_a_machine(node: Node) -> None:
     gen_statem.cast(first, goes("b"))
     gen_statem.cast(first, does(Stop("why")))
     gone(first)
-    until(lambda: supervisor.which_children(boss)[0].pid not in (first, None, "restarting"))
+    eventually(lambda: supervisor.which_children(boss)[0].pid not in (first, None, "restarting"))
     second: Any = supervisor.which_children(boss)[0].pid
     assert where(second) == ("a", 1)
     supervisor.stop(boss)

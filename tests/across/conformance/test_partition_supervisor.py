@@ -25,9 +25,10 @@ from otpy import (
     supervisor,
 )
 from otpy.terms.hashing import partition_of
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.children import down, specs, told
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Book
 
 
@@ -157,7 +158,7 @@ def test_psup_04_arguments_of_one_partition(run: Runner, capture_reports: Report
         for key in range(3):
             assert gen_server.call(to(key), "?") == ("?", ("x", key))
         process.exit(pids()[1], "kill")
-        until(lambda: len({pid for pid in pids().values() if isinstance(pid, Pid)}) == 3)
+        eventually(lambda: len({pid for pid in pids().values() if isinstance(pid, Pid)}) == 3)
         assert gen_server.call(to(1), "?") == ("?", ("x", 1))
         partition_supervisor.stop("parts")
 
@@ -191,7 +192,7 @@ def test_psup_06_a_partition_that_crashed_is_found_again(
         process.exit(before[1], "kill")
         assert down(ref) == "killed"
         assert gen_server.whereis(to(1)) != before[1]
-        until(lambda: gen_server.whereis(to(1)))
+        eventually(lambda: gen_server.whereis(to(1)))
         assert gen_server.whereis(to(1)) == pids()[1]
         assert gen_server.call(to(1), "again") == ("again", ("x",))
         assert {**pids(), 1: before[1]} == before

@@ -23,7 +23,7 @@ from otpy import (
     supervisor,
 )
 from otpy.testing import Reports, eventually
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 
 # A scope is started without a link, and lives as long as its node.
 pytestmark = pytest.mark.otpy_leaves_processes
@@ -137,7 +137,7 @@ def test_pg_05_a_member_goes_when_it_ends(run: Runner) -> None:
         assert pg.get_members("g") == pg.get_local_members("g") == [two]
         assert pg.get_members("h") == []
         assert pg.which_groups() == pg.which_local_groups() == ["g"]
-        until(lambda: _held("h") is None)
+        eventually(lambda: _held("h") is None)
         assert _held("g") == [two]
 
     run(body)
@@ -159,7 +159,7 @@ def test_pg_05_a_process_that_has_ended_may_join_and_is_never_seen(run: Runner) 
         ended(dead)
         pg.join("g", dead)
         assert pg.get_members("g") == []
-        until(lambda: _held("g") is None)
+        eventually(lambda: _held("g") is None)
         assert events() == [GroupJoin(ref, "g", (dead,)), GroupLeave(ref, "g", (dead,))]
 
     run(body)
@@ -194,7 +194,7 @@ def test_pg_08_a_monitor_hears_of_every_call_in_its_order(run: Runner) -> None:
         pg.leave("g", one)
         pg.leave("g", self_pid())
         ended(two)
-        until(lambda: _held("g") == [one])
+        eventually(lambda: _held("g") == [one])
         assert events() == [
             GroupJoin(ref, "g", (two, one)),
             GroupLeave(ref, "g", (one,)),
@@ -213,7 +213,7 @@ def test_pg_08_an_end_is_told_as_often_as_the_process_had_joined(run: Runner) ->
         pg.join("g", [pid, pid])
         ref, _ = pg.monitor("g")
         ended(pid)
-        until(lambda: _held("g") is None)
+        eventually(lambda: _held("g") is None)
         assert events() == [GroupLeave(ref, "g", (pid,)), GroupLeave(ref, "g", (pid,))]
 
     run(body)
@@ -280,7 +280,7 @@ def test_pg_10_the_monitors_of_the_dead_are_forgotten(run: Runner) -> None:
         assert len(groups.monitors) == 6
         for pid in pids:
             process.exit(pid, "kill")
-        until(lambda: not groups.monitors)
+        eventually(lambda: not groups.monitors)
         assert not groups.monitoring
         assert not groups.of_group
         assert not groups.of_scope
@@ -350,7 +350,7 @@ def test_pg_14_a_leave_that_races_with_the_end_is_harmless(run: Runner) -> None:
             pg.join("g", pid)
             process.exit(pid, "kill")
             pg.leave("g", pid)
-        until(lambda: _held("g") is None)
+        eventually(lambda: _held("g") is None)
         pg.join("g", self_pid())
         assert pg.get_members("g") == [self_pid()]
 
@@ -413,7 +413,7 @@ def test_pg_12_a_supervisor_starts_a_scope_anew_without_members(run: Runner) -> 
         first = process.whereis("pg")
         assert first is not None
         ended(first)
-        until(lambda: process.whereis("pg") not in (None, first))
+        eventually(lambda: process.whereis("pg") not in (None, first))
         pg.join("new", self_pid())  # returns when the successor is there, with all that it has
         assert pg.which_groups() == ["new"]
         assert pg.get_members("g", scope="other") == [self_pid()]

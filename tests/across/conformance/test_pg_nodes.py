@@ -337,6 +337,7 @@ def test_pg_05_who_has_heard_of_an_end_never_finds_the_pid(seed: int) -> None:
     sim.call(C, hears, pid)
 
 
+@pytest.mark.full_run
 def test_pg_05_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def no_mask(self: DeadPids, pid: Pid) -> None:
         """Forget it."""

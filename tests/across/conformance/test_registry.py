@@ -18,6 +18,7 @@ from otpy import (
     self_pid,
     sys,
 )
+from otpy.testing import eventually
 from tests.across.conformance.registries import (
     cleaned,
     duplicate,
@@ -28,7 +29,7 @@ from tests.across.conformance.registries import (
     tell,
     unique,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import gone, nothing_more
 
 PARTITIONS = (1, 3)
@@ -234,10 +235,10 @@ def test_reg_10_a_partitions_crash_ends_who_registered_and_loses_the_entries(
         process.exit(owner, "kill")
         assert process.receive(Exit, timeout=5) == Exit(owner, "killed")
         gone(other)
-        until(lambda: process.whereis(f"{name}.PIDPartition0") not in (None, owner))
+        eventually(lambda: process.whereis(f"{name}.PIDPartition0") not in (None, owner))
         assert registry.lookup(name, "mine") == []
         assert registry.count(name) == 0
-        until(lambda: _registered(name))
+        eventually(lambda: _registered(name))
         assert registry.lookup(name, "mine") == [(self_pid(), 2)]
 
     run(body)
@@ -256,7 +257,7 @@ def _in_partition(run: Runner, name: str, index: int) -> Pid:
 
 
 def _started_again(name: str, old: Pid) -> None:
-    until(lambda: process.whereis(f"{name}.PIDPartition1") not in (None, old))
+    eventually(lambda: process.whereis(f"{name}.PIDPartition1") not in (None, old))
 
 
 def _registered(name: str) -> bool:

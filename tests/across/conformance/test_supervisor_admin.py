@@ -21,6 +21,7 @@ from otpy import (
     sys,
 )
 from otpy.runtime._current import current
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
 from tests.across.conformance.children import (
     Child,
@@ -34,7 +35,7 @@ from tests.across.conformance.children import (
     start,
     told,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import nothing_more, wait
 
 
@@ -314,7 +315,7 @@ def test_sup_62_one_operation_does_not_look_at_all_children(
         assert children.looks == many
         for pid in before.values():
             process.exit(pid, "kill")
-        until(lambda: len(capture_reports.records) - seen >= many)
+        eventually(lambda: len(capture_reports.records) - seen >= many)
         for number in range(many):
             supervisor.terminate_child(boss, number)
             supervisor.restart_child(boss, number)
@@ -361,9 +362,9 @@ def test_sup_58_a_dead_child_is_not_active_before_its_exit_is_dealt_with(run: Ru
         sys.suspend(boss)
         process.spawn(count, green=run.green)
         server: Any = current().node.procs[boss]
-        until(lambda: server.held)  # the question stands before the exit in the queue
+        eventually(lambda: server.held)  # the question stands before the exit in the queue
         process.exit(killed, "kill")
-        until(lambda: not process.alive(killed))
+        eventually(lambda: not process.alive(killed))
         sys.resume(boss)
         assert process.receive(list, timeout=5) == [(2, 1, 0, 2)]
         supervisor.stop(boss)

@@ -19,6 +19,7 @@ from otpy import (
     self_pid,
     supervisor,
 )
+from otpy.testing import eventually
 from tests.across.conformance.children import (
     Child,
     Door,
@@ -31,7 +32,7 @@ from tests.across.conformance.children import (
     start,
     told,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 
 MANY = 1_000_000
 
@@ -194,7 +195,7 @@ def test_sup_25_stopped_siblings_are_started_too(
             supervisor.terminate_child(boss, "b")
             gen_server.cast(pids(boss)["d"], "normal")
             assert short(told(2)) == ["stop b", "stop d"]
-            until(lambda: pids(boss)["d"] is None)
+            eventually(lambda: pids(boss)["d"] is None)
         process.exit(pids(boss)[victim], "kill")
         assert short(told(len(expected))) == expected
         supervisor.stop(boss)
@@ -261,7 +262,7 @@ def stuck(run: Runner, strategy: str = "one_for_one") -> tuple[Any, Door]:
     boss = start(run, children, strategy, max_restarts=MANY)
     door.open = False
     process.exit(pids(boss)["x"], "kill")
-    until(lambda: door.asked >= 3)
+    eventually(lambda: door.asked >= 3)
     return boss, door
 
 
@@ -312,7 +313,7 @@ def test_sup_38_a_failing_loop_leaves_the_supervisor_responsive(run: Runner, str
     def body() -> None:
         boss, door = stuck(run, strategy)
         before = door.asked
-        until(lambda: set(pids(boss)) == {"a", "x"} and door.asked >= before + 5)
+        eventually(lambda: set(pids(boss)) == {"a", "x"} and door.asked >= before + 5)
         ref = process.monitor(boss)
         supervisor.stop(boss, timeout=5.0)
         assert down(ref) == "normal"
@@ -345,7 +346,7 @@ def test_sup_39_a_sub_supervisor_escalates(run: Runner, restart: str) -> None:
             assert short(told(1)) == ["start b"]
             assert list(pids(pids(boss)["inner"])) == ["b"]
         else:
-            until(lambda: pids(boss).get("inner") != first)
+            eventually(lambda: pids(boss).get("inner") != first)
             assert pids(boss).get("inner", "gone") == (None if restart == "transient" else "gone")
         supervisor.stop(boss)
 
@@ -384,10 +385,10 @@ def test_sup_66_a_significant_child_under_restart_has_not_ended(run: Runner) -> 
         ref = process.monitor(boss)
         door.open = False
         process.exit(pids(boss)["x"], "kill")
-        until(lambda: pids(boss)["x"] == "restarting")
+        eventually(lambda: pids(boss)["x"] == "restarting")
         gen_server.cast(pids(boss)["a"], "normal")
         assert short(told(1)) == ["stop a"]
-        until(lambda: pids(boss)["a"] is None)
+        eventually(lambda: pids(boss)["a"] is None)
         door.open = True
         assert short(told(1)) == ["start x"]
         gen_server.cast(pids(boss)["x"], "normal")

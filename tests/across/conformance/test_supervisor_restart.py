@@ -13,6 +13,7 @@ from otpy import (
     process,
     supervisor,
 )
+from otpy.testing import eventually
 from tests.across.conformance.children import (
     down,
     pids,
@@ -21,7 +22,7 @@ from tests.across.conformance.children import (
     start,
     told,
 )
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.waiting import nothing_more
 
 
@@ -50,7 +51,7 @@ def test_sup_20_a_transient_child_is_restarted_for_abnormal_reasons_only(
             assert short(told(1)) == ["start a"]
             assert pids(boss)["a"] not in (None, first)
         else:
-            until(lambda: pids(boss) == {"a": None})
+            eventually(lambda: pids(boss) == {"a": None})
             assert supervisor.get_childspec(boss, "a").restart == "transient"
             assert supervisor.restart_child(boss, "a") == pids(boss)["a"]
         supervisor.stop(boss)
@@ -69,7 +70,7 @@ def test_sup_21_a_temporary_child_is_forgotten_when_it_ends(run: Runner, reason:
         else:
             gen_server.cast(pids(boss)["a"], reason)
         assert short(told(1)) == ["stop a"]
-        until(lambda: list(pids(boss)) == ["b"])
+        eventually(lambda: list(pids(boss)) == ["b"])
         for unknown in (supervisor.restart_child, supervisor.get_childspec):
             with pytest.raises(ChildError, match="not_found"):
                 unknown(boss, "a")
@@ -124,7 +125,7 @@ def test_sup_33_without_restarts_the_first_one_is_too_many(run: Runner, strategy
         boss = start(run, children, strategy, max_restarts=0)
         gen_server.cast(pids(boss)["b"], "boom")  # nobody restarts it, so nothing is counted
         assert short(told(1)) == ["stop b"]
-        until(lambda: sorted(pids(boss)) == ["a", "c"])
+        eventually(lambda: sorted(pids(boss)) == ["a", "c"])
         process.exit(pids(boss)["a"], "kill")
         assert process.receive(Exit, timeout=5) == Exit(boss, "shutdown")
         assert short(told(1)) == ["stop c"]
@@ -181,7 +182,7 @@ def test_sup_70_an_auto_shutdown_goes_up_through_significant_supervisors(
             assert process.receive(Exit, timeout=5) == Exit(boss, "shutdown")
             assert short(told(2)) == ["stop a", "stop b"]
         else:
-            until(lambda: pids(boss)["inner"] is None)
+            eventually(lambda: pids(boss)["inner"] is None)
             supervisor.stop(boss)
 
     run(body)

@@ -20,8 +20,9 @@ from otpy import (
     sys,
 )
 from otpy.runtime._current import current
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import (
     Server,
     adds,
@@ -79,7 +80,7 @@ def test_sys_03_a_call_that_a_suspended_server_keeps_back_ends_with_it(run: Runn
         process.spawn(caller, green=run.green)
         # The call must be kept back, not on its way: the server has gone to sleep again after it.
         server: Any = current().node.procs[pid]
-        until(lambda: server.held)
+        eventually(lambda: server.held)
         gen_server.stop(pid, "shutdown")
         assert process.receive(tuple, timeout=5) == ("ended", "shutdown")
 

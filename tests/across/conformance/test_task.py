@@ -25,8 +25,9 @@ from otpy import (
     supervisor,
     task,
 )
+from otpy.testing import eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Server
 from tests.across.conformance.tasks import clean, links, raises, reason_of, stuck, trapping
 from tests.across.conformance.waiting import gone, nothing_more
@@ -95,7 +96,9 @@ def test_task_03_a_result_that_comes_at_the_end_of_the_time_is_dropped(
     """late messages dropped: also one that arrives just before await gives up."""
 
     def in_vain(where: Any, timeout: Any) -> Any:
-        until(lambda: process.info(self_pid(), "message_queue_len") == {"message_queue_len": 2})
+        eventually(
+            lambda: process.info(self_pid(), "message_queue_len") == {"message_queue_len": 2}
+        )
         return task.NOTHING
 
     def body() -> None:
@@ -285,7 +288,7 @@ def test_task_30_a_task_is_a_temporary_child(run: Runner) -> None:
         boss = supervisor.start_link(children, strategy="one_for_one")
         came = [process.receive(tuple, timeout=5) for _ in children]
         assert sorted(came, key=str) == sorted([("ran", None), ("ran", module)], key=str)
-        until(lambda: supervisor.count_children(boss).active == 0)
+        eventually(lambda: supervisor.count_children(boss).active == 0)
         assert [row.id for row in supervisor.which_children(boss)] == ["poller"]
         supervisor.stop(boss)
 

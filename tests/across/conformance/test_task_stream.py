@@ -26,7 +26,8 @@ from otpy import (
     self_pid,
     task,
 )
-from tests.across.conformance.runner import Runner, until
+from otpy.testing import eventually
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.tasks import clean, links, raises, reason_of, stuck, trapping
 from tests.across.conformance.waiting import gone
 
@@ -113,7 +114,7 @@ def test_task_22_so_many_run_at_once_and_no_more_items_are_taken(run: Runner) ->
         assert process.receive(tuple, where=lambda m: m[0] == 3, timeout=5)
         assert taken == [0, 1, 2, 3]
         process.exit(consumer, "kill")
-        until(lambda: not any(process.alive(pid) for pid in workers.values()))
+        eventually(lambda: not any(process.alive(pid) for pid in workers.values()))
 
     run(body)
 
@@ -131,7 +132,7 @@ def test_task_22_by_default_as_many_run_as_there_are_cpus(run: Runner, cpus: int
         assert next_worker()[0] == cpus
         assert process.info(self_pid(), "message_queue_len") == {"message_queue_len": 0}
         process.exit(consumer, "kill")
-        until(lambda: not any(process.alive(pid) for _, pid in workers))
+        eventually(lambda: not any(process.alive(pid) for _, pid in workers))
 
     run(body)
 
@@ -187,7 +188,7 @@ def test_task_23_a_late_task_is_killed_while_the_consumer_is_elsewhere(run: Runn
         )
         assert next(results) == Done(0)
         _, worker = next_worker()
-        until(lambda: not process.alive(worker))
+        eventually(lambda: not process.alive(worker))
         assert list(results) == [Exited("timeout")]
 
     run(body)
@@ -375,7 +376,7 @@ def test_task_25_a_consumer_that_ends_takes_its_tasks_along(run: Runner, traps: 
 
         assert reason_of(run, consume) == "normal"
         _, worker = next_worker()
-        until(lambda: not process.alive(worker))
+        eventually(lambda: not process.alive(worker))
 
     run(body)
 
@@ -392,8 +393,8 @@ def test_task_25_a_stream_dropped_elsewhere_is_stopped(run: Runner) -> None:
         del taken
         boss = process.spawn(box.clear, green=run.green)
         gone(boss)
-        until(lambda: not process.alive(worker))
-        until(lambda: process.info(me, "links") == {"links": []})
+        eventually(lambda: not process.alive(worker))
+        eventually(lambda: process.info(me, "links") == {"links": []})
         with pytest.raises(ReceiveTimeout):
             process.receive(Exit, timeout=0)
 

@@ -26,7 +26,8 @@ from otpy import (
     task,
     task_supervisor,
 )
-from tests.across.conformance.runner import Runner, until
+from otpy.testing import eventually
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.tasks import clean, links, raises, reason_of, stuck
 from tests.across.conformance.waiting import gone, nothing_more
 
@@ -51,13 +52,13 @@ def test_tsup_01_a_task_is_linked_to_the_caller_and_a_temporary_child(run: Runne
         assert task_supervisor.children(boss) == [t.pid]
         process.send(t.pid, 1)
         assert task.await_(t) == 2
-        until(lambda: task_supervisor.children(boss) == [])
+        eventually(lambda: task_supervisor.children(boss) == [])
 
         def owner() -> None:
             task.await_(task_supervisor.async_(boss, raises, green=run.green))
 
         assert reason_of(run, owner) == Crash("RuntimeError", "oops")
-        until(lambda: task_supervisor.children(boss) == [])
+        eventually(lambda: task_supervisor.children(boss) == [])
         stopped(boss)
         clean()
 
@@ -108,7 +109,7 @@ def test_tsup_03_start_child_has_no_link_and_no_reply(run: Runner) -> None:
         assert (text, second == again) == ("again", False)
         process.send(second, "normal")
         gone(second)
-        until(lambda: task_supervisor.children(boss) == [])
+        eventually(lambda: task_supervisor.children(boss) == [])
         nothing_more()
         with pytest.raises(BadArgument, match="restart='always'"):
             task_supervisor.start_child(boss, work, restart="always")  # type: ignore[arg-type]
@@ -153,7 +154,7 @@ def test_tsup_05_a_stream_ends_cleanly_when_there_are_too_many(run: Runner) -> N
             list(results)
         assert refused.value.reason == "max_children"
         assert links() == [boss]
-        until(lambda: task_supervisor.children(boss) == [])
+        eventually(lambda: task_supervisor.children(boss) == [])
         within = task_supervisor.async_stream(
             boss, range(4), lambda n: n, max_concurrency=1, green=run.green
         )

@@ -20,9 +20,9 @@ from otpy import (
     timer,
 )
 from otpy.runtime._current import current
-from otpy.testing import ClusterSimulation
+from otpy.testing import ClusterSimulation, eventually
 from otpy.testing.plugin import Reports
-from tests.across.conformance.runner import Runner, until
+from tests.across.conformance.runner import Runner
 from tests.across.conformance.servers import Book
 from tests.across.conformance.waiting import gone, nothing_more, wait
 from tests.helpers.nodes import Cluster, cluster
@@ -95,7 +95,7 @@ def test_tmr_02_no_time_is_at_once(run: Runner) -> None:
 
     def body() -> None:
         tref = timer.send_after(0, "x")
-        until(lambda: process.info(self_pid(), "messages") == {"messages": ["x"]})
+        eventually(lambda: process.info(self_pid(), "messages") == {"messages": ["x"]})
         timer.cancel(tref)
         assert process.receive(timeout=0) == "x"
 
@@ -231,7 +231,7 @@ def test_tmr_06_an_interval_ends_with_its_target(run: Runner) -> None:
         process.receive(Down, timeout=5)
         tref = process.receive(timer.TRef, timeout=5)
         applied = process.receive(timer.TRef, timeout=5)
-        until(lambda: applied.ref not in current().node.timers.armed)
+        eventually(lambda: applied.ref not in current().node.timers.armed)
         for _ in range(3):
             assert process.receive(where="tick".__eq__, timeout=5) == "tick"
         timer.cancel(tref)
@@ -357,7 +357,7 @@ def test_tmr_10_a_function_that_fails_harms_no_other_timer(
         capture_reports.records.clear()
         timer.apply_after(0, crashes)
         settled()
-        until(lambda: capture_reports.records)
+        eventually(lambda: capture_reports.records)
         assert "in a timer" in capture_reports.texts[0]
         timer.send_after(0, "x")
         assert process.receive(timeout=5) == "x"

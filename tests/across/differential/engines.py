@@ -21,6 +21,9 @@ from otpy.simulation.scheduler import Simulation
 from tests.across.differential.cases import Case
 from tests.across.differential.logs import Entry, wire
 from tests.across.differential.play import play
+from tests.helpers import programs
+from tests.helpers.forking import NODE
+from tests.helpers.programs import PYTHON
 
 SCRIPT = str(Path(__file__).with_name("beam.exs"))
 AT_ONCE = 12  # cases that one OS process plays at the same time
@@ -44,15 +47,15 @@ class Engine:
         self.kind = kind
         self.cases = cases
         if kind == BEAM:
-            command = [shutil.which("elixir") or "elixir", SCRIPT]
+            command, preload = [shutil.which("elixir") or "elixir", SCRIPT], None
             lines = [wire([number, case]) for number, case in enumerate(cases)]
         else:
-            command = [sys.executable, "-m", "tests.across.differential.engines", kind]
+            command, preload = [PYTHON, "-m", "tests.across.differential.engines", kind], NODE
             lines = [[number, case] for number, case in enumerate(cases)]
         # Those that wait come first, and the others meanwhile.
         lines.sort(key=lambda line: WAITS not in json.dumps(line))
-        self.child = subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+        self.child = programs.start(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, preload=preload
         )
         text = "".join(json.dumps(line) + "\n" for line in lines)
         self.feeder = threading.Thread(target=self._feed, args=(text,), daemon=True)

@@ -5,10 +5,9 @@ docs/contributing.md.
 """
 
 import json
-import logging
 import os
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -31,8 +30,9 @@ from tests.across.differential.engines import missing, simulated
 from tests.across.differential.logs import Entry, canonical
 from tests.behaviours.pure import dynamic_mistakes
 from tests.behaviours.pure.mistakes import MISTAKES, DemotionsCount
+from tests.helpers import needs
 
-pytestmark = pytest.mark.search
+pytestmark = [pytest.mark.search, pytest.mark.usefixtures("quiet_log")]
 
 FIRST = int(os.environ.get("OTPY_DIFFERENTIAL_FIRST", "0"))
 CASES = int(os.environ.get("OTPY_DIFFERENTIAL_CASES", "25"))
@@ -49,9 +49,9 @@ def agree(cases: list[Case], kinds: list[str]) -> None:
         pytest.fail(f"{len(found)} differences. The first: {shrunk(found[0])}", pytrace=False)
 
 
-@pytest.mark.skipif(bool(missing()), reason=missing())
 @pytest.mark.timeout(120 + CASES)
 def test_otpy_does_what_otp_does() -> None:
+    needs.server(missing())
     agree(draw(FIRST, CASES), engines())
 
 
@@ -73,14 +73,6 @@ FOUND_BY = {
     "LeavesLaterSiblings": 20,
     "KeepsWhoWantsNoProcess": 232,
 }
-
-
-@pytest.fixture(autouse=True)
-def no_reports() -> Iterator[None]:
-    """Thousands of children crash here, as they are meant to."""
-    logging.disable()
-    yield
-    logging.disable(logging.NOTSET)
 
 
 def told(case: Case) -> list[Entry]:
@@ -127,6 +119,7 @@ def break_it(monkeypatch: pytest.MonkeyPatch, broken: type[Restarts]) -> None:
     # Losing a cluster-wide name is otpy's own: OTP restarts no child for that.
     [CountsTheDead, *(one for one in MISTAKES if one is not DemotionsCount)],
 )
+@pytest.mark.full_run
 def test_a_seeded_mistake_is_found(
     broken: type[Restarts], right: Played, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,7 +12,7 @@ import pytest
 
 from otpy import BadArgument, ets
 from otpy.ets import ANY, Var
-from tests.across.differential.engines import missing
+from tests.helpers import needs
 
 FIRST = int(os.environ.get("OTPY_DIFFERENTIAL_FIRST", "0"))
 CASES = int(os.environ.get("OTPY_DIFFERENTIAL_CASES", "140"))
@@ -157,11 +157,11 @@ def played(made, operations):
     return lines
 
 
-@pytest.mark.skipif(bool(missing()), reason=missing())
 @pytest.mark.usefixtures("node")
 @pytest.mark.timeout(120 + CASES)
 @pytest.mark.search
 def test_ets_does_what_erlang_does(tmp_path):
+    escript = needs.program("escript")
     cases = []
     for seed in range(FIRST, FIRST + CASES):
         made = Maker(seed)
@@ -173,7 +173,7 @@ def test_ets_does_what_erlang_does(tmp_path):
             for made, operations in cases
         )
     )
-    run = subprocess.run(["escript", SCRIPT, terms], capture_output=True, check=True, text=True)
+    run = subprocess.run([escript, SCRIPT, terms], capture_output=True, check=True, text=True)
     there = iter(run.stdout.splitlines())
     for seed, (made, operations) in enumerate(cases, FIRST):
         expected = [next(there) for _ in operations]

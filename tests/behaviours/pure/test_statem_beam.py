@@ -6,16 +6,14 @@ long to come: then nothing depends on how fast they play.
 """
 
 import random
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any, cast
 
-import pytest
-
 from otpy.gen_statem._machines import types as t
 from otpy.terms.signals import From
 from tests.behaviours.pure.statems import Entering, Plain, Played, World, type_of
+from tests.helpers import needs
 
 SEED = 20
 SCRIPTS = 1500
@@ -221,8 +219,8 @@ def entry_term(entry: Any) -> str:
             raise AssertionError(entry)
 
 
-@pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
 def test_the_engine_does_as_the_gen_statem_of_otp(tmp_path: Path) -> None:
+    erl, erlc = needs.program("erl"), needs.program("erlc")
     author = Author(SEED)
     scripts = author.scripts(SCRIPTS)
     lines = [script_term(script) + "." for script, _ in scripts]
@@ -233,9 +231,9 @@ def test_the_engine_does_as_the_gen_statem_of_otp(tmp_path: Path) -> None:
     ):
         (tmp_path / f"{name}.erl").write_text(CALLBACKS.format(name=name, mode=mode))
     files = [str(ERL), "statem_plain.erl", "statem_entering.erl"]
-    subprocess.run(["erlc", *files], cwd=tmp_path, check=True, timeout=60)
+    subprocess.run([erlc, *files], cwd=tmp_path, check=True, timeout=60)
     play = 'statem_beam:main("in", "out"), halt().'
-    subprocess.run(["erl", "-noshell", "-eval", play], cwd=tmp_path, check=True, timeout=60)
+    subprocess.run([erl, "-noshell", "-eval", play], cwd=tmp_path, check=True, timeout=60)
     theirs = (tmp_path / "out").read_text().splitlines()
     assert len(theirs) == SCRIPTS
     for line, (_, ours), expected in zip(lines, scripts, theirs, strict=True):

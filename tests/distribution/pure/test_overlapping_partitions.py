@@ -247,6 +247,7 @@ def test_many_histories() -> None:
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
+@pytest.mark.full_run
 def test_a_mistake_is_found(mistake: type[OverlappingPartitions]) -> None:
     with pytest.raises(AssertionError):
         search(mistake)

@@ -148,6 +148,7 @@ class EndsWithoutDown(Session):
         EndsWithoutDown,
     ],
 )
+@pytest.mark.full_run
 def test_a_seeded_mistake_is_found(broken: type[Session]) -> None:
     for seed in range(4000):
         try:
