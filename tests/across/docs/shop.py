@@ -8,10 +8,11 @@ import doctest
 import re
 import sys
 import textwrap
+from pathlib import Path
 
 from otpy.testing import eventually
-from tests.helpers.paths import DOCS
 
+DOCS = Path(__file__).parents[3] / "docs"  # as a program, this module cannot import the helpers
 PAGES = ("durable-servers", "saved-tasks", "watching", "rows", "refunds", "process-per-key")
 FILE = re.compile(r"```\w+\n(?:#|--) (\w+\.\w+)(?:, (.*?))?\n(.*?)```", re.DOTALL)
 TIMEOUT = 60  # seconds, for a busy machine

@@ -1,30 +1,51 @@
-"""A terminal in which the commands of a page run."""
+"""The commands that a reader of the manual types."""
 
-import subprocess
-import sys
+import re
+from subprocess import STDOUT
 
 from otpy.testing import eventually
 from tests.across.docs.output import shows
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON, TIMEOUT
+from tests.helpers.terminal import Terminal
+from tests.tools.running import RUN
+
+# Most programs of the manual import these modules.
+PRELOAD = (*RUN, "otpy.cron", "otpy.election", "otpy.horde.dynamic_supervisor", "psycopg")
 
 
-class Terminal:
+class OtpyRun(Terminal):
     """One ``otpy run``. If ``name`` is None, the node chooses its own."""
 
-    def __init__(self, folder, target, name, env):
-        self.log = folder / f"{name or 'node'}.log"
-        command = [sys.executable, "-m", "otpy.tools.cli", "run", target]
+    def __init__(self, folder, target, name, env, preload=PRELOAD):
+        command = [PYTHON, "-m", "otpy.tools.cli", "run", target]
         if name is not None:
             command += ["--name", name]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log)
+        super().__init__(command, preload=preload, cwd=folder, env=env, stderr=STDOUT)
 
-    def prints(self, text, timeout=None):
-        eventually(lambda: text in self.log.read_text(), timeout)
-
-    def shows(self, name, timeout=None):
+    def shows(self, name):
         """Wait until the log has the block of output with this name."""
-        eventually(lambda: shows(name, self.log.read_text()), timeout)
+        eventually(lambda: shows(name, self.text), TIMEOUT)
 
-    def end(self):
-        self.process.kill()
-        self.process.wait()
+
+def uvicorn(app, env):
+    """Serve an application from the home directory, and return the server's terminal."""
+    command = [PYTHON, "-m", "uvicorn", app, "--port", "0"]
+    return Terminal(command, preload=PRELOAD, cwd=env["HOME"], env=env)
+
+
+def address_of(server):
+    """Wait until uvicorn or gunicorn listens, and return its URL."""
+    return server.satisfies(re.compile(r"(?:running on|Listening at:) (http://\S+)").search)[1]
+
+
+def run_python(*words, env, preload=PRELOAD, **options):
+    """Run Python in the home directory. For the options, see ``programs.run``."""
+    return programs.run([PYTHON, *words], preload=preload, cwd=env["HOME"], env=env, **options)
+
+
+def run_pytest(*words, env, code=0):
+    """Return the output of pytest with only otpy's plugin, because the others are slow to load."""
+    env = env | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    words = ("-m", "pytest", "-p", "otpy.testing.plugin", *words)
+    return run_python(*words, env=env, preload=None, code=code, timeout=2 * TIMEOUT).stdout

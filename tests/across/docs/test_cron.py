@@ -1,16 +1,14 @@
 """The nightly job of ``docs/cron.md`` does what the page says, on nodes that share only a URL."""
 
 import re
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
 
 from otpy import cron
-from otpy.testing import eventually
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun, run_python
 from tests.helpers.paths import DOCS
+from tests.helpers.waiting import until
 
 PAGE = (DOCS / "cron.md").read_text()
 # Only on leap days, so that a test at three o'clock sees no planned run.
@@ -29,10 +27,8 @@ def start(tmp_path, env):
     with ExitStack() as started:
 
         def start_host(name):
-            terminal = Terminal(
-                tmp_path, "nightly:children", name, env | {"OTPY_COOKIE": name * 32}
-            )
-            started.callback(terminal.end)
+            terminal = OtpyRun(tmp_path, "nightly:children", name, env | {"OTPY_COOKIE": name * 32})
+            started.enter_context(terminal)
             terminal.prints("runs nightly:children")
             return terminal
 
@@ -44,9 +40,11 @@ def test_one_of_two_hosts_sends_the_report(start, tmp_path, env):
     hosts = [start("a"), start("b")]
     run, show, *_ = re.findall(r"(?m)^otpy (cron .*?) +#", PAGE)
     for line in (run, show):
-        command = [sys.executable, "-m", "otpy.tools.cli", *line.split()]
-        subprocess.run(command, cwd=tmp_path, env=env, check=True, timeout=60)
-    assert sum(host.log.read_text().count(SENDING) for host in hosts) == 1
+        run_python("-m", "otpy.tools.cli", *line.split(), env=env)
+    for host in hosts:
+        host.close()
+        host.wait()  # for the rest of its output
+    assert sum(host.text.count(SENDING) for host in hosts) == 1
 
 
 def test_a_report_whose_node_is_killed_is_logged_and_not_repeated(start, tmp_path, postgres_url):
@@ -57,7 +55,7 @@ def test_a_report_whose_node_is_killed_is_logged_and_not_repeated(start, tmp_pat
     cron.run_now("report", ledger=postgres_url)
     a.prints(SENDING)
     b = start("b")
-    a.end()
-    b.prints(re.findall(r'an error that ends with "(.*?)"', " ".join(PAGE.split()))[0], 60)
-    eventually(lambda: cron.last_run("report", ledger=postgres_url).state == "interrupted")
-    assert SENDING not in b.log.read_text()
+    a.close()
+    b.prints(re.findall(r'an error that ends with "(.*?)"', " ".join(PAGE.split()))[0])
+    until(lambda: cron.last_run("report", ledger=postgres_url).state == "interrupted")
+    assert SENDING not in b.text

@@ -4,9 +4,8 @@ import json
 import re
 import shlex
 import signal
-import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from itertools import pairwise
 from pathlib import Path
 
@@ -14,9 +13,12 @@ import pytest
 
 from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
+from tests.across.docs.terminal import PRELOAD
 from tests.helpers.name_server import NameServer, reply
 from tests.helpers.paths import DOCS
 from tests.helpers.ports import free_port
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
 from tests.tools.running import Running
 
 PAGE = (DOCS / "deploy.md").read_text()
@@ -63,12 +65,9 @@ def test_run_18_each_command_line_runs_and_stops_within_its_time(platform, tmp_p
         env = {"OTPY_CLUSTER": request.getfixturevalue("postgres_url"), "OTPY_HOST": HOST}
     with NameServer(lambda query: reply(query, [HOST], str(query.question[0].name))) as server:
         (tmp_path / "worker.py").write_text(WORKER.format(port=server.port))
-        run = Running(tmp_path, *here, **env)
-        try:
+        with closing(Running(tmp_path, *here, **env)) as run:
             run.until(" runs worker:children")
             assert run.end(signal.SIGTERM) == 0, run.text
-        finally:
-            run.close()
     assert bool(server.asked) == any(word.startswith("dns:") for word in words)
 
 
@@ -128,30 +127,23 @@ def test_the_job_for_several_hosts_runs_on_one_and_moves_in_order(tmp_path, own_
     )
     words = shlex.split(here(shell).replace("\\\n", " "))
     words = words[words.index("run") :]
-    logs, runs = {}, {}
-    try:
+    runs = {}
+    with ExitStack() as stack:
         for host in HOSTS.values():
-            name, logs[host] = f"app@{host}", tmp_path / f"{host}.log"
-            words[words.index("--name") + 1] = name
+            words[words.index("--name") + 1] = f"app@{host}"
             words[words.index("--state-dir") + 1] = str(tmp_path / host)
-            with logs[host].open("wb") as log:
-                command = [sys.executable, "-m", "otpy.tools.cli", *words]
-                runs[host] = subprocess.Popen(
-                    command, cwd=tmp_path, env=own_cluster, stdout=log, stderr=log
-                )
+            command = [PYTHON, "-m", "otpy.tools.cli", *words]
+            terminal = Terminal(command, preload=PRELOAD, cwd=tmp_path, env=own_cluster)
+            runs[host] = stack.enter_context(terminal)
 
         def working():
-            return [host for host, log in logs.items() if "sends the rem" in log.read_text()]
+            return [host for host, run in runs.items() if "sends the rem" in run.text]
 
         (first,) = eventually(working, timeout=60)
-        runs[first].terminate()
+        runs[first].process.terminate()
         assert runs[first].wait() == 0
         second = eventually(lambda: [host for host in working() if host != first], timeout=60)
         assert len(second) == 1
-    finally:
-        for run in runs.values():
-            run.kill()
-            run.wait()
 
 
 HOST = "127.0.0.1"

@@ -4,7 +4,6 @@ import json
 import os
 import re
 import signal
-import subprocess
 import sys
 import urllib.error
 import urllib.request
@@ -13,10 +12,13 @@ from typing import Any
 
 import pytest
 
-from otpy.testing import eventually
 from tests.across.docs.pages import PAGES
+from tests.across.docs.terminal import OtpyRun, address_of, run_python
 from tests.helpers import forking
 from tests.helpers.paths import DOCS, ROOT
+from tests.helpers.programs import PYTHON, own_home
+from tests.helpers.terminal import Terminal
+from tests.helpers.waiting import until
 
 
 def blocks(kind: str) -> list[Any]:
@@ -31,8 +33,7 @@ def blocks(kind: str) -> list[Any]:
 
 @pytest.mark.parametrize("text", blocks("run"))
 def test_an_example_of_the_documentation_runs(text: str, own_cluster: dict[str, str]) -> None:
-    done = forking.run(["-c", text], env=own_cluster, cwd=own_cluster["HOME"], timeout=30)
-    assert done.returncode == 0, done.stderr
+    run_python("-c", text, env=own_cluster, preload=forking.NODE)
 
 
 @pytest.mark.parametrize(
@@ -69,42 +70,25 @@ def test_a_test_of_the_replicated_counter_passes(text: str, pytester: pytest.Pyt
 @pytest.mark.parametrize("text", blocks("uvicorn"))
 def test_two_web_workers_of_the_documentation_run_one_job(text: str, tmp_path: Path) -> None:
     (tmp_path / "app.py").write_text(text)
-    # The directories in which nodes of one user find each other: only these two workers.
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
-    env = {**os.environ, **own, "PYTHONPATH": f"{ROOT}{os.pathsep}{tmp_path}"}
-    command = [sys.executable, "-m", "uvicorn", "app:app", "--workers", "2", "--port", "0"]
-    with (
-        (tmp_path / "log").open("w") as log,
-        subprocess.Popen(command, env=env, cwd=tmp_path, stderr=log, stdout=log) as server,
-    ):
-        try:
+    env = own_home(tmp_path, PYTHONPATH=f"{ROOT}{os.pathsep}{tmp_path}")
+    command = [PYTHON, "-m", "uvicorn", "app:app", "--workers", "2", "--port", "0"]
+    with Terminal(command, env=env, cwd=tmp_path, start_new_session=True) as server:
+        address = address_of(server)
+        server.satisfies(lambda log: log.count("Application startup complete") >= 2)
 
-            def answers() -> set[str | None]:
-                output = (tmp_path / "log").read_text()
-                assert output.count("Application startup complete") >= 2
-                address = re.findall(r"running on (http://\S+)", output)[0]
-                found = set()
-                for _ in range(20):  # the workers take turns by chance
-                    try:
-                        with urllib.request.urlopen(f"{address}/where", timeout=10) as answer:
-                            found.add(json.load(answer))
-                    except OSError as error:  # a worker that ends resets its new connections
-                        raise AssertionError(f"a worker does not answer: {error}") from None
-                return found
+        def get(path: str) -> Any:
+            with urllib.request.urlopen(address + path, timeout=10) as answer:
+                return json.load(answer)
 
-            def one_job() -> str | None:
-                found = answers()
-                return found.pop() if len(found) == 1 else None
+        def one_job() -> str | None:
+            found = {get("/where") for _ in range(20)}  # the workers take turns by chance
+            return found.pop() if len(found) == 1 else None
 
-            first = eventually(one_job, 30.0)
-            assert first is not None
-            address = re.findall(r"running on (http://\S+)", (tmp_path / "log").read_text())[0]
-            with urllib.request.urlopen(f"{address}/runs", timeout=10) as answer:
-                assert json.load(answer) >= 0
-            os.kill(int(re.findall(r"web-(\d+)@", first)[0]), signal.SIGTERM)
-            eventually(lambda: one_job() not in (None, first), 30.0)
-        finally:
-            server.terminate()
+        first = until(one_job, ignoring=OSError)
+        assert get("/runs") >= 0
+        os.kill(int(re.findall(r"web-(\d+)@", first)[0]), signal.SIGTERM)
+        # A worker that ends resets its new connections.
+        until(lambda: one_job() not in (None, first), ignoring=OSError)
 
 
 JOB = """
@@ -159,33 +143,19 @@ def test_forked_workers_of_the_documentation_call_a_job_beside_them(
     pytest.importorskip("flask")
     (tmp_path / "worker.py").write_text(JOB)
     (tmp_path / "app.py").write_text(text)
-    env = {**own_cluster, "PYTHONPATH": f"{ROOT}{os.pathsep}{tmp_path}", "OTPY_COOKIE": "deployed"}
-    otpy = "import sys; from otpy.tools.cli import main; sys.exit(main())"
-    job = [sys.executable, "-c", otpy, "run", "worker:children"]
-    web = [sys.executable, "-m", "gunicorn", "app:app", "--preload", "-w", "2", "--threads", "2"]
+    env = {**own_cluster, "OTPY_COOKIE": "deployed"}
+    web = [PYTHON, "-m", "gunicorn", "app:app", "--preload", "-w", "2", "--threads", "2"]
+    web += ["-b", "127.0.0.1:0"]
     with (
-        (tmp_path / "log").open("w") as log,
-        subprocess.Popen(job, env=env, cwd=tmp_path, stderr=log) as beside,
-        subprocess.Popen([*web, "-b", "127.0.0.1:0"], env=env, cwd=tmp_path, stderr=log) as server,
+        OtpyRun(tmp_path, "worker:children", None, env),
+        Terminal(web, env=env, cwd=tmp_path, start_new_session=True) as server,
     ):
-        try:
-
-            def address() -> str | None:
-                found = re.search(r"Listening at: (http://\S+)", (tmp_path / "log").read_text())
-                return found and found[1]
-
-            where = eventually(address, 30.0)
-            assert where is not None
-            eventually(lambda: answer_of(where) == (200, "7"), 30.0)
-            assert {answer_of(where) for _ in range(20)} == {(200, "7")}, "both workers answer"
-            server.terminate()
-            server.wait(30)
-            command = [sys.executable, "-c", otpy, "ls"]
-            listed = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
-            assert listed.returncode == 0, listed.stdout
-        finally:
-            server.terminate()
-            beside.terminate()
+        where = address_of(server)
+        until(lambda: answer_of(where) == (200, "7"))
+        assert {answer_of(where) for _ in range(20)} == {(200, "7")}, "both workers answer"
+        server.process.terminate()
+        server.process.wait(30)
+        run_python("-m", "otpy", "ls", env=env)
 
 
 def answer_of(address: str) -> tuple[int, str]:

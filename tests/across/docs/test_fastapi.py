@@ -1,14 +1,14 @@
 """The shop of the guide to FastAPI runs on one machine, and on two hosts with one URL."""
 
-import os
 import re
-import subprocess
-import sys
 import urllib.request
 from contextlib import ExitStack
 
 from otpy.testing import eventually
+from tests.across.docs.terminal import address_of, run_pytest, uvicorn
 from tests.helpers.paths import DOCS
+from tests.helpers.programs import own_home
+from tests.helpers.waiting import until
 
 PAGE = (DOCS / "from-asyncio.md").read_text()
 SHOP = "\n".join(re.findall(r"```python shop\n(.*?)```", PAGE, re.DOTALL))
@@ -29,25 +29,13 @@ class Host:
     def __init__(self, folder, cleanup, **variables):
         folder.mkdir()
         (folder / "shop.py").write_text(SHOP.replace("0 3 * * *", "* * * * * *") + PEERS)
-        env = {name: value for name, value in os.environ.items() if name != "DATABASE_URL"}
-        env |= dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder)) | variables
-        command = [sys.executable, "-m", "uvicorn", "shop:app", "--port", "0"]
-        self.log = folder / "log"
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log)
-        cleanup.callback(self.kill)
-        (self.address,) = eventually(lambda: self.printed(r"running on (http://\S+)"), TIMEOUT)
-
-    def printed(self, pattern):
-        return re.findall(pattern, self.log.read_text())
+        env = own_home(folder, **{"DATABASE_URL": None, **variables})
+        self.server = cleanup.enter_context(uvicorn("shop:app", env))
+        self.address = address_of(self.server)
 
     def post(self, path):
         with urllib.request.urlopen(self.address + path, b"", TIMEOUT) as answer:
             return answer.read().decode()
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
 
 def test_the_shop_runs_without_a_database_server(tmp_path):
@@ -55,7 +43,7 @@ def test_the_shop_runs_without_a_database_server(tmp_path):
         laptop = Host(tmp_path / "laptop", cleanup)
         for path, answer in (TEA, MILK):
             assert laptop.post(path) == answer
-        eventually(lambda: laptop.printed("report for"), TIMEOUT)
+        laptop.server.prints("report for")
 
 
 def test_a_cart_outlives_the_host_on_which_it_started(tmp_path, postgres_url):
@@ -65,10 +53,10 @@ def test_a_cart_outlives_the_host_on_which_it_started(tmp_path, postgres_url):
         path, answer = TEA
         assert first.post(path) == answer
         second = Host(tmp_path / "second", cleanup, OTPY_HOST="127.0.0.1", **variables)
-        eventually(lambda: second.post("/peers") == "1", TIMEOUT)
-        eventually(lambda: first.printed("report for") or second.printed("report for"), TIMEOUT)
-        first.kill()
-        eventually(lambda: second.post("/peers") == "0", TIMEOUT)
+        until(lambda: second.post("/peers") == "1", TIMEOUT)
+        eventually(lambda: "report for" in first.server.text + second.server.text, TIMEOUT)
+        first.server.close()
+        until(lambda: second.post("/peers") == "0", TIMEOUT)
         path, answer = MILK
         assert second.post(path) == answer
 
@@ -77,6 +65,4 @@ def test_the_test_of_the_application_passes(tmp_path, own_cluster):
     (tmp_path / "shop.py").write_text(SHOP)
     (tmp_path / "test_carts.py").write_text(re.search(r"(?s)# test_carts.py\n(.*?)```", PAGE)[1])
     env = own_cluster | {"DATABASE_URL": f"sqlite:///{tmp_path}/test.db"}
-    subprocess.run(
-        [sys.executable, "-m", "pytest"], cwd=tmp_path, env=env, check=True, timeout=TIMEOUT
-    )
+    run_pytest(env=env)

@@ -3,13 +3,11 @@
 import json
 import os
 import re
-import subprocess
-import sys
 
 import pytest
 from websockets.sync.client import connect
 
-from otpy.testing import eventually
+from tests.across.docs.terminal import address_of, run_python, uvicorn
 from tests.helpers.paths import DOCS
 
 TIMEOUT = 180.0  # seconds; for a busy machine
@@ -19,19 +17,8 @@ def block(page, kind):
     return re.search(rf"```python {kind}\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)[1]
 
 
-def output_of(program, folder, environment):
-    """Run a program in a folder, and return what it has printed."""
-    done = subprocess.run(
-        [sys.executable, "-c", program],
-        cwd=folder,
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT,
-        check=False,
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def output_of(program, environment):
+    return run_python("-c", program, env=environment, timeout=TIMEOUT).stdout
 
 
 # For each library: the task, and a function for the arguments that its broker has received.
@@ -88,7 +75,7 @@ def test_a_job_hands_work_to_a_task_queue(library, method, tmp_path, own_cluster
     assert f"export.{method}(tenant, key)" in (DOCS / "from-celery.md").read_text()
     (tmp_path / "shop.py").write_text(QUEUES[library] + "def active_tenants(): return 'a', 'b'\n")
     program = block("from-celery.md", "queue").replace(".delay(", f".{method}(") + RUN_THE_JOB
-    slot, enqueued = json.loads(output_of(program, tmp_path, own_cluster))
+    slot, enqueued = json.loads(output_of(program, own_cluster))
     assert enqueued == [["a", f"{slot}/a"], ["b", f"{slot}/b"]]
 
 
@@ -132,7 +119,7 @@ def test_the_django_project_ends_a_trial_and_mails_one_invoice(tmp_path, own_clu
     (app / "__init__.py").touch()
     (app / "models.py").write_text(MODELS)
     (app / "jobs.py").write_text(block("django.md", "django"))
-    assert output_of(BILL_A_CUSTOMER, tmp_path, own_cluster) == "mailing Invoice object (1)\n"
+    assert output_of(BILL_A_CUSTOMER, own_cluster) == "mailing Invoice object (1)\n"
 
 
 CRASH = """
@@ -154,10 +141,10 @@ print(json.dumps(events, default=repr))
 """
 
 
-def test_sentry_gets_a_crash_without_the_hidden_state(tmp_path, own_cluster):
+def test_sentry_gets_a_crash_without_the_hidden_state(own_cluster):
     pytest.importorskip("sentry_sdk")
     environment = {**own_cluster, "SENTRY_DSN": ""}  # so that nothing is sent
-    output = output_of(block("metrics.md", "sentry") + CRASH, tmp_path, environment)
+    output = output_of(block("metrics.md", "sentry") + CRASH, environment)
     of_server, of_supervisor = json.loads(output)
     assert of_server["exception"]["values"][0]["type"] == "ZeroDivisionError"
     assert of_supervisor["logger"] == "otpy.supervisor"
@@ -167,26 +154,20 @@ def test_sentry_gets_a_crash_without_the_hidden_state(tmp_path, own_cluster):
 @pytest.mark.skipif(os.name != "posix", reason="nodes connect on Linux and macOS only")
 def test_the_players_of_a_room_see_each_others_moves(tmp_path, own_cluster):
     (tmp_path / "game.py").write_text(block("from-asyncio.md", "websocket"))
-    command, log = [sys.executable, "-m", "uvicorn", "game:app", "--port", "0"], tmp_path / "log"
-    with (
-        log.open("w") as file,
-        subprocess.Popen(command, cwd=tmp_path, env=own_cluster, stderr=file) as server,
-    ):
-        try:
-            found = eventually(lambda: re.search(r"on http://(\S+)", log.read_text()), TIMEOUT)
-            room = f"ws://{found[1]}/rooms/chess"
-            with connect(room, proxy=None) as ann, connect(room, proxy=None) as bob:
-                assert [json.loads(one.recv(TIMEOUT)) for one in (ann, bob)] == [[], []]
-                ann.send("e4")
-                assert [json.loads(one.recv(TIMEOUT)) for one in (ann, bob)] == [["e4"], ["e4"]]
-        finally:
-            server.terminate()
-    assert "Traceback" not in log.read_text()
+    with uvicorn("game:app", own_cluster) as server:
+        room = f"{address_of(server).replace('http', 'ws')}/rooms/chess"
+        with connect(room, proxy=None) as ann, connect(room, proxy=None) as bob:
+            assert [json.loads(one.recv(TIMEOUT)) for one in (ann, bob)] == [[], []]
+            ann.send("e4")
+            assert [json.loads(one.recv(TIMEOUT)) for one in (ann, bob)] == [["e4"], ["e4"]]
+        server.process.terminate()
+        server.wait()
+    assert "Traceback" not in server.text
 
 
-def test_the_async_server_of_the_guide_runs_on_the_loop_of_its_caller(tmp_path, own_cluster):
+def test_the_async_server_of_the_guide_runs_on_the_loop_of_its_caller(own_cluster):
     program = block("from-asyncio.md", "run")
     show_loop = "print(id(asyncio.get_running_loop()))"
     program = re.sub(r"(?m)^( *)async def .*$", rf"\g<0>\n\1    {show_loop}", program)
-    caller, server = output_of(program, tmp_path, own_cluster).split()
+    caller, server = output_of(program, own_cluster).split()
     assert caller == server

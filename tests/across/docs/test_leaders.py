@@ -1,15 +1,13 @@
 """The programs of the page "Six ways to one leader" do what it says, on real nodes."""
 
 import re
-import subprocess
-import sys
 from collections import Counter
 from contextlib import ExitStack
 
 import pytest
 
 from otpy.testing import eventually
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun, run_pytest
 from tests.helpers.paths import DOCS
 
 PAGE = (DOCS / "leaders.md").read_text()
@@ -27,8 +25,8 @@ def start(tmp_path, own_cluster):
         def start_three(module, **variables):
             terminals = []
             for name in "abc":
-                terminal = Terminal(tmp_path, f"{module}:children", name, own_cluster | variables)
-                started.callback(terminal.end)
+                terminal = OtpyRun(tmp_path, f"{module}:children", name, own_cluster | variables)
+                started.enter_context(terminal)
                 terminal.prints(f"runs {module}")
                 terminals.append(terminal)
             return terminals
@@ -37,7 +35,7 @@ def start(tmp_path, own_cluster):
 
 
 def reporting(terminals):
-    return [one for one in terminals if "reporting" in one.log.read_text()]
+    return [one for one in terminals if "reporting" in one.text]
 
 
 def test_each_program_of_the_page_has_a_test():
@@ -49,12 +47,14 @@ def test_a_named_server_runs_on_every_node(start):
     eventually(lambda: reporting(terminals) == terminals)
 
 
-@pytest.mark.parametrize("module", [one for one in SINGLETONS if one != "horded"])
-def test_one_node_reports_and_another_takes_over(start, servers, module):
-    url = servers("postgres").election("any", 5.0).url if module == "stored" else ""
+@pytest.mark.parametrize(
+    "module", [one for one in SINGLETONS if one != "horded"], ids={"stored": "stored-postgres"}.get
+)
+def test_one_node_reports_and_another_takes_over(start, request, module):
+    url = request.getfixturevalue("postgres_url") if module == "stored" else ""
     terminals = start(module, DATABASE_URL=url)
     [leader] = eventually(lambda: reporting(terminals))
-    leader.end()
+    leader.close()
     terminals.remove(leader)
     assert len(eventually(lambda: reporting(terminals))) == 1
 
@@ -65,7 +65,7 @@ def test_the_nodes_of_a_horde_settle_on_one_leader_and_another_takes_over(start,
     terminals = start("horded")
 
     def counts():
-        return Counter({one: one.log.read_text().count("reporting") for one in terminals})
+        return Counter({one: one.text.count("reporting") for one in terminals})
 
     def only_leader():
         before = counts()
@@ -74,14 +74,10 @@ def test_the_nodes_of_a_horde_settle_on_one_leader_and_another_takes_over(start,
         return None if others else leader
 
     leader = eventually(only_leader)
-    leader.end()
+    leader.close()
     terminals.remove(leader)
     assert eventually(only_leader) in terminals
 
 
-def test_the_two_tests_pass(start, tmp_path, own_cluster):
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:randomly", "test_report.py"]
-    done = subprocess.run(
-        command, cwd=tmp_path, env=own_cluster, capture_output=True, text=True, check=False
-    )
-    assert "2 passed" in done.stdout, done.stdout + done.stderr
+def test_the_two_tests_pass(start, own_cluster):
+    assert "2 passed" in run_pytest("-q", "test_report.py", env=own_cluster)

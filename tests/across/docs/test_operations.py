@@ -8,18 +8,18 @@ from contextlib import ExitStack
 
 import pytest
 
-from otpy.testing import eventually
 from tests.across.docs import troubled_shop
 from tests.across.docs.output import command_of, shows
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun
 from tests.helpers.ports import free_port
-from tests.tools.looking import CALL, CAST, Shop
+from tests.helpers.waiting import until
+from tests.tools.looking import CALL, CAST, LOOK, Shop
 
 TIMEOUT = 120  # seconds, for a busy machine
 
 
 class Troubled(Shop):
-    """Nodes that run ``troubled_shop.py``, with their logs in files."""
+    """Nodes that run ``troubled_shop.py``."""
 
     def __init__(self, folder, cleanup):
         super().__init__(folder)
@@ -27,9 +27,9 @@ class Troubled(Shop):
         shutil.copy(troubled_shop.__file__, folder / "shop.py")
 
     def node(self, name, target="shop:children", **variables):
-        terminal = Terminal(self.folder, target, name, self.environment | variables)
-        self.cleanup.callback(terminal.end)
-        terminal.prints(f"runs {target}", TIMEOUT)
+        terminal = OtpyRun(self.folder, target, name, self.environment | variables, LOOK)
+        self.cleanup.enter_context(terminal)
+        terminal.prints(f"runs {target}")
         return terminal
 
     def do(self, expression, code=0):
@@ -37,7 +37,7 @@ class Troubled(Shop):
 
     def shows(self, name, code=0):
         """Repeat the command of a block until it prints what the block shows."""
-        eventually(lambda: shows(name, self.look(*command_of(name)[1:], code=code)))
+        until(lambda: shows(name, self.look(*command_of(name)[1:], code=code)))
 
 
 @pytest.fixture
@@ -55,10 +55,7 @@ def test_two_nodes_of_which_one_falls_behind(shop):
     shop.shows("ls", code=1)
     shop.shows("top")
     with shop.begin("observer", "--port", "0", stdin=subprocess.DEVNULL) as observer:
-        try:
-            shows("observer", observer.stdout.readline() + observer.stdout.readline())
-        finally:
-            observer.kill()
+        shows("observer", observer.stdout.readline() + observer.stdout.readline())
 
 
 def test_a_crash_and_a_failed_task(shop):
@@ -69,13 +66,13 @@ def test_a_crash_and_a_failed_task(shop):
         with urllib.request.urlopen(f"http://{address}/metrics", timeout=TIMEOUT) as answer:
             return answer.read().decode()
 
-    crashed = eventually(lambda: shop.pid("stock"))
+    crashed = until(lambda: shop.pid("stock"))
     shop.do(f"{CALL}('stock', shop.Stock.buy('sofa'), None)", code=1)
     a.shows("crash-log")
     shop.shows("tree")
     shop.shows("events")
-    eventually(lambda: shows("inspect-crash", shop.look("inspect", crashed, code=1)))
-    eventually(lambda: shows("scrape", scrape()))
+    until(lambda: shows("inspect-crash", shop.look("inspect", crashed, code=1)))
+    until(lambda: shows("scrape", scrape()))
 
     shop.do("shop.call('ann', shop.Cart.add('lamp'))")
     shop.shows("stored")
@@ -84,8 +81,8 @@ def test_a_crash_and_a_failed_task(shop):
     a.shows("task-failed")
     shop.shows("task-counts", code=1)
     shop.shows("tasks", code=1)
-    eventually(lambda: shows("task-arguments", shop.look("tasks", "--show", task)))
-    eventually(lambda: shows("task-metric", scrape()))
+    until(lambda: shows("task-arguments", shop.look("tasks", "--show", task)))
+    until(lambda: shows("task-metric", scrape()))
 
 
 def test_an_unrelated_program_and_a_stop_that_cuts_off_a_job(shop):

@@ -4,7 +4,7 @@ import signal
 from concurrent.futures import ThreadPoolExecutor
 
 from otpy import self_pid
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun
 
 PROGRAM = """
 import threading
@@ -33,14 +33,11 @@ children = [Meter]
 
 def test_under_otpy_run_it_reaches_the_tree_and_does_not_delay_the_stop(tmp_path, own_cluster):
     (tmp_path / "meter.py").write_text(PROGRAM)
-    terminal = Terminal(tmp_path, "meter:children", "a", own_cluster)
-    try:
+    with OtpyRun(tmp_path, "meter:children", "a", own_cluster) as terminal:
         terminal.prints("42 kWh")
         terminal.prints("runs meter:children")
         terminal.process.send_signal(signal.SIGTERM)
         assert terminal.process.wait(60) == 0
-    finally:
-        terminal.end()
 
 
 def node_of_a_thread():

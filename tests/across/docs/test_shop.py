@@ -1,15 +1,16 @@
 """The shop of the manual gives the answers that its pages show."""
 
 import re
+import shutil
 import sqlite3
-import subprocess
-import sys
 from contextlib import ExitStack, closing
 
 from otpy.testing import eventually
 from tests.across.docs import shop
 from tests.across.docs.shop import TIMEOUT
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun, address_of, run_pytest, run_python, uvicorn
+from tests.helpers.programs import own_home
+from tests.helpers.waiting import until
 
 # This provider notes each charge, and never answers the first one for the card "slow".
 NOTING_PROVIDER = """
@@ -26,31 +27,20 @@ def charge(card, cents, idempotency_key):
 """
 
 
-def run(command, env):
-    done = subprocess.run(
-        command, cwd=env["HOME"], env=env, capture_output=True, text=True, timeout=2 * TIMEOUT
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
-
-
-def test_a_reader_gets_the_answers_of_the_pages(tmp_path, own_cluster):
-    env = {**own_cluster, "PYTHONDONTWRITEBYTECODE": "1"}
-    env.pop("DATABASE_URL", None)
+def test_a_reader_gets_the_answers_of_the_pages(tmp_path):
+    env = own_home(tmp_path, DATABASE_URL=None)
     for page in shop.PAGES[:-1]:
         shop.write_files(tmp_path, page)
+        shutil.rmtree(tmp_path / "__pycache__", ignore_errors=True)  # it may miss a quick change
         assert shop.sessions(page)
         for session in shop.sessions(page):
-            run([sys.executable, shop.__file__, session], env)
-    assert "2 passed" in run([sys.executable, "-m", "pytest"], env)
+            run_python(shop.__file__, session, env=env)
+    assert "2 passed" in run_pytest(env=env)
 
-    terminal = Terminal(tmp_path, "orders:children", None, env)
-    try:
-        terminal.prints("runs orders:children", TIMEOUT)
+    with OtpyRun(tmp_path, "orders:children", None, env) as terminal:
+        terminal.prints("runs orders:children")
         for command in "".join(shop.blocks("rows", "sh")).splitlines():
-            run([sys.executable, "-m", *command.partition(" > ")[0].split()], env)
-    finally:
-        terminal.end()
+            run_python("-m", *command.partition(" > ")[0].split(), env=env)
     with closing(sqlite3.connect(tmp_path / "orders.db")) as database:
         statuses = dict(database.execute("SELECT number, status FROM orders"))
     assert statuses == {"A-1": "placed", "A-2": "refunded", "A-3": "refund failed"}
@@ -59,7 +49,7 @@ def test_a_reader_gets_the_answers_of_the_pages(tmp_path, own_cluster):
 class Host:
     """A web server with its own copy of the files. It listens only on loopback."""
 
-    def __init__(self, folder, env, cleanup):
+    def __init__(self, folder, variables, cleanup):
         import httpx2
 
         folder.mkdir()
@@ -69,35 +59,28 @@ class Host:
             provider.write(NOTING_PROVIDER)
         with (folder / "app.py").open("a") as app:
             app.write("import events\napp.router.routes += events.app.routes\n")
-        self.env = env | dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
-        self.log = log = folder / "log"
-        command = [sys.executable, "-m", "uvicorn", "app:app", "--port", "0"]
-        with log.open("w") as file:
-            self.process = subprocess.Popen(
-                command, cwd=folder, env=self.env, stdout=file, stderr=file
-            )
-        cleanup.enter_context(self.process)
-        cleanup.callback(self.process.kill)
-        address = eventually(lambda: re.search(r"running on (http\S+)", log.read_text()), TIMEOUT)
-        client = httpx2.Client(base_url=address[1], timeout=TIMEOUT, trust_env=False)
+        self.env = own_home(folder, **variables)
+        self.server = cleanup.enter_context(uvicorn("app:app", self.env))
+        self.process = self.server.process
+        client = httpx2.Client(base_url=address_of(self.server), timeout=TIMEOUT, trust_env=False)
         self.client = cleanup.enter_context(client)
 
     def answers(self, method, path, expected):
         def ask():
             return self.client.request(method, path).raise_for_status().text == expected
 
-        assert eventually(ask, TIMEOUT) if method == "GET" else ask()
+        assert until(ask, TIMEOUT) if method == "GET" else ask()
 
 
-def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, own_cluster, postgres_url):
+def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, postgres_url):
     import psycopg
 
     with psycopg.connect(postgres_url) as database:
         database.execute(shop.files_after("rows")["schema.sql"])
-    env = own_cluster | dict.fromkeys(("DATABASE_URL", "OTPY_CLUSTER"), postgres_url)
-    env["OTPY_HOST"] = "127.0.0.1"
+    variables = dict.fromkeys(("DATABASE_URL", "OTPY_CLUSTER"), postgres_url)
+    variables["OTPY_HOST"] = "127.0.0.1"
     with ExitStack() as cleanup:
-        hosts = {number: Host(tmp_path / number, env, cleanup) for number in "12"}
+        hosts = {number: Host(tmp_path / number, variables, cleanup) for number in "12"}
         (console,) = shop.blocks("process-per-key", "console")
         requests = re.findall(r'curl (?:-X (\w+) )?"10.0.0.(\d):8000(.+)".*\n([^$]*)', console)
         assert len(requests) == console.count("$")
@@ -122,5 +105,5 @@ def test_two_hosts_share_the_orders_and_repeat_a_killed_charge(tmp_path, own_clu
         assert charges.read_text().split()[2:] == [str(survivor.process.pid), task_id]
 
         report = re.search(r"`(otpy cron run .+?)`", shop.text_of("process-per-key"))[1]
-        run([sys.executable, "-m", *report.split()], survivor.env)
-        assert "[('paid', 1200)]" in survivor.log.read_text()
+        run_python("-m", *report.split(), env=survivor.env)
+        survivor.server.prints("[('paid', 1200)]")

@@ -2,16 +2,15 @@
 
 import re
 import signal
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
 
 from otpy.testing import eventually
 from tests.across.docs.output import shows
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun, run_pytest, run_python
 from tests.helpers.paths import DOCS, ROOT
+from tests.helpers.waiting import until
 
 PAGES = [
     ROOT / "README.md",
@@ -33,13 +32,8 @@ def python(tmp_path, own_cluster):
         if named := re.match(r"# (\w+\.py)\n", block):
             (tmp_path / named[1]).write_text(block)
 
-    def run(*words, code=0, stream="stdout"):
-        command = [sys.executable, *words]
-        done = subprocess.run(
-            command, cwd=tmp_path, env=own_cluster, capture_output=True, text=True
-        )
-        assert done.returncode == code, done.stdout + done.stderr
-        return getattr(done, stream)
+    def run(*words, stream="stdout", **options):
+        return getattr(run_python(*words, env=own_cluster, **options), stream)
 
     return run
 
@@ -49,8 +43,7 @@ def start(python, tmp_path, own_cluster):
     with ExitStack() as started:
 
         def start_one(target, name):
-            terminal = Terminal(tmp_path, target, name, own_cluster)
-            started.callback(terminal.end)
+            terminal = started.enter_context(OtpyRun(tmp_path, target, name, own_cluster))
             terminal.prints(f"runs {target}")
             return terminal
 
@@ -78,19 +71,19 @@ def test_the_first_pages_show_what_their_programs_print(python):
 
 
 def test_the_durable_server_of_the_readme_continues_in_the_next_run(python):
-    assert [python("cart.py"), python("cart.py")] == ["1\n", "2\n"]
+    assert [python("cart.py", preload=None), python("cart.py")] == ["1\n", "2\n"]
 
 
 def test_the_leader_of_the_readme_runs_on_one_node_and_then_on_the_next(start):
     a = start("report:children", "a")
     a.prints("only one node")
     b = start("report:children", "b")
-    assert "only one node" not in b.log.read_text()
+    assert "only one node" not in b.text
     a.process.send_signal(signal.SIGTERM)
     b.prints("only one node")
     assert a.process.wait(30) == 0
     shown = re.search(r"```text\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
-    printed = [re.sub(r"\d+", "0", line) for line in b.log.read_text().splitlines()]
+    printed = [re.sub(r"\d+", "0", line) for line in b.text.splitlines()]
     for line in re.sub(r"\d+", "0", shown).splitlines():
         assert any(one.endswith(line) for one in printed), printed
 
@@ -100,7 +93,7 @@ def test_the_supervisor_of_the_readme_restarts_its_workers(start, tmp_path):
     source.write_text(source.read_text().replace("every=1", "every=0.1"))
     station = start("service:Station", "a")
     station.prints("Sensor.handle_tick raised ConnectionError")
-    eventually(lambda: "degrees" in station.log.read_text().partition("and restarts in")[2])
+    eventually(lambda: "degrees" in station.text.partition("and restarts in")[2])
 
 
 def test_the_shop_survives_a_kill_and_a_deploy(start, python):
@@ -109,10 +102,10 @@ def test_the_shop_survives_a_kill_and_a_deploy(start, python):
     a.shows("leader")
     b.shows("standby")
     shows("buy", python("buy.py"))
-    assert "keeps the stock" not in b.log.read_text()
-    a.end()
+    assert "keeps the stock" not in b.text
+    a.close()
     b.shows("takeover")
-    eventually(lambda: shows("ls-after-kill", python("-m", "otpy", "ls", code=1)))
+    until(lambda: shows("ls-after-kill", python("-m", "otpy", "ls", code=1)))
     assert python("buy.py") == "1 left\n"
     start("shop:children", "c")
     b.process.send_signal(signal.SIGINT)
@@ -124,12 +117,11 @@ def test_a_cart_survives_the_kill_of_all_nodes(start, python):
     nodes = [start("carts:children", name) for name in ("a", "b")]
     assert python("add.py", "lamp") == "['lamp']\n"
     for node in nodes:
-        node.end()
+        node.close()
     start("carts:children", None)
     assert python("add.py", "desk") == "['lamp', 'desk']\n"
     shows("inspect-cart", python("-m", "otpy", "inspect", "ann", "--timeout", "60"))
 
 
 def test_the_tests_of_the_tutorial_pass(python, own_cluster):
-    own_cluster["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # other plugins add to the output
-    shows("pytest", python("-m", "pytest", "-q", "-p", "otpy.testing.plugin"))
+    shows("pytest", run_pytest("-q", env=own_cluster))

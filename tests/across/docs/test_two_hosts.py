@@ -1,23 +1,19 @@
 """The tutorial's last page sells three lamps through a deploy, and no fourth."""
 
-import os
 import re
-import signal
-import subprocess
-import sys
 from contextlib import ExitStack
 
-from otpy.testing import eventually
 from tests.across.docs.output import shows
-from tests.across.docs.terminal import Terminal
+from tests.across.docs.terminal import OtpyRun, run_python
 from tests.helpers.paths import DOCS
+from tests.helpers.programs import own_home
+from tests.helpers.waiting import until
 
 PAGES = ("tutorial/7-durable.md", "tutorial/8-deploy.md", "cluster.md")
 TEXT = "".join((DOCS / page).read_text() for page in PAGES)
 FILES = dict(re.findall(r"```python[ \w]*\n# (\w+\.py)\n(.*?)```", TEXT, re.DOTALL))
 TARGET = re.search(r"^otpy run (\S+)$", TEXT, re.MULTILINE)[1]
 LOOPBACK = "127.0.0.1"
-TIMEOUT = 120  # seconds, for a busy machine
 
 
 class Host:
@@ -29,30 +25,20 @@ class Host:
         folder.mkdir()
         for name, code in FILES.items():
             (folder / name).write_text(code.replace("cluster=", f"host={LOOPBACK!r}, cluster="))
-        self.env = {
-            **os.environ,
-            **dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder)),
-            **dict.fromkeys(("DATABASE_URL", "OTPY_CLUSTER"), url),
-            "OTPY_HOST": LOOPBACK,
-            "OTPY_SHUTDOWN": "60",
-        }
+        self.env = own_home(
+            folder, DATABASE_URL=url, OTPY_CLUSTER=url, OTPY_HOST=LOOPBACK, OTPY_SHUTDOWN=60
+        )
 
     def start(self):
-        self.terminal = Terminal(self.folder, TARGET, None, self.env)
-        self.cleanup.callback(self.terminal.end)
-        self.terminal.prints(f"runs {TARGET}", TIMEOUT)
+        self.terminal = OtpyRun(self.folder, TARGET, None, self.env)
+        self.cleanup.enter_context(self.terminal)
+        self.terminal.prints(f"runs {TARGET}")
 
     def stop(self):
-        self.terminal.process.send_signal(signal.SIGINT)
-        assert self.terminal.process.wait(TIMEOUT) == 0, self.terminal.log.read_text()
+        self.terminal.ctrl_c().ends()
 
     def python(self, *words):
-        command = [sys.executable, *words]
-        done = subprocess.run(
-            command, cwd=self.folder, env=self.env, capture_output=True, text=True, timeout=TIMEOUT
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout.strip()
+        return run_python(*words, env=self.env).stdout.strip()
 
 
 def test_two_hosts_sell_no_fourth_lamp_through_a_deploy(tmp_path, postgres_url):
@@ -62,7 +48,7 @@ def test_two_hosts_sell_no_fourth_lamp_through_a_deploy(tmp_path, postgres_url):
         first.start()
         second.start()
         assert first.python("peers.py").count("store-") == 2
-        eventually(lambda: shows("ls-two-hosts", first.python("-m", "otpy", "ls")), TIMEOUT)
+        until(lambda: shows("ls-two-hosts", first.python("-m", "otpy", "ls")))
         shows("order", first.python("order.py", "ann"))
         first.stop()
         first.terminal.shows("hand-over")
