@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,7 @@ from otpy._system.signals import process_exists
 from otpy.distribution.mesh import Mesh
 from otpy.runtime._current import current
 from otpy.testing import Cluster, ClusterFailed, eventually
+from otpy.testing._fork_server import ForkServer
 from tests.helpers.os_processes import states_of
 
 Make = Callable[..., Cluster]
@@ -170,13 +172,14 @@ def test_two_clusters_know_nothing_of_each_other(cluster: Make) -> None:
 
 
 def test_open_clusters_have_cookies_of_their_own_and_ended_ones_pass_theirs_on(
-    tmp_path: Path,
+    tmp_path: Path, otpy_fork_server: ForkServer
 ) -> None:
+    new = partial(Cluster, 1, forks=otpy_fork_server)
     again = Cluster(1, folder=tmp_path)
-    with again, Cluster(1) as other:
+    with again, new() as other:
         first = again.cookie
         assert other.cookie != first
-    with Cluster(1) as one, Cluster(1) as two:
+    with new() as one, new() as two:
         assert {one.cookie, two.cookie} == {first, other.cookie}
         with again:  # another cluster has its cookie now
             assert again.cookie not in (one.cookie, two.cookie)

@@ -3,14 +3,15 @@
 import os
 import signal
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from otpy.testing import Cluster, cluster, eventually
 from otpy.testing._fork_server import ForkServer
+from tests.helpers import programs
 from tests.helpers.os_processes import runs
+from tests.helpers.programs import PYTHON, own_home
 
 HOLDS = """
 import os, signal, sys
@@ -35,14 +36,12 @@ def await_ends(pids: list[int]) -> None:
 def test_nodes_end_with_a_killed_test_also_a_paused_one(
     number: int, paused: tuple[str, ...], tmp_path: Path
 ) -> None:
-    program = subprocess.Popen(
-        [sys.executable, "-c", HOLDS, *paused],
+    with programs.running(
+        [PYTHON, "-c", HOLDS, *paused],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
-        text=True,
-        env={**os.environ, "TMPDIR": str(tmp_path)},  # nobody is left to remove its folder
-    )
-    with program:
+        env=own_home(tmp_path),  # nobody is left to remove its temporary folder
+    ) as program:
         assert program.stdout is not None
         heir, *pids = map(int, program.stdout.readline().split())
         assert len(pids) == 4

@@ -1,10 +1,12 @@
 """Which functions a node can run: those of the test's modules, however pytest loaded them."""
 
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 
 TEST = """
 from otpy import node
@@ -61,10 +63,12 @@ def test_a_test_of_a_package_is_loaded_by_nodes(pytester: pytest.Pytester, mode:
 
 
 @pytest.mark.parametrize("mode", ["prepend", "importlib"])
-def test_a_test_that_no_path_leads_to_is_loaded_by_nodes(tmp_path: Path, mode: str) -> None:
-    (tmp_path / "test_it.py").write_text(TEST.replace("from {imports} import Note", NOTES))
+def test_a_test_that_no_path_leads_to_is_loaded_by_nodes(
+    pytester: pytest.Pytester, mode: str
+) -> None:
+    (pytester.path / "test_it.py").write_text(TEST.replace("from {imports} import Note", NOTES))
     # With -P the folder is not on the path, as when the command is pytest.
-    done = run(tmp_path, "-P", "-m", "pytest", f"--import-mode={mode}", "-p", "no:randomly")
+    done = run(pytester.path, "-P", "-m", "pytest", f"--import-mode={mode}", "-p", "no:randomly")
     assert done.returncode == 0, done.stdout
 
 
@@ -105,11 +109,4 @@ def test_what_a_node_cannot_import_is_told_by_the_call(pytester: pytest.Pytester
 
 
 def run(folder: Path, *command: str) -> "subprocess.CompletedProcess[str]":
-    return subprocess.run(
-        [sys.executable, *command],
-        cwd=folder,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    return programs.run([PYTHON, *command], cwd=folder, code=None)

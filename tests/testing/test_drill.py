@@ -11,6 +11,7 @@ from otpy import BadArgument, NotHandled, RemoteError, aio, gen_server
 from otpy._system.networks import HAS_MANY_LOOPBACKS
 from otpy._system.signals import process_exists
 from otpy.testing import Drill, DrillFailed, DrillStore, eventually, record, recording
+from tests.helpers.waiting import until
 from tests.testing import drill_program as shop
 
 ENV = {"SHARED": "{shared}", "DISK": "{disk}", "RELEASE": "{release}"}
@@ -230,7 +231,7 @@ def test_a_split_moves_and_holds_for_new_names(drill, network):
         for side in sides:
             for host in side:
                 others = sorted(d.node(other) for other in side if other != host)
-                eventually(lambda: d.call(host, shop.peers) == others, LONG)  # noqa: B023
+                until(lambda: d.call(host, shop.peers) == others, LONG)  # noqa: B023
 
     def cut_off():
         alone, rest = next(turns)
@@ -247,7 +248,7 @@ def test_a_split_moves_and_holds_for_new_names(drill, network):
     # A cut of the mesh may reach the other side as a graceful disconnect, which is no problem.
     killed = d.node("c")
     d.kill("c")
-    assert eventually(lambda: any(killed in line for line in d.problems()), LONG)
+    assert until(lambda: any(killed in line for line in d.problems()), LONG)
 
 
 class Server(socketserver.ThreadingTCPServer):

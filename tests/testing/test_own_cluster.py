@@ -1,10 +1,10 @@
 """A run of pytest stays out of the cluster that runs beside it."""
 
 import os
-import subprocess
-import sys
 
 from otpy import start_node
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON, own_home
 
 COOKIE = "the cookie of a developer's own cluster"
 TESTS = f"""
@@ -29,13 +29,10 @@ def test_by_name():
 """
 
 
-def test_a_run_meets_a_running_node_only_by_its_name(tmp_path, monkeypatch):
+def test_a_run_meets_a_running_node_only_by_its_name(pytester, tmp_path, monkeypatch):
     monkeypatch.delenv("OTPY_TEST_RUN", raising=False)
-    env = os.environ | dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
     usual = tmp_path / f"otpy-nodes-{os.getuid()}"
-    (tmp_path / "test_it.py").write_text(TESTS)
+    pytester.makepyfile(test_it=TESTS)
     with start_node("dev@127.0.0.1", cookie=COOKIE, directory=usual):
-        subprocess.run(
-            [sys.executable, "-m", "pytest"], cwd=tmp_path, env=env, check=True, timeout=90
-        )
+        programs.run([PYTHON, "-m", "pytest"], cwd=pytester.path, env=own_home(tmp_path))
     assert [*tmp_path.glob("otpy-nodes-*")] == [usual]

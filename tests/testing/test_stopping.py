@@ -1,13 +1,13 @@
 """SIGSTOP takes effect on every thread before a test goes on."""
 
 import signal
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.helpers.programs import PYTHON
 from tests.helpers.stopping import stop, stop_group
+from tests.helpers.terminal import Terminal
 
 BUSY = """
 import threading, zlib
@@ -28,18 +28,15 @@ def states(pid):
     return {stat.read_text().rpartition(")")[2].split()[0] for stat in stats}
 
 
+@pytest.mark.full_run
 @pytest.mark.linux
 def test_no_thread_of_a_stopped_process_runs():
-    command = [sys.executable, "-c", BUSY]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as busy:
-        try:
-            busy.stdout.readline()
-            for _ in range(50):
-                stop(busy.pid)
-                assert states(busy.pid) == {"T"}
-                busy.send_signal(signal.SIGCONT)
-                stop_group(busy.pid)
-                assert states(busy.pid) == {"T"}
-                busy.send_signal(signal.SIGCONT)
-        finally:
-            busy.kill()
+    with Terminal([PYTHON, "-c", BUSY], start_new_session=True) as terminal:
+        busy = terminal.prints("started").process
+        for _ in range(50):
+            stop(busy.pid)
+            assert states(busy.pid) == {"T"}
+            busy.send_signal(signal.SIGCONT)
+            stop_group(busy.pid)
+            assert states(busy.pid) == {"T"}
+            busy.send_signal(signal.SIGCONT)

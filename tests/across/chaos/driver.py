@@ -19,8 +19,10 @@ from pathlib import Path
 from typing import Any
 
 from tests.across.chaos.checker import AWARE, BLIND
-from tests.helpers.forking import Forked
+from tests.helpers import programs
+from tests.helpers.forking import NODE, Forked
 from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
 from tests.helpers.stopping import stop
 
 NAMES = [f"{short}@127.0.0.1" for short in "abc"]
@@ -88,19 +90,20 @@ class Chaos:
         errors = self.folder / f"{name}-{len(self.over)}.stderr"
         peers = [other for other in NAMES if other != name]
         command = ["-m", "tests.across.chaos.node", name, str(self.folder / "nodes")]
-        with errors.open("w") as stderr:
-            child = Forked(
-                [*command, str(TICKTIME), *peers],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=stderr,
-                cwd=ROOT,
-                env={
-                    **os.environ,
-                    "OTPY_CHAOS_COOKIE": self.cookie,
-                    "OTPY_CHAOS_BREAK": self.break_mesh,
-                },
-            )
+        child = programs.start(
+            [PYTHON, *command, TICKTIME, *peers],
+            preload=NODE,
+            cookie=self.cookie,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            log=errors,
+            cwd=ROOT,
+            env={
+                **os.environ,
+                "OTPY_CHAOS_COOKIE": self.cookie,
+                "OTPY_CHAOS_BREAK": self.break_mesh,
+            },
+        )
         incarnation = self.nodes[name] = Incarnation(name, child, errors)
         threading.Thread(target=self._read, args=(incarnation,), daemon=True).start()
 
@@ -261,9 +264,8 @@ class Chaos:
 
 
 def _end(child: Forked) -> None:
-    """Kill a node's OS process, and close its input."""
-    child.kill()
-    child.wait()  # a zombie would hold its name
+    """Kill a node's OS process, and close its input. A thread still reads its output."""
+    programs.kill(child)
     assert child.stdin is not None
     with contextlib.suppress(BrokenPipeError):  # a command for it may still be in the buffer
         child.stdin.close()

@@ -10,7 +10,6 @@ import os
 import secrets
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
@@ -46,6 +45,9 @@ from otpy import (
 )
 from otpy.runtime._current import current
 from otpy.testing import Cluster, assert_receive, eventually
+from tests.helpers import programs
+from tests.helpers.forking import NODE
+from tests.helpers.programs import PYTHON
 
 A, B, C = NODES = [f"{short}@127.0.0.1" for short in "abc"]
 TICK = 6.0  # seconds, the net_ticktime of the cluster
@@ -464,10 +466,7 @@ with start_node("d@127.0.0.1", cookie=cookie, discovery=[Static([address])]) as 
 
 def program(text: str, *args: str) -> str:
     """What a Python program prints."""
-    command = [sys.executable, "-c", text, *args]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=LONG, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    return programs.run([PYTHON, "-c", text, *args], preload=NODE, timeout=LONG).stdout
 
 
 def a_node_has_another_cookie(c: Cluster) -> None:

@@ -6,6 +6,8 @@ import pytest
 
 from tests.across.chaos.checker import AWARE, BLIND, LEFT_OVER, Checker
 
+pytestmark = pytest.mark.full_run
+
 A = "a@127.0.0.1"
 Step = str | tuple[int, str, int, int]
 

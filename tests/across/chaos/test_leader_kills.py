@@ -8,7 +8,6 @@ import io
 import os
 import statistics
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -18,12 +17,16 @@ from typing import Any
 import pytest
 
 from otpy.tools.demo import HOST, Demo, DemoFailed, Member, Timeline
+from tests.helpers import programs
+from tests.helpers.forking import NODE
+from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
 
 pytestmark = pytest.mark.search
 
 KILLS = int(os.environ.get("OTPY_CHAOS_KILLS", "3"))
 TICK_TIME = 10.0  # seconds; the demo's nodes have the default
-NODE = ["-X", "faulthandler", "-m", "tests.across.chaos.witnessed_node"]
+COMMAND = [PYTHON, "-m", "tests.across.chaos.witnessed_node"]
 NAMES = [f"{short}@{HOST}" for short in "abc"]
 
 
@@ -43,15 +46,16 @@ class Kills(Demo):
         self.started += 1
         errors = self.folder / f"{self.started}-{short}.stderr"
         name = f"{short}@{HOST}"
-        with errors.open("w") as stderr:
-            child = subprocess.Popen(
-                [sys.executable, *NODE, name, self.directory],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=stderr,
-                text=True,
-                env={**os.environ, "OTPY_DEMO_COOKIE": self.cookie},
-            )
+        child = programs.start(
+            [*COMMAND, name, self.directory],
+            preload=NODE,
+            cookie=self.cookie,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            log=errors,
+            cwd=ROOT,
+            env={**os.environ, "OTPY_DEMO_COOKIE": self.cookie},
+        )
         self.errors[child.pid] = errors
         self.members[name] = Member(name, child)
         threading.Thread(target=self._read, args=(child,), daemon=True).start()

@@ -4,7 +4,6 @@ Each test's docstring begins with the item of that list that it shows.
 """
 
 import subprocess
-import sys
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -30,7 +29,10 @@ from otpy import (
 )
 from otpy._system.clocks import boottime
 from otpy.testing import Cluster, Proxy
-from tests.helpers.servers import postgres
+from tests.helpers import programs
+from tests.helpers.forking import NODE
+from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
 
 Make = Callable[..., Cluster]
 A, B, C = NODES = [f"{short}@127.0.0.1" for short in "abc"]
@@ -296,22 +298,19 @@ def groups(cluster: Make) -> Cluster:
     return c
 
 
-def test_a_leader_steps_down_before_its_store_lets_another_lead(tmp_path: Path) -> None:
+def test_a_leader_steps_down_before_its_store_lets_another_lead(
+    own_server: Callable[[str], Any], tmp_path: Path
+) -> None:
     """A leader with a store: the side that reaches it elects a new leader after the old one."""
-    if postgres.MISSING is not None:
-        pytest.skip(postgres.MISSING)
-    (tmp_path / "store").mkdir()
+    server = own_server("postgres")
     with ExitStack() as stack:
-        server = stack.enter_context(closing(postgres.Server(tmp_path / "store")))
         proxies, lines = {}, {}
         for name in "ab":
             proxies[name] = stack.enter_context(closing(Proxy(("127.0.0.1", server.port))))
             url = server.url().replace(f":{server.port}/", f":{proxies[name].port}/")
-            program = [sys.executable, "-m", "tests.election.split_worker", name, str(tmp_path)]
-            made = subprocess.Popen([*program, url, str(LEASE)], stdout=subprocess.PIPE, text=True)
-            stack.callback(made.wait)
-            stack.callback(made.kill)
-            lines[name] = made.stdout
+            command = [PYTHON, "-m", "tests.election.split_worker", name, tmp_path, url, LEASE]
+            worker = programs.running(command, preload=NODE, cwd=ROOT, stdout=subprocess.PIPE)
+            lines[name] = stack.enter_context(worker).stdout
             if name == "a":
                 assert lines["a"].readline().startswith("elected")
         proxies["a"].cut()

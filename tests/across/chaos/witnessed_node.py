@@ -4,6 +4,7 @@ The nodes' own ``whereis`` is what is tested, so it cannot be the witness: a wor
 ``init`` leads, whatever any node's table says.
 """
 
+import faulthandler
 import os
 import sys
 from typing import Any
@@ -24,5 +25,6 @@ def _witnessed(self: LeaderWorker, opts: Opts) -> Ok[Opts]:
 
 
 if __name__ == "__main__":
+    faulthandler.enable()
     LeaderWorker.init = _witnessed  # type: ignore[method-assign]
     demo_node.main(sys.argv[1], sys.argv[2], os.environ["OTPY_DEMO_COOKIE"])

@@ -15,3 +15,12 @@ PRELOAD = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra", "psycopg", "py
 def otpy_fork_server():
     with closing(ForkServer(preload=list(filter(find_spec, PRELOAD)))) as server:
         yield server
+
+
+@pytest.fixture
+def store():
+    """A PostgreSQL that the drill may stop, or replace by a standby."""
+    from tests.across.drills.postgres import PostgresStore  # only these drills need its driver
+
+    with closing(PostgresStore()) as made:
+        yield made

@@ -3,8 +3,6 @@
 import sqlite3
 from contextlib import closing, contextmanager
 
-import pytest
-
 from otpy.testing import DrillStore
 from tests.across.drills.postgres import PostgresStore
 from tests.across.drills.stores import MySQLStore
@@ -35,8 +33,6 @@ class SqliteStore(DrillStore):
 @contextmanager
 def database(name, folder, settings=postgres.SETTINGS):
     """Give a store and its URL for a drill's ``env``. ``settings`` are those of PostgreSQL."""
-    if missing := {"postgres": postgres.MISSING, "mariadb": mariadb.MISSING}.get(name):
-        pytest.skip(missing)
     if name == "postgres":
         store, url = PostgresStore(settings=settings), "postgresql://postgres@{store}/postgres"
     elif name == "mariadb":

@@ -6,7 +6,7 @@ import os
 from otpy import Down, GenServer, NoReply, Ok, Reply, gen_server, horde, process, task
 
 KEYS = 6
-CHARGE_TIME = 0.3  # seconds
+CHARGE_TIME = 0.6  # seconds; it also paces the clients
 
 
 def children():

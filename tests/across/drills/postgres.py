@@ -1,12 +1,13 @@
 """PostgreSQL as the store of a drill."""
 
 import signal
-from contextlib import suppress
 
 import psycopg
 
-from otpy.testing import DrillStore, eventually
+from otpy.testing import DrillStore
+from tests.helpers import needs
 from tests.helpers.servers import postgres
+from tests.helpers.waiting import until
 
 STREAMING = "SELECT 1 FROM pg_stat_replication WHERE state = 'streaming'"
 
@@ -30,7 +31,7 @@ class PostgresStore(DrillStore):
         """Promote a standby on another port. It has every commit, as a synchronous one would."""
         old, new = self.server, postgres.Server(source=self.server)
         try:
-            eventually(lambda: old.sql(STREAMING), 60.0)
+            until(lambda: old.sql(STREAMING))
             old.process.send_signal(signal.SIGINT)  # it sends the rest of its log before it ends
             old.process.wait(60)
             new.sql("SELECT pg_promote()")
@@ -46,6 +47,7 @@ class PooledStore(PostgresStore):
     """A server behind PgBouncer in transaction mode. It is back when PgBouncer reaches it."""
 
     def __init__(self):
+        needs.server(postgres.NO_POOLER)  # before a server starts that nobody would close
         super().__init__()
         self.pooler = postgres.Pooler(self.server)
 
@@ -54,11 +56,8 @@ class PooledStore(PostgresStore):
 
     def start(self):
         super().start()
-        eventually(self._answers, 60.0)  # PgBouncer pauses after a failed connection
-
-    def _answers(self):
-        with suppress(psycopg.OperationalError):
-            return self.pooler.sql("SELECT 1")
+        # PgBouncer pauses after a failed connection.
+        until(lambda: self.pooler.sql("SELECT 1"), ignoring=psycopg.OperationalError)
 
     def fail_over(self):
         super().fail_over()

@@ -1,4 +1,4 @@
-"""Programs under ``otpy run`` that read lines, and answer each with a line of JSON."""
+"""Programs of drills that run without the test kit."""
 
 import json
 import os
@@ -6,19 +6,31 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
+from tests.helpers import programs
+from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON, own_home
+
+
+def alone(folder, **variables):
+    """Return the environment of a program that has its own home, and none of otpy's settings."""
+    unset = {name: None for name in os.environ if name.startswith("OTPY_")}
+    return own_home(folder, **unset, PYTHONPATH=ROOT, **variables)
+
 
 @contextmanager
 def otpy_run(target, log, **variables):
-    """Run a program with its warnings in the file ``log``; give it and its first answer."""
+    """Run a program with its warnings in the file ``log``; give it and its first answer.
+
+    The program reads lines, and answers each with a line of JSON.
+    """
     env = os.environ | {name: str(value) for name, value in variables.items()}
     env |= {"OTPY_DIRECTORY": str(log.parent / "nodes"), "OTPY_LOG_LEVEL": "warning"}
-    command = [sys.executable, "-m", "otpy", "run", target]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with log.open("w") as file, subprocess.Popen(command, env=env, stderr=file, **pipes) as program:
+    command = [PYTHON, "-m", "otpy", "run", target]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with programs.running(command, env=env, log=log, **pipes) as program:
         try:
             yield program, answer(program)
         finally:
-            program.kill()
             print(log.read_text()[-4000:], file=sys.stderr)
 
 

@@ -17,6 +17,7 @@ from tests.across.drills import auctions
 from tests.across.drills.auctions import PATIENT
 from tests.across.drills.key_databases import DATABASES, database
 from tests.helpers.servers import postgres
+from tests.helpers.waiting import until
 
 
 @dataclass(frozen=True)
@@ -30,7 +31,7 @@ class Form:
 SHORT, LONG = Form(60, 1.0, 2.0, 1.0), Form(10_000, 60.0, 16.0, 5.0)
 
 
-def wait_for(timestamp):
+def await_time(timestamp):
     eventually(lambda: time.time() >= timestamp, PATIENT)
 
 
@@ -44,7 +45,7 @@ def lateness(d, numbers):
 @pytest.mark.parametrize(
     ("form", "name"),
     [
-        pytest.param(SHORT, "postgres", id="short"),
+        pytest.param(SHORT, "postgres", id="short-postgres"),
         *(pytest.param(LONG, one, id=f"long-{one}", marks=pytest.mark.long) for one in DATABASES),
     ],
 )
@@ -60,17 +61,18 @@ def test_each_alarm_fires_through_every_fault_and_none_early(drill, tmp_path, fo
             "an outage": d.restart_store,
             "a restart of all": partial(d.restart, None),
         }
-        bids = d.clients(auctions.bid, 3, interval=0.1, timeout=PATIENT, refusals=[NotHandled])
+        pause = 0.1 if form is LONG else 0.25
+        bids = d.clients(auctions.bid, 3, interval=pause, timeout=PATIENT, refusals=[NotHandled])
 
         starts = [time.time() + form.lead + at * form.period for at in range(len(faults))]
         offset = partial(random.Random(1).uniform, 0, form.period)
         ends = [round(starts[one % len(faults)] + offset(), 3) for one in range(form.alarms)]
         d.call("a", auctions.open_all, ends, timeout=PATIENT)
         for at, (title, fault) in enumerate(faults.items()):
-            wait_for(starts[at])
+            await_time(starts[at])
             behind = time.time() - starts[at]
-            fault(partial(wait_for, starts[at] + form.period / 2))
-            wait_for(starts[at] + form.period)
+            fault(partial(await_time, starts[at] + form.period / 2))
+            await_time(starts[at] + form.period)
             late = lateness(d, range(at, form.alarms, len(faults)))
             print(
                 f"{title}, begun after {behind:.1f} s: alarms were late by "
@@ -81,7 +83,7 @@ def test_each_alarm_fires_through_every_fault_and_none_early(drill, tmp_path, fo
         bids.stop()
         # A kill may repeat a handler, but the state has the change of only one run.
         closings = partial(d.call, "a", auctions.closings, form.alarms, timeout=PATIENT)
-        eventually(lambda: closings() == {1}, PATIENT)
+        until(lambda: closings() == {1}, PATIENT)
         assert min(one.details["late"] for one in d.records("closed")) >= 0
         tally = bids.count(d.call("a", auctions.bids, timeout=PATIENT))
         print(f"{len(d.records('closed')) - form.alarms} handlers ran again; {tally}")

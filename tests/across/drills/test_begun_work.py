@@ -12,6 +12,7 @@ from otpy.testing import eventually
 from tests.across.drills import task_shop
 from tests.across.drills.key_databases import DATABASES, database
 from tests.across.drills.task_shop import PATIENT, POPULAR
+from tests.helpers.waiting import until
 
 # The clients' functions, with the word that shows each in a log.
 REQUESTS = {
@@ -42,8 +43,8 @@ def kill(d, seconds):
 
 def kill_in_outage(d, seconds):
     def during():
-        until = time.monotonic() + seconds
-        eventually(lambda: time.monotonic() > until, PATIENT)  # unsaved changes pile up
+        end = time.monotonic() + seconds
+        eventually(lambda: time.monotonic() > end, PATIENT)  # unsaved changes pile up
         d.kill("a")
 
     d.restart_store(during)
@@ -62,7 +63,7 @@ def finished_logs(d):
         assert not [key for key, (log, _) in rows.items() if key[0] == "Code" and log]
         return {key: log for key, (log, _) in rows.items()}
 
-    return eventually(logs, PATIENT)
+    return until(logs, PATIENT)
 
 
 def audit(logs, *drills):
@@ -99,12 +100,12 @@ def audit(logs, *drills):
     return done
 
 
-def run(drill, folder, name, faults, seconds):
+def run(drill, folder, name, faults, seconds, clients=3):
     with database(name, folder) as (store, url):
         env = {"STORE": url, "TAKEOVER": 2 * seconds}
         d = drill(task_shop.children, env=env, store=store, min_nodes=3, new_names=True)
         start = partial(d.clients, interval=0.4, timeout=PATIENT, refusals=[NotHandled])
-        traffic = {function: start(function, 3) for function in REQUESTS}
+        traffic = {function: start(function, clients) for function in REQUESTS}
         for fault in faults:
             fault(d, seconds)
             d.settle()
@@ -124,8 +125,9 @@ def run(drill, folder, name, faults, seconds):
 
 
 @pytest.mark.parametrize("name", DATABASES)
-def test_begun_work_gets_done_through_all_faults(drill, tmp_path, name):
-    run(drill, tmp_path, name, FAULTS, seconds=0.3)
+@pytest.mark.parametrize("clients", [1, pytest.param(3, marks=pytest.mark.full_run)])
+def test_begun_work_gets_done_through_all_faults(drill, tmp_path, name, clients):
+    run(drill, tmp_path, name, FAULTS, seconds=0.3, clients=clients)
 
 
 @pytest.mark.long
@@ -138,8 +140,9 @@ def test_begun_work_gets_done_without_the_help_of_a_later_fault(drill, tmp_path,
 @pytest.mark.parametrize(
     "name", [pytest.param(x, marks=() if x == "postgres" else pytest.mark.long) for x in DATABASES]
 )
-def test_two_programs_without_a_cluster_handle_the_same_requests_once(drill, tmp_path, name):
-    numbers = [*range(30)]
+@pytest.mark.parametrize("count", [12, pytest.param(30, marks=pytest.mark.full_run)])
+def test_two_programs_without_a_cluster_handle_the_same_requests_once(drill, tmp_path, name, count):
+    numbers = [*range(count)]
     with database(name, tmp_path) as (store, url), ThreadPoolExecutor(8) as threads:
         env = {"STORE": url, "TAKEOVER": 1.0}
         both = [drill(task_shop.children, 1, env=env, store=store) for _ in range(2)]

@@ -2,26 +2,16 @@
 
 import os
 import signal
-from contextlib import closing
 from itertools import groupby
 
 import pytest
 
 from otpy.testing import eventually
-from tests.helpers.servers import postgres
+from tests.helpers.waiting import until
 
-pytestmark = pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING))
 WAIT = 90.0  # seconds
 JOBS = ("sleeping", "scheduled", "isolated")
 QUICK = {"ADDRESS": "{store}", "TTL": "2", "SLEEP": "0.4", "SHUTDOWN": "0.1"}
-
-
-@pytest.fixture
-def store():
-    from tests.across.drills.postgres import PostgresStore
-
-    with closing(PostgresStore()) as made:
-        yield made
 
 
 def turns(d, job):
@@ -55,7 +45,7 @@ def test_one_copy_of_each_job_works_after_three_outages(drill, store, env, optio
         before, old = ended_terms(), {copy for job in JOBS for copy in turns(d, job)}
         d.restart_store(until_all_terms_have_ended)
         eventually(lambda old=old: all(only_a_new_copy_works(d, job, old) for job in JOBS), WAIT)
-    eventually(lambda: not any("still runs" in one for one in d.problems()), WAIT)
+    until(lambda: not any("still runs" in one for one in d.problems()), WAIT)
     print({job: (len(d.records(job)), len(set(turns(d, job)))) for job in JOBS})
     assert len(set(isolated := turns(d, "isolated"))) == len(isolated)
     assert d.exits == []

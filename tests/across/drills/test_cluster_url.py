@@ -7,8 +7,8 @@ import pytest
 
 from otpy import BadArgument, GenServer, Global, Ok, Reply, global_, horde, node, supervisor
 from otpy.simulation.cluster import ClusterSimulation
-from otpy.testing import Drill, eventually
-from tests.helpers.servers import module_of
+from otpy.testing import Drill
+from tests.helpers.waiting import until
 
 URL = "postgresql://postgres@{store}/postgres"
 WAIT = 60.0
@@ -42,15 +42,6 @@ def holder():
     return global_.whereis_name("job")
 
 
-@pytest.fixture
-def store():
-    module_of("postgres")
-    from tests.across.drills.postgres import PostgresStore
-
-    with closing(PostgresStore()) as made:
-        yield made
-
-
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("new_names", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_the_nodes_of_a_drill_meet_through_its_store(drill, store, new_names):
@@ -61,11 +52,11 @@ def test_the_nodes_of_a_drill_meet_through_its_store(drill, store, new_names):
     d.deploy(2)
     d.kill("a")
     d.fail_over_store()
-    d.split("b", lambda: eventually(lambda: not d.call("b", node.list_), WAIT))
-    eventually(lambda: all(len(d.call(one, node.list_)) == 2 for one in d.hosts), WAIT)
+    d.split("b", lambda: until(lambda: not d.call("b", node.list_), WAIT))
+    until(lambda: all(len(d.call(one, node.list_)) == 2 for one in d.hosts), WAIT)
     d.settle()
     clients.count(entered).check(failed=None)
-    eventually(lambda: d.node("c") in d.otpy("ls").stdout, WAIT)
+    until(lambda: d.node("c") in d.otpy("ls").stdout, WAIT)
 
 
 @pytest.mark.timeout(300)
@@ -77,7 +68,7 @@ def test_with_none_the_hosts_of_a_drill_share_only_the_store(drill, store):
     clients.count(entered).check(failed=None)
     assert [d.call(one, holder).node for one in d.hosts] == [*map(d.node, d.hosts)]
     assert "outside this cluster" not in d.logs("a") + d.logs("b")
-    eventually(lambda: d.problems() == [], WAIT)
+    until(lambda: d.problems() == [], WAIT)
 
 
 def test_a_drill_refuses_an_empty_variable():

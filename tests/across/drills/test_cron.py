@@ -17,8 +17,10 @@ import pytest
 from otpy import RemoteError
 from otpy.testing import eventually
 from tests.across.drills import cron_shop
+from tests.across.drills.postgres import PooledStore, PostgresStore
 from tests.across.drills.stores import FAILING_OVER
 from tests.helpers.servers import module_of
+from tests.helpers.waiting import until
 
 POSTGRES = ("postgres", "pgbouncer")
 MYSQL = ("mariadb", "mysql")
@@ -52,11 +54,6 @@ def shop(request, drill, tmp_path):
     with ExitStack() as stack:
         store = None
         if ledger in POSTGRES:
-            servers = pytest.importorskip("tests.helpers.servers.postgres")
-            if missing := servers.MISSING or (ledger == "pgbouncer" and servers.NO_POOLER):
-                pytest.skip(missing)
-            from tests.across.drills.postgres import PooledStore, PostgresStore
-
             kind = PooledStore if ledger == "pgbouncer" else PostgresStore
             store = stack.enter_context(closing(kind()))
         elif ledger in SERVERS:
@@ -118,12 +115,9 @@ class Shop:
         """Return the result of a function on a node, as soon as the ledger answers."""
 
         def answer():
-            try:
-                return [self.d.call("a", function, *args, timeout=PATIENT)]
-            except RemoteError as error:
-                raise AssertionError(error) from None
+            return [self.d.call("a", function, *args, timeout=PATIENT)]
 
-        return eventually(answer, PATIENT)[0]
+        return until(answer, PATIENT, ignoring=RemoteError)[0]
 
     def start_long_jobs(self):
         """Start jobs on every host that run until the audit."""
@@ -169,7 +163,7 @@ class Shop:
             work.stop()
         (self.d.shared / "may-end").touch()
         self.ask(cron_shop.pause, [*self.work, *["invoice"] * self.has_invoices])
-        rows = eventually(self.ended_rows, PATIENT)
+        rows = until(self.ended_rows, PATIENT)
         self.check_that_healthy_jobs_were_left_alone(rows)
         interrupted = {id_ for id_, _, state, *_ in rows if state == "interrupted"}
         limits = {"failed": None, "exits": exits, "named": "cron cannot use its ledger"}

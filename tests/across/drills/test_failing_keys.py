@@ -10,7 +10,6 @@ from threading import Event
 import pytest
 
 from otpy import GenServer, NoReply, Ok, OtpyError, Reply, horde, process, self_pid
-from tests.helpers.servers import module_of
 
 PATIENCE = 60.0  # seconds; for a busy machine
 SETTINGS = {}
@@ -125,7 +124,7 @@ def traffic(nodes, node, cls):
 
     def send():
         answers = []
-        while not is_over.wait(0.02):
+        while not is_over.wait(0.05):
             answers.append(nodes.call(node, book, cls, "busy", 1, timeout=PATIENCE))
         return answers
 
@@ -140,12 +139,10 @@ def traffic(nodes, node, cls):
 
 
 @pytest.fixture(params=["sqlite", "postgres"])
-def url(request, tmp_path):
+def url(request, tmp_path, own_server):
     if request.param == "sqlite":
-        yield str(tmp_path / "bank.db")
-    else:
-        with closing(module_of("postgres").Server(tmp_path)) as server:
-            yield server.url(database="postgres")
+        return str(tmp_path / "bank.db")
+    return own_server("postgres").url()
 
 
 def test_a_constraint_costs_only_its_own_change_and_only_if_a_caller_waits(cluster, tmp_path, url):

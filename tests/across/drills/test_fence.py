@@ -23,8 +23,7 @@ from tests.across.drills import fenced_invoices as program
 from tests.across.drills.postgres import PostgresStore
 from tests.helpers.seeds import seed
 from tests.helpers.servers import postgres as servers
-
-pytestmark = pytest.mark.skipif(servers.MISSING is not None, reason=str(servers.MISSING))
+from tests.helpers.waiting import until
 
 WAIT = 60.0  # seconds after which a drill gives up
 PRELOAD = (
@@ -62,8 +61,6 @@ class Database(PostgresStore):
         return "127.0.0.1", (self.pooler or self.server).port
 
     def add_pooler(self):
-        if servers.NO_POOLER:
-            pytest.skip(servers.NO_POOLER)
         self.pooler = servers.Pooler(self.server, settings="default_pool_size = 10")
 
     def add_standby(self):
@@ -71,7 +68,7 @@ class Database(PostgresStore):
         self.server.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
         self.server.sql("SELECT pg_reload_conf()")
         in_step = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"
-        eventually(lambda: self.server.sql(in_step), WAIT)
+        until(lambda: self.server.sql(in_step), WAIT)
 
     def fail_over(self):
         """Kill the primary, and promote the standby."""
@@ -261,12 +258,14 @@ def test_the_fence_holds_through_a_failover_and_on_the_new_primary(start):
     assert billing.finish() == Harm()
 
 
+@pytest.mark.full_run
 def test_without_the_sweep_a_frozen_leader_blocks_its_successor(start):
     billing = start("row_lock", program.children_without_sweep)
     billing.suffer(billing.freeze, READ)
     assert billing.finish() == Harm(blocked=1)
 
 
+@pytest.mark.full_run
 def test_without_the_sweep_a_late_commit_doubles_a_number(start):
     billing = start("sqlalchemy", program.children_without_sweep)
     for _ in range(5):  # if the machine stalls, the lease ends before the leader sends its COMMIT

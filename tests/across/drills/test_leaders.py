@@ -4,7 +4,6 @@ No two leases are ever valid at once, tokens grow, and somebody leads within ten
 store is back.
 """
 
-import importlib
 import time
 from collections import defaultdict
 from contextlib import ExitStack, closing
@@ -16,7 +15,11 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.drills import leaders
+from tests.across.drills.postgres import PostgresStore
+from tests.across.drills.problems import await_problem
 from tests.across.drills.stores import FAILING_OVER, ServerStore
+from tests.helpers.servers import module_of
+from tests.helpers.waiting import until
 
 BACK_WITHIN = 10.0  # seconds
 WAIT = 60.0  # seconds after which a drill gives up
@@ -24,30 +27,20 @@ OUTSIDE = ["postgres", "etcd", "consul", "kubernetes", "redis", "mariadb"]
 OTHERS = ["pgbouncer", "kube-apiserver", "valkey", "mysql"]
 
 
-def skip_if(missing):
-    if missing is not None:
-        pytest.skip(missing)
-
-
-def open_store(name, directory, stack):
+def open_store(name, directory, stack, own_server):
     """Return the store of a drill, and the variables that its candidates need."""
     kind = {"pgbouncer": "postgres", "kube-apiserver": "kubernetes"}.get(name, name)
-    servers = importlib.import_module(f"tests.helpers.servers.{kind}")
-    skip_if(servers.MISSING)
+    servers = module_of(kind)
     if name == "postgres":
-        return stack.enter_context(
-            closing(importlib.import_module("tests.across.drills.postgres").PostgresStore())
-        ), {}
+        return stack.enter_context(closing(PostgresStore())), {}
     if name in FAILING_OVER:
         return stack.enter_context(closing(FAILING_OVER[name](servers, directory))), {}
     if name == "kube-apiserver":
-        skip_if(servers.REAL_MISSING)
         server = stack.enter_context(closing(servers.RealServer(directory)))
         store = ServerStore(server, urlsplit(server.url).port)
         return store, {"TOKEN": server.token, "CA": server.ca}
-    server = stack.enter_context(closing(servers.Server(directory)))
+    server = own_server(kind)
     if name == "pgbouncer":
-        skip_if(servers.NO_POOLER)
         pooler = servers.Pooler(server, settings="server_login_retry = 1")
         return ServerStore(server, stack.enter_context(closing(pooler)).port), {}
     return ServerStore(server, urlsplit(server.url).port), {}
@@ -79,7 +72,7 @@ class Election:
     def nobody_leads(self):
         """Wait until the last lease has ended, and ``otpy ls`` says why."""
         eventually(lambda: leaders.now() > self.drill.records("lead")[-1].details["until"], WAIT)
-        eventually(lambda: "the store of 'job'" in " ".join(self.drill.problems()), WAIT)
+        await_problem(self.drill, "the store of 'job'")
 
     def harm_leader(self, operation):
         host = self.leader()
@@ -152,13 +145,13 @@ def violations(uses, surrenders):
 
 
 @pytest.fixture
-def rehearse(drill, tmp_path):
+def rehearse(own_server, drill, tmp_path):
     def run(name, *operations):
         with ExitStack() as stack:
             if name == "raft":
                 env, options = {"DATA": "{disk}"}, {"net_ticktime": 2.0}
             else:
-                store, env = open_store(name, tmp_path, stack)
+                store, env = open_store(name, tmp_path, stack, own_server)
                 env, options = {**env, "ADDRESS": "{store}"}, {"store": store, "new_names": True}
             d = drill(leaders.children, env={"STORE": name, **env}, **options)
             election = Election(d, name)
@@ -166,7 +159,7 @@ def rehearse(drill, tmp_path):
             for operation in operations:
                 operation(election)
                 election.is_back_in_time()
-            eventually(lambda: "the store of 'job'" not in " ".join(d.problems()), WAIT)
+            until(lambda: "the store of 'job'" not in " ".join(d.problems()), WAIT)
             assert violations(d.records("lead"), d.records("surrender")) == []
             assert d.exits == []
 
@@ -191,6 +184,7 @@ def test_one_leads_at_a_time_through_every_operation(rehearse, store):
     rehearse(store, *(getattr(Election, name) for name in names))
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(
     ("at", "token", "surrendered", "count"),
     [(3.0, 8, None, 0), (2.0, 8, 1.5, 0), (2.0, 8, None, 1), (2.0, 8, 2.5, 1), (4.0, 7, None, 1)],

@@ -1,18 +1,16 @@
 """The example of a chat with a language model in Chromium, through a deploy under uvicorn."""
 
 import json
-import os
 import socket
-import subprocess
-import sys
 from contextlib import closing
 
 import pytest
 
 from examples.llm_chat.scripted_model import Provider
 from otpy.testing import eventually
-from tests.helpers import browser
-from tests.helpers.paths import ROOT
+from tests.across.drills.programs import alone
+from tests.helpers import browser, programs
+from tests.helpers.programs import PYTHON
 
 PATIENT = 120.0  # seconds; for a busy machine
 STOPPED = "You stopped this answer."
@@ -41,8 +39,6 @@ DELIVER_LATE_DRAFT = "lateDrafts[0]()"
 
 @pytest.fixture
 def page(tmp_path):
-    if not browser.FOUND:
-        pytest.skip("there is no Chromium on the PATH")
     with closing(browser.Browser(tmp_path)) as page:
         page.send("Page.addScriptToEvaluateOnNewDocument", source=KEEP_DRAFTS)
         yield page
@@ -65,26 +61,20 @@ def listener():
 def start(tmp_path, listener, provider):
     """Start servers that find only each other, and share the database in their directory."""
     (tmp_path / "scripted.py").write_text(SCRIPTED_APP.format(port=provider.port))
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path))
-    env = {name: value for name, value in os.environ.items() if not name.startswith("OTPY_")}
-    env |= {**own, "LLM_CHAT_STORE": "sqlite:///chat.db", "PYTHONPATH": str(ROOT)}
-    line = [sys.executable, "-m", "uvicorn", "scripted:app", f"--fd={listener.fileno()}"]
+    env = alone(tmp_path, LLM_CHAT_STORE="sqlite:///chat.db")
+    line = [PYTHON, "-m", "uvicorn", "scripted:app", f"--fd={listener.fileno()}"]
     started = []
 
     def start():
         log = tmp_path / f"server-{len(started)}.log"
-        with log.open("w") as output:
-            server = subprocess.Popen(
-                line, cwd=tmp_path, env=env, stderr=output, pass_fds=[listener.fileno()]
-            )
+        server = programs.start(line, cwd=tmp_path, env=env, log=log, pass_fds=[listener.fileno()])
         started.append(server)
         eventually(lambda: "Uvicorn running" in log.read_text(), PATIENT)
         return server
 
     yield start
     for server in started:
-        server.kill()
-        server.wait()
+        programs.end(server)
 
 
 def ask(page, question):
@@ -94,7 +84,7 @@ def ask(page, question):
     page.click("Send")
 
 
-def wait_for(page, *texts):
+def await_texts(page, *texts):
     """Wait until the conversation consists of exactly these texts."""
     shown = "[...document.querySelectorAll('#log p')].map((one) => one.textContent)"
     page.wait(f"JSON.stringify({shown}) === JSON.stringify({json.dumps(texts)})")
@@ -110,18 +100,18 @@ def test_a_chat_goes_on_through_a_reload_a_deploy_and_a_stop(
     answer.say("Like <b>this</b>.")
     answer.finish()
     texts = ["How do I write bold text?", "Like <b>this</b>."]
-    wait_for(page, *texts)
+    await_texts(page, *texts)
 
     # After a reload, the next token brings the beginning of the answer back.
     ask(page, "Count to three.")
     texts.append("Count to three.")
     answer = provider.next_answer()
     answer.say("One, ")
-    wait_for(page, *texts, "One, ")
+    await_texts(page, *texts, "One, ")
     page.send("Page.reload")
-    wait_for(page, *texts, "")
+    await_texts(page, *texts, "")
     answer.say("two, ")
-    wait_for(page, *texts, "One, two, ")
+    await_texts(page, *texts, "One, two, ")
 
     # The old server stops in spite of the open page, and the new one begins the answer again.
     new = start()
@@ -132,11 +122,11 @@ def test_a_chat_goes_on_through_a_reload_a_deploy_and_a_stop(
     assert again.messages == answer.messages
     page.wait("document.querySelector('#notice').textContent === ''")
     again.say("1, ")
-    wait_for(page, *texts, "1, ")
+    await_texts(page, *texts, "1, ")
     again.say("2, 3.")
     again.finish()
     texts.append("1, 2, 3.")
-    wait_for(page, *texts)
+    await_texts(page, *texts)
 
     # The stop button ends the model's call, and a late draft shows neither now nor later.
     ask(page, "Tell me a story.")
@@ -144,21 +134,21 @@ def test_a_chat_goes_on_through_a_reload_a_deploy_and_a_stop(
     page.run("lateDrafts = []")
     answer = provider.next_answer()
     answer.say("Once ")
-    wait_for(page, *texts, "Once ")
+    await_texts(page, *texts, "Once ")
     page.click("Stop")
     answer.wait_until_cancelled()
     texts.append(STOPPED)
-    wait_for(page, *texts)
+    await_texts(page, *texts)
     page.run(DELIVER_LATE_DRAFT)
-    wait_for(page, *texts)
+    await_texts(page, *texts)
 
     ask(page, "A shorter one, please.")
     texts += ["A shorter one, please.", "The end."]
     answer = provider.next_answer()
     answer.say("The end.")
-    wait_for(page, *texts)
+    await_texts(page, *texts)
     page.run(DELIVER_LATE_DRAFT)
-    wait_for(page, *texts)
+    await_texts(page, *texts)
     answer.finish()
 
     new.terminate()

@@ -2,7 +2,7 @@
 
 import os
 import time
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import psycopg
@@ -13,19 +13,16 @@ from tests.across.drills.many_keys import PATIENT, TABLE
 from tests.across.drills.programs import answer, otpy_run
 from tests.helpers.servers import postgres
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING)),
-]
+pytestmark = pytest.mark.long
 KINDS = ["Green", "Async", "GreenCallbacks", "AsyncCallbacks"]
 STALL = 12.0  # seconds; more than two timeouts of a request to the table
 
 
 @pytest.fixture
-def server():
-    with closing(postgres.Server(settings=postgres.DEFAULTS)) as made:
-        made.sql(TABLE)
-        yield made
+def server(own_server):
+    made = own_server("postgres", settings=postgres.DEFAULTS)
+    made.sql(TABLE)
+    return made
 
 
 def table_of(kind):

@@ -12,6 +12,7 @@ from otpy.election._lock import SILENCE_LIMIT
 from otpy.testing import eventually
 from tests.across.drills import migrations
 from tests.helpers.servers import module_of
+from tests.helpers.waiting import until
 
 pytest.importorskip("alembic")
 pytest.importorskip("django")
@@ -61,15 +62,15 @@ def test_a_migration_is_applied_once(nodes, tmp_path, gate, fault, seconds):
         nodes.partition({"a"}, {"b", "c"})
     else:
         nodes.pause("a")
-    until = time.monotonic() + seconds
-    eventually(lambda: overlaps() or time.monotonic() > until, 2 * SILENCE_LIMIT)
-    eventually(lambda: overlaps() or call("b", migrations.waits_for_the_lock), PATIENCE)
+    end = time.monotonic() + seconds
+    eventually(lambda: overlaps() or time.monotonic() > end, 2 * SILENCE_LIMIT)
+    until(lambda: overlaps() or call("b", migrations.waits_for_the_lock), PATIENCE)
     if fault == "cut":
         nodes.heal()
     else:
         nodes.resume("a")
     if seconds > 7:  # the lock must also outlast the time that TCP takes to resume
-        eventually(lambda: overlaps() or time.monotonic() > until + seconds + 5, SILENCE_LIMIT)
+        eventually(lambda: overlaps() or time.monotonic() > end + seconds + 5, SILENCE_LIMIT)
     has_overlapped = overlaps()
     gate.close()
     eventually(lambda: has_overlapped or len(list(tmp_path.glob("started.*"))) == 2, SILENCE_LIMIT)

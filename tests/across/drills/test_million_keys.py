@@ -4,7 +4,7 @@ import os
 import re
 import signal
 import time
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from glob import glob
 from itertools import count
@@ -19,15 +19,13 @@ from otpy.horde._storage.sql import Postgres
 from otpy.horde._storage.table import Table
 from tests.across.drills.many_keys import PATIENT, Green
 from tests.across.drills.programs import answer, otpy_run
+from tests.helpers.logs import without_watchdog
 from tests.helpers.servers import postgres
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING)),
-]
+pytestmark = pytest.mark.long
 COPY = """COPY otpy_keys (id, horde_id, identity, key_text, state, horde, class_name, tag, saved_at,
 failures) FROM STDIN"""
-HARMLESS = re.compile(r"^ |WARNING.*(holds the scheduler|requests wait for|fsync = off)")
+HARMLESS = re.compile(r"^ |WARNING.*(requests wait for|fsync = off)")
 GROWTH = 1.25  # the most memory of a node, as a multiple of that before the deploy
 SHUTDOWN = 8  # seconds; the default of ``otpy run``
 CASES = {  # the number of keys, ``recover_keys``, ``--shutdown``, and the growth of a host
@@ -117,15 +115,19 @@ class Counters:
 
     def logged(self):
         """Return the first lines of all records, except those that a busy machine causes."""
-        lines = [one for log in self.folder.glob("*.log") for one in log.read_text().splitlines()]
+        texts = [without_watchdog(log.read_text()) for log in self.folder.glob("*.log")]
+        lines = [line for text in texts for line in text.splitlines()]
         return "\n".join(one for one in lines if not HARMLESS.search(one))
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("case", CASES)
-def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(tmp_path, case):
+def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(
+    own_server, tmp_path, case
+):
     keys, recover, shutdown, growth = CASES[case]
-    with closing(postgres.Server(settings=postgres.DEFAULTS)) as server, ExitStack() as stack:
+    server = own_server("postgres", settings=postgres.DEFAULTS)
+    with ExitStack() as stack:
         fill(server, keys)
         counters = Counters(stack, tmp_path, server, keys, RECOVER=recover, OTPY_SHUTDOWN=shutdown)
         phases, stops = [counters.work("filled"), counters.work("steady")], []

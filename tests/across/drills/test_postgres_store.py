@@ -3,12 +3,8 @@
 import os
 from contextlib import closing
 
+import psycopg
 import pytest
-
-psycopg = pytest.importorskip("psycopg")
-
-from tests.across.drills.postgres import PostgresStore  # noqa: E402
-from tests.helpers.servers.postgres import MISSING  # noqa: E402
 
 
 def children():
@@ -20,17 +16,16 @@ def insert(number):
         connection.execute("INSERT INTO orders VALUES (%s)", (number,))
 
 
-@pytest.mark.skipif(MISSING is not None, reason=str(MISSING))
-def test_no_commit_is_lost_in_a_restart_or_a_failover(drill):
-    with closing(PostgresStore()) as store:
-        store.server.sql("CREATE TABLE orders (number int)")
-        d = drill(children, 1, env={"URL": "postgresql://postgres@{store}/postgres"}, store=store)
-        orders = d.clients(insert, 2, interval=0.1)
-        port = store.server.port
-        for operation in (d.restart_store, d.fail_over_store):
-            operation()
-            d.settle()
-        orders.stop()
-        done = [number for (number,) in store.server.sql("SELECT number FROM orders")]
-        orders.count(done).check(failed=None)
-        assert store.server.port != port
+@pytest.mark.full_run
+def test_no_commit_is_lost_in_a_restart_or_a_failover(store, drill):
+    store.server.sql("CREATE TABLE orders (number int)")
+    d = drill(children, 1, env={"URL": "postgresql://postgres@{store}/postgres"}, store=store)
+    orders = d.clients(insert, 2, interval=0.1)
+    port = store.server.port
+    for operation in (d.restart_store, d.fail_over_store):
+        operation()
+        d.settle()
+    orders.stop()
+    done = [number for (number,) in store.server.sql("SELECT number FROM orders")]
+    orders.count(done).check(failed=None)
+    assert store.server.port != port

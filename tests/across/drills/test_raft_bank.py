@@ -17,6 +17,8 @@ import pytest
 
 from otpy import RemoteError, ra
 from otpy.testing import DrillFailed, eventually
+from tests.across.drills.problems import await_problem
+from tests.helpers.waiting import until
 
 RELEASES = [Path(__file__).parent / "bank" / f"release_{number}" for number in (1, 2)]
 NODES = "a@127.0.0.1 b@127.0.0.1 c@127.0.0.1"
@@ -114,7 +116,7 @@ class Bank:
         self.d.settle()
         self.clients.stop()
         self.leader()
-        journal, accounts = eventually(self.equal_books, PATIENT)
+        journal, accounts = until(self.equal_books, PATIENT)
         tally = self.clients.count(number for number, _ in journal)
         print(tally, *Counter(one.answer[:200] for one in tally.failed).most_common(3), sep="\n  ")
         pause = pause if self.form.is_strict else None
@@ -178,7 +180,7 @@ def test_a_member_that_is_rolled_back_behind_a_new_command_agrees_or_says_why(
     for _ in bank.rounds():
         d.deploy(1, "a")
         bank.a_while()
-        eventually(lambda: any("bank" in line and "a@" in line for line in d.problems()), PATIENT)
+        until(lambda: any("bank" in line and "a@" in line for line in d.problems()), PATIENT)
         d.roll_back()
     bank.audit()
     assert [line for line in d.problems() if "Raft" in line] == []
@@ -303,7 +305,7 @@ def test_a_restore_after_all_disks_are_lost(drill, form, new_names, tmp_path):
     d.settle()
     bank.clients.stop()
     bank.leader()
-    journal, accounts = eventually(bank.equal_books, PATIENT)
+    journal, accounts = until(bank.equal_books, PATIENT)
     answers = answers_of(journal, accounts)
     assert len(answers) == len(journal)
     for one in bank.clients.requests:
@@ -333,8 +335,8 @@ def test_a_lost_majority_is_named_while_it_lasts(drill, form):
     d = bank.d
 
     def until_it_is_named():
-        eventually(lambda: any("no leader" in line for line in d.problems()), PATIENT)
-        assert "'bank' has no leader" in d.logs("c")
+        eventually(lambda: "'bank' has no leader" in d.logs("c"), PATIENT)
+        await_problem(d, "no leader")
 
     d.kill(["a", "b"], until_it_is_named)
     bank.audit()

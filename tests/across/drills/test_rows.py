@@ -4,10 +4,10 @@ import pytest
 
 from otpy.distribution.codec import decode
 from otpy.horde._storage.row_body import unpacked
-from otpy.testing import eventually
 from tests.across.drills import listed_orders
 from tests.across.drills.key_databases import DATABASES, database
 from tests.across.drills.listed_orders import PATIENT, TABLE, query
+from tests.helpers.waiting import until
 
 KILLS = ["a", ["a", "b", "c"], "b"]  # after the second one, no node can have repaired a row
 # One statement reads both tables at the same instant, also while the nodes write.
@@ -38,25 +38,29 @@ class Tables:
     def compare_during(self, clients, count):
         """Keep comparing until the clients have made so many more requests."""
         goal = len(clients.requests) + count
-        eventually(lambda: self.compare() and len(clients.requests) >= goal, PATIENT)
+        until(lambda: self.compare() and len(clients.requests) >= goal, PATIENT)
 
     def are_paid(self):
         return all(sorted(one["placed"]) == sorted(one["paid"]) for one in self.compare().values())
 
 
 @pytest.mark.parametrize(
-    ("kind", "rounds"),
-    [("postgres", 1), *(pytest.param(one, 4, marks=pytest.mark.long) for one in DATABASES)],
+    ("kind", "rounds", "interval"),
+    [
+        ("postgres", 1, 0.4),
+        pytest.param("postgres", 1, 0.02, marks=pytest.mark.full_run),
+        *(pytest.param(one, 4, 0.02, marks=pytest.mark.long) for one in DATABASES),
+    ],
 )
-def test_rows_agree_with_replies_and_states(drill, tmp_path, kind, rounds):
+def test_rows_agree_with_replies_and_states(drill, tmp_path, kind, rounds, interval):
     with database(kind, tmp_path) as (store, url):
         tables = Tables(
             url if kind == "sqlite" else url.format(store=f"127.0.0.1:{store.address()[1]}")
         )
         query(tables.url, TABLE)
         d = drill(listed_orders.children, env={"STORE": url}, store=store, new_names=True)
-        buyers = d.clients(listed_orders.place, 9, timeout=PATIENT)
-        leavers = d.clients(listed_orders.place_and_delete, 3, timeout=PATIENT)
+        buyers = d.clients(listed_orders.place, 9, interval=interval, timeout=PATIENT)
+        leavers = d.clients(listed_orders.place_and_delete, 3, interval=interval, timeout=PATIENT)
         for hosts in KILLS * rounds:
             tables.compare_during(buyers, 30)
             d.kill(hosts, tables.compare)
@@ -65,7 +69,7 @@ def test_rows_agree_with_replies_and_states(drill, tmp_path, kind, rounds):
         d.settle()
         buyers.stop()
         leavers.stop()
-        eventually(tables.are_paid, PATIENT)
+        until(tables.are_paid, PATIENT)
         states = tables.compare()
 
         placed, deleted = (

@@ -1,39 +1,33 @@
 """A ``Global`` name and a ``Leader`` through a deploy and an outage, while clients call them."""
 
-from contextlib import closing
-
 import pytest
 
 from otpy.testing import eventually
-from tests.helpers.servers import module_of, postgres
+from tests.helpers.waiting import until
 
-pytestmark = pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING))
 WAIT = 90.0  # seconds
 OTHER_STORES = ("redis", "valkey", "mariadb", "mysql")
 
 
 @pytest.fixture
-def election(request, tmp_path):
+def election(request, own_server):
     """The variables for an election in another store than the application's database."""
-    if request.param is None:
-        yield {}
-        return
-    with closing(module_of(request.param).Server(tmp_path)) as server:
-        yield {"ELECTION": server.url}
+    return {"ELECTION": own_server(request.param).url} if request.param else {}
 
 
 @pytest.mark.parametrize(
-    ("count", "seconds", "election"),
+    ("count", "interval", "seconds", "election"),
     [
-        pytest.param(4, None, None, id="short"),
-        pytest.param(50, 30.0, None, marks=pytest.mark.long, id="long"),
-        *(pytest.param(4, None, one, marks=pytest.mark.long, id=one) for one in OTHER_STORES),
+        pytest.param(4, 0.1, None, None, id="short"),
+        pytest.param(50, 0.02, 30.0, None, marks=pytest.mark.long, id="long"),
+        *(pytest.param(4, 0.02, None, one, marks=pytest.mark.long, id=one) for one in OTHER_STORES),
     ],
     indirect=["election"],
 )
-def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(drill, count, seconds, election):
+def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(
+    store, election, drill, count, interval, seconds
+):
     from tests.across.drills import singletons
-    from tests.across.drills.postgres import PostgresStore
 
     def written():
         return [int(row[0]) for row in store.server.sql("SELECT number FROM orders")]
@@ -43,25 +37,24 @@ def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(drill, count, seconds
         assert "has failed" in " ".join(d.problems())
 
     def start_clients():
-        return d.clients(singletons.order, count, timeout=WAIT)
+        return d.clients(singletons.order, count, interval=interval, timeout=WAIT)
 
-    with closing(PostgresStore()) as store:
-        store.server.sql(singletons.TABLE)
-        env = {"ADDRESS": "{store}", **election}
-        d = drill(singletons.children, env=env, store=store, new_names=True)
-        orders = start_clients()
-        d.deploy(2)
-        d.settle()
-        orders.stop()
-        orders.count(written()).check()
+    store.server.sql(singletons.TABLE)
+    env = {"ADDRESS": "{store}", **election}
+    d = drill(singletons.children, env=env, store=store, new_names=True)
+    orders = start_clients()
+    d.deploy(2)
+    d.settle()
+    orders.stop()
+    orders.count(written()).check()
 
-        orders, pids = start_clients(), [d.pid(host) for host in d.hosts]
-        d.restart_store(seconds or until_every_node_reports_it)
-        d.settle()
-        eventually(lambda: "restarting" not in d.otpy("tree").stdout, WAIT)
-        orders.stop()
-        tally = orders.count(written())
-        tally.check(failed=None)
-        assert [one.answer for one in tally.failed if "psycopg" not in one.answer] == []
-        assert [d.pid(host) for host in d.hosts] == pids
-        assert d.otpy("tree").stdout.count("singletons.Writer") >= 3
+    orders, pids = start_clients(), [d.pid(host) for host in d.hosts]
+    d.restart_store(seconds or until_every_node_reports_it)
+    d.settle()
+    until(lambda: "restarting" not in d.otpy("tree").stdout, WAIT)
+    orders.stop()
+    tally = orders.count(written())
+    tally.check(failed=None)
+    assert [one.answer for one in tally.failed if "psycopg" not in one.answer] == []
+    assert [d.pid(host) for host in d.hosts] == pids
+    assert d.otpy("tree").stdout.count("singletons.Writer") >= 3

@@ -1,14 +1,14 @@
 """A program ends in time and with 0, and each host lets its short tasks finish."""
 
-import os
 import subprocess
-import sys
 from contextlib import contextmanager
 
 import pytest
 
 from otpy.testing import eventually
-from tests.helpers.paths import ROOT
+from tests.across.drills.programs import alone
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
 from tests.helpers.time_limits import within
 
 PATIENT = 60.0  # seconds; for a busy machine
@@ -55,25 +55,15 @@ if __name__ == "__main__":
 """
 
 
-def environment(folder):
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
-    env = {name: value for name, value in os.environ.items() if not name.startswith("OTPY_")}
-    return env | {**own, "PYTHONPATH": str(ROOT)}
-
-
 @contextmanager
 def running(folder, *words):
     """Give a program and the ids of its tasks, once all four have begun."""
-    env = environment(folder)
+    env = alone(folder)
     for file in folder.glob("*.begun"):
         file.unlink()
-    line = [sys.executable, *words]
-    with subprocess.Popen(line, cwd=folder, env=env, stdin=subprocess.PIPE) as program:
-        try:
-            eventually(lambda: len([*folder.glob("*.begun")]) == 4, PATIENT)
-            yield program, {file.stem for file in folder.glob("*.begun")}
-        finally:
-            program.kill()
+    with programs.running([PYTHON, *words], cwd=folder, env=env, stdin=subprocess.PIPE) as program:
+        eventually(lambda: len([*folder.glob("*.begun")]) == 4, PATIENT)
+        yield program, {file.stem for file in folder.glob("*.begun")}
 
 
 def test_a_script_and_then_a_node_end_during_the_same_tasks(tmp_path):
@@ -150,6 +140,5 @@ HOSTS = {
 @pytest.mark.parametrize("host", HOSTS)
 def test_a_host_waits_for_a_short_task_but_a_script_does_not(tmp_path, host):
     (tmp_path / "quick_shop.py").write_text(SHORT_TASK + HOSTS[host])
-    line = [sys.executable, "quick_shop.py"]
-    said = subprocess.check_output(line, cwd=tmp_path, env=environment(tmp_path), timeout=PATIENT)
-    assert said.split() == ([] if host == "script" else [b"called", b"sent"])
+    said = programs.run([PYTHON, "quick_shop.py"], cwd=tmp_path, env=alone(tmp_path)).stdout
+    assert said.split() == ([] if host == "script" else ["called", "sent"])

@@ -7,6 +7,7 @@ from otpy.testing import eventually
 from tests.across.drills import newsletters
 from tests.across.drills.key_databases import database
 from tests.across.drills.newsletters import CONCURRENCY, PATIENT, READERS
+from tests.helpers.waiting import until
 
 
 def test_a_backlog_drains_through_a_kill_and_a_deploy(drill, tmp_path):
@@ -15,11 +16,11 @@ def test_a_backlog_drains_through_a_kill_and_a_deploy(drill, tmp_path):
         d = drill(newsletters.children, 2, env=env, store=store, min_nodes=2, new_names=True)
         call = partial(d.call, "a", timeout=PATIENT)
         call(newsletters.send_newsletter)
-        eventually(lambda: call(newsletters.running_keys) == 2 * CONCURRENCY, PATIENT)
+        until(lambda: call(newsletters.running_keys) == 2 * CONCURRENCY, PATIENT)
         clients = d.clients(
             newsletters.pay, 2, interval=0.2, timeout=PATIENT, refusals=[NotHandled]
         )
-        eventually(lambda: any(call(newsletters.logs)), PATIENT)  # a payment has passed all mails
+        until(lambda: any(call(newsletters.logs)), PATIENT)  # a payment has passed all mails
 
         (d.shared / "part 0").touch()
         d.kill("b")
@@ -30,7 +31,7 @@ def test_a_backlog_drains_through_a_kill_and_a_deploy(drill, tmp_path):
         (d.shared / "part 2").touch()
         eventually(lambda: len({one.key for one in d.records("mail")}) == READERS, PATIENT)
         clients.stop()
-        eventually(lambda: not call(newsletters.pending), PATIENT)
+        until(lambda: not call(newsletters.pending), PATIENT)
 
         logs = call(newsletters.logs)
         assert [log.count("mailed") for log in logs] == [1] * READERS

@@ -10,10 +10,7 @@ from otpy.horde._storage.table import Table
 from tests.helpers.servers import postgres
 from tests.tools.mailing import Mailing
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(postgres.MISSING is not None, reason=str(postgres.MISSING)),
-]
+pytestmark = pytest.mark.long
 # Other keys of the same horde. A tenth of them have an alarm, and so share the index with tasks.
 FILL = """INSERT INTO otpy_keys (horde, class_name, key_text, state, tag, saved_at, failures,
 identity, horde_id, id, alarm) SELECT 'users', 'Cart', n, repeat('x', 100)::bytea, '1', now(), 0,
@@ -33,11 +30,9 @@ def timed(shop, *words, code=0):
     return output
 
 
-def test_failed_tasks_among_a_million_rows(tmp_path):
-    with (
-        closing(postgres.Server(settings=postgres.DEFAULTS)) as server,
-        closing(Mailing(tmp_path)) as shop,
-    ):
+def test_failed_tasks_among_a_million_rows(own_server, tmp_path):
+    server = own_server("postgres", settings=postgres.DEFAULTS)
+    with closing(Mailing(tmp_path)) as shop:
         server.sql(Postgres.schema)
         server.sql(FILL.format(Table("users", Postgres)._horde_id))
         server.sql("VACUUM ANALYZE otpy_keys")

@@ -7,6 +7,7 @@ from otpy.testing import eventually
 from tests.across.drills import welcome_mails
 from tests.across.drills.key_databases import database
 from tests.across.drills.welcome_mails import PATIENT
+from tests.helpers.waiting import until
 
 
 @pytest.mark.parametrize(
@@ -30,7 +31,7 @@ def test_a_deploy_sends_no_mail_twice(drill, tmp_path, mails, seconds):
         await_more_mails()
         d.deploy(2, between=await_more_mails)
         clients.stop()
-        eventually(lambda: not d.call("a", welcome_mails.has_tasks, timeout=PATIENT), PATIENT)
+        until(lambda: not d.call("a", welcome_mails.has_tasks, timeout=PATIENT), PATIENT)
         sent = d.call("a", welcome_mails.sent, timeout=PATIENT)
         attempts = [one.key for one in d.records("mail")]
         print(f"{len(attempts) - len(sent)} of {len(sent)} mails were sent twice")

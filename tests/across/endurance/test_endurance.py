@@ -70,6 +70,7 @@ MISTAKES = {
 }  # fmt: skip
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_each_promise_finds_its_mistake(mistake, tmp_path):
     promise, facts = MISTAKES[mistake]
@@ -85,6 +86,7 @@ def test_each_promise_finds_its_mistake(mistake, tmp_path):
     assert wrong
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("what", [*promises.GROWTH])
 def test_growth_is_found(what, tmp_path):
     steady = {"memory": 60_000_000, "threads": 40, "files": 30, "processes": 60, "busy": 1.0}

@@ -92,6 +92,7 @@ def test_each_value_is_on_one_axis_and_runs_in_some_cell():
     assert sorted(running) == sorted(VALUES)
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("with_refused", [False, True])
 def test_a_usual_run_has_every_pair_of_values(with_refused):
     def pairs(cells):

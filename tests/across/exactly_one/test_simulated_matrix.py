@@ -3,7 +3,6 @@
 ``python -m tests.across.exactly_one --log CELL`` repeats a cell that has failed.
 """
 
-import logging
 from contextlib import closing
 
 import pytest
@@ -12,13 +11,7 @@ from otpy import IGNORE, ChildSpec, process
 from tests.across.exactly_one.cells import CHILDREN, ELECTIONS, Cell, all_cells, pairwise
 from tests.across.exactly_one.play import Play, fault_of
 
-
-@pytest.fixture(autouse=True)
-def _no_log():
-    """Keep the reports of hundreds of planted crashes out of a failure."""
-    logging.disable()
-    yield
-    logging.disable(logging.NOTSET)
+pytestmark = pytest.mark.usefixtures("quiet_log")
 
 
 def check(cells):

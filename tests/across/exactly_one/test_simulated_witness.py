@@ -56,6 +56,7 @@ class NoEvent(Play):
         pass
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(
     ("mistake", "changes", "text"),
     [
