@@ -11,23 +11,18 @@ from otpy.horde._storage.table import table_at
 from tests.helpers.servers import module_of
 
 POOLED = "pgbouncer"
+DATABASE = "horde_keys"  # in PostgreSQL, where a new database takes much longer than a new schema
 
 
 def only(*kinds):
     return pytest.mark.parametrize("db", kinds, indirect=True)
 
 
-@pytest.fixture(scope="session")
-def database_servers(tmp_path_factory):
-    with ExitStack() as stack:
-
-        @cache
-        def server(kind):
-            return stack.enter_context(
-                closing(module_of(kind).Server(tmp_path_factory.mktemp(kind)))
-            )
-
-        yield server
+@cache
+def create_database(server):
+    server.sql(f"CREATE DATABASE {DATABASE}")
+    server.sql(f"ALTER DATABASE {DATABASE} SET default_transaction_isolation = serializable")
+    server.sql(f"ALTER DATABASE {DATABASE} SET timezone = 'Asia/Tokyo'")
 
 
 class Database:
@@ -43,21 +38,18 @@ class Database:
         self.server = server = request.getfixturevalue("database_servers")(self.kind)
         self.name = name
         if self.kind == "postgres":
-            name = "postgres"  # a new database takes much longer than a new schema
-            server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
-            server.sql(f"ALTER DATABASE {name} SET default_transaction_isolation = serializable")
-            server.sql(f"ALTER DATABASE {name} SET timezone = 'Asia/Tokyo'")
-            self.url = server.url(database=name)
+            create_database(server)
+            server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public", database=DATABASE)
+            self.url = server.url(database=DATABASE)
             self.connect = partial(module.psycopg.connect, self.url, autocommit=True)
             if request.param == "pgbouncer":
-                if module.NO_POOLER:
-                    pytest.skip(module.NO_POOLER)
-                self.url = self.closed_later(module.Pooler(server)).url(database=name)
+                self.url = self.closed_later(module.Pooler(server)).url(database=DATABASE)
         else:
             import pymysql
 
             server.sql(f"CREATE DATABASE {name} CHARACTER SET latin1")
             server.sql("SET GLOBAL TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+            stack.callback(server.sql, "SET GLOBAL TRANSACTION ISOLATION LEVEL REPEATABLE READ")
             self.url = server.url_of("root", name)
             login = {"host": "127.0.0.1", "port": server.port, "user": "root", "database": name}
             self.connect = partial(pymysql.connect, **login, autocommit=True, ssl_disabled=True)

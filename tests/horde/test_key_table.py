@@ -29,11 +29,10 @@ from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import DOCS, FORMATS
-from tests.helpers.servers import module_of
+from tests.helpers.waiting import until
 from tests.horde import task_sql
-from tests.horde.key_tables import database_servers as database_servers
+from tests.horde.key_tables import DATABASE, only
 from tests.horde.key_tables import db as db
-from tests.horde.key_tables import only
 
 
 class Cart(GenServer):
@@ -176,7 +175,7 @@ def test_postgres_warns_once_of_each_way_to_lose_commits(db, table, caplog):
     assert re.findall(r"unsafe: with (\w+)", caplog.text) == ["fsync"]
     caplog.clear()
     db.sql("ALTER TABLE otpy_keys SET UNLOGGED")
-    lazy = db.table(url=db.server.url(database="postgres", options="-csynchronous_commit%3Doff"))
+    lazy = db.table(url=db.server.url(database=DATABASE, options="-csynchronous_commit%3Doff"))
     for one in (lazy, db.closed_later(lazy.again())):
         one.load([])
     assert caplog.text.count("synchronous_commit = off") == caplog.text.count("SET LOGGED") == 1
@@ -419,7 +418,7 @@ def test_no_session_stays_behind_a_locked_table(db, table):
     with pytest.raises(StoreError, match="otpy_keys") as raised:
         table.write([put("a", "1", "2")])
     assert raised.type is StoreError
-    assert any(not db.sql(waiting) for _ in range(2000))
+    until(lambda: not db.sql(waiting), 30)
     operator.execute(unlock)
     assert table.write([put("a", "1", "2")]) == [True]
 
@@ -427,7 +426,7 @@ def test_no_session_stays_behind_a_locked_table(db, table):
 @only("postgres")
 def test_a_connection_that_the_server_has_closed_is_replaced(db, table):
     table.write([put("a")])
-    sessions = "pg_stat_activity WHERE application_name = 'otpy'"
+    sessions = f"pg_stat_activity WHERE application_name = 'otpy' AND datname = '{DATABASE}'"
     db.server.sql(f"SELECT pg_terminate_backend(pid, 30000) FROM {sessions}")
     assert table.write([put("b")]) == [True]
 
@@ -485,17 +484,17 @@ def test_a_damaged_file_is_refused_and_left_alone(db, table):
 @only("postgres")
 def test_a_role_needs_only_the_rights_to_use_the_table(db):
     db.sql(f"CREATE ROLE {db.name} LOGIN; GRANT USAGE ON SCHEMA public TO {db.name}")
-    check_rights(db.table(url=db.server.url(db.name)), db.sql, db.name, Postgres.schema)
+    check_rights(db.table(url=db.server.url(db.name, DATABASE)), db.sql, db.name, Postgres.schema)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("kind", ["mariadb", "mysql"])
-def test_a_user_of_mysql_needs_only_the_rights_to_use_the_table(kind, tmp_path):
-    with closing(module_of(kind).Server(tmp_path, accounts=True)) as server:
-        server.sql("CREATE USER shop@'127.0.0.1'")
-        server.sql("GRANT SELECT ON jobs.* TO shop@'127.0.0.1'")
-        with closing(table_at(server.url_of("shop", "jobs"), "carts")) as table:
-            check_rights(table, server.sql, "shop@'127.0.0.1'", MySQL.schema)
+def test_a_user_of_mysql_needs_only_the_rights_to_use_the_table(kind, own_server):
+    server = own_server(kind, accounts=True)
+    server.sql("CREATE USER shop@'127.0.0.1'")
+    server.sql("GRANT SELECT ON jobs.* TO shop@'127.0.0.1'")
+    with closing(table_at(server.url_of("shop", "jobs"), "carts")) as table:
+        check_rights(table, server.sql, "shop@'127.0.0.1'", MySQL.schema)
 
 
 def check_rights(table, sql, user, schema):
@@ -514,6 +513,7 @@ def test_the_manual_has_the_statements_that_create_the_table():
     assert MySQL.schema in manual
 
 
+@pytest.mark.every_case
 def test_a_table_of_format_1_opens_whole(db, table):
     name = f"otpy-keys-{db.kind.replace('mariadb', 'mysql')}-1.sql"
     db.sql(*(FORMATS / name).read_text().split(";")[:-1])

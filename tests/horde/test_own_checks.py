@@ -14,7 +14,6 @@ from otpy.horde._storage.table import Table
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.horde.key_tables import POOLED, only
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 
 PATIENT = 60.0  # seconds

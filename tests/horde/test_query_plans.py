@@ -19,7 +19,6 @@ from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.table import LAST_TIME, Row, Write
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.query_plans import Recorder, plans

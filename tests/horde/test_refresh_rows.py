@@ -9,7 +9,6 @@ import sqlalchemy as sa
 from otpy import BadArgument, StoreError, aio, horde, task
 from otpy.horde._storage.refresh import PAGE
 from otpy.horde._storage.table import Table
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.row_shop import (

@@ -5,7 +5,6 @@ import pytest
 from otpy import StoreError, StoreRefused, horde
 from otpy.horde._storage.sql import Locked, RowRefused
 from otpy.testing import Proxy
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.row_shop import PATIENCE, Thing, save_of, save_with_row, settled, states

@@ -15,8 +15,7 @@ from otpy import (
 )
 from otpy.horde._storage.sql import Locked, MySQL, RowRefused
 from otpy.testing import eventually
-from tests.horde.key_tables import POOLED, only
-from tests.horde.key_tables import database_servers as database_servers
+from tests.horde.key_tables import DATABASE, POOLED, only
 from tests.horde.key_tables import db as db
 from tests.horde.row_shop import (
     NEW,
@@ -119,10 +118,10 @@ def test_row_level_security_refuses_single_rows(shop, db):
         "CREATE POLICY visible ON orders USING (status <> 'secret')",
         "CREATE POLICY open ON orders AS RESTRICTIVE FOR UPDATE USING (status <> 'closed')",
     )
-    table = db.table("shop", db.server.url(db.name))
+    table = db.table("shop", db.server.url(db.name, DATABASE))
     writes = [save_with_row(table, key, NEW | {"status": key}) for key in ("open", "secret")]
     assert settled(table, writes) == {"open": True, "secret": RowRefused}
-    shop.start(store=db.server.url(db.name))
+    shop.start(store=db.server.url(db.name, DATABASE))
     assert "row-level security" in refusal("open", status="secret")
     refusal("hidden", status="open")
     refusal("frozen", status="open")

@@ -12,7 +12,6 @@ from sqlalchemy import orm
 from sqlalchemy.dialects import postgresql, sqlite
 
 from otpy import BadArgument, StartError, StoreRefused, horde
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.row_shop import ORDERS, Order, Thing, refusal, save_with_row, table_of, update

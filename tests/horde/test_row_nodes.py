@@ -12,7 +12,6 @@ from otpy.testing import eventually
 from tests.horde.carts import Store, start
 from tests.horde.key_shop import A, B, C
 from tests.horde.key_shop import shop as shop
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.row_shop import (

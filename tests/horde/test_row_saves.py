@@ -8,7 +8,6 @@ from otpy import CallExit, GenServer, MaybeHandled, Ok, StartError, StoreError, 
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Table
 from otpy.testing import eventually
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.row_shop import (

@@ -14,7 +14,6 @@ from otpy import horde
 from otpy.horde._rows.vendors import PostgresVendor
 from otpy.horde._storage.sql import RowRefused
 from tests.helpers.seeds import seed
-from tests.horde.key_tables import database_servers as database_servers
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.row_shop import Thing, save_with_row, settled, table_of

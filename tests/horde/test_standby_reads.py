@@ -14,7 +14,6 @@ from otpy.horde._storage.table import LAST_TIME, table_at
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
 from tests.helpers.servers import module_of
-from tests.horde.key_tables import database_servers as database_servers
 
 pytestmark = pytest.mark.usefixtures("node")
 
@@ -44,26 +43,23 @@ def closed_later():
 
 
 @pytest.fixture
-def primary(database_servers):
-    server = database_servers("postgres")
+def primary(servers):
+    """Not the shared server, because each standby would copy the databases of all other tests."""
+    server = servers("postgres")
     server.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     return server
 
 
 @pytest.fixture
 def pooler(primary, closed_later):
-    servers = module_of("postgres")
-    if servers.NO_POOLER:
-        pytest.skip(servers.NO_POOLER)
-    return closed_later(servers.Pooler(primary))
+    return closed_later(module_of("postgres").Pooler(primary))
 
 
 @pytest.fixture
-def new_standby(primary, closed_later):
+def new_standby(primary, own_server):
     """Return a function that starts a standby which receives no further changes."""
-    servers = module_of("postgres")
-    settings = {**servers.SETTINGS, "primary_conninfo": ""}
-    return lambda: closed_later(servers.Server(source=primary, settings=settings))
+    settings = {**module_of("postgres").SETTINGS, "primary_conninfo": ""}
+    return partial(own_server, "postgres", source=primary, settings=settings)
 
 
 def test_keys_do_not_go_back_in_time(primary, pooler, new_standby, start_supervised):
