@@ -1,5 +1,6 @@
 """The fixtures that the tests of this folder get without an import."""
 
+from tests.helpers.loaded_nodes import otpy_fork_server
 from tests.horde.shop import shop
 
-__all__ = ["shop"]
+__all__ = ["otpy_fork_server", "shop"]

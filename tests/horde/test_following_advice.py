@@ -2,11 +2,11 @@
 
 import re
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 
 import pytest
+
+from tests.horde.scripts import run_script
 
 SHOP = """
 import sys
@@ -43,10 +43,7 @@ def add(tmp_path):
 
     def run(item, source=SHOP, file="shop.py"):
         (tmp_path / file).write_text(source)
-        command = [sys.executable, "-B", file, item]
-        done = subprocess.run(
-            command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True
-        )
+        done = run_script(tmp_path, file, item)
         return done.stdout.strip(), done.stderr
 
     assert run("tea")[0] == "['tea']"

@@ -1,13 +1,12 @@
 """A script that ends delivers its casts to stored keys and saves them, or names the loss."""
 
 import sqlite3
-import subprocess
-import sys
 from contextlib import closing
 
 import pytest
 
 from otpy.distribution.codec import decode
+from tests.horde.scripts import run_script
 
 PRELUDE = """
 import asyncio, atexit, multiprocessing, os, sys, threading, time
@@ -75,10 +74,7 @@ ENDS = {
 def run(tmp_path):
     def run(source):
         (tmp_path / "script.py").write_text(PRELUDE + source)
-        command = [sys.executable, "-W", "ignore", "script.py"]
-        return subprocess.run(
-            command, cwd=tmp_path, capture_output=True, text=True, timeout=50, check=True
-        )
+        return run_script(tmp_path, "-W", "ignore", "script.py", forked=False)
 
     return run
 

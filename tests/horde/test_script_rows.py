@@ -1,12 +1,13 @@
 """A file finds its stored keys however it is run, and a program reports rows that nothing uses."""
 
-import re
 import sqlite3
 import subprocess
-import sys
 from contextlib import ExitStack, closing
 
 import pytest
+
+from tests.helpers import programs
+from tests.horde.scripts import options_in, run_script
 
 CART = """
 import enum, multiprocessing, subprocess, sys, threading
@@ -94,14 +95,9 @@ class Project:
         (self.folder / name).parent.mkdir(exist_ok=True)
         (self.folder / name).write_text(text)
 
-    def run(self, way, expression="add()", warns=""):
-        command = [sys.executable, "-B", *way, expression]
-        done = subprocess.run(
-            command, cwd=self.folder, capture_output=True, text=True, timeout=60, check=False
-        )
-        # A busy machine can delay any green process for long enough to get it reported.
-        logged = re.sub(r".* holds the scheduler .*\n(?: .*\n)*", "", done.stderr)
-        assert len(logged.splitlines()) == bool(warns), done.stderr
+    def run(self, way, expression="add()", warns="", forked=True):
+        done = run_script(self.folder, *way, expression, forked=forked)
+        assert len(done.stderr.splitlines()) == bool(warns), done.stderr
         assert warns in done.stderr
         return done.stdout.strip()
 
@@ -117,10 +113,11 @@ def project(tmp_path):
 
 @pytest.mark.parametrize("first", [SCRIPT, MODULE, SPAWNED], ids=" ".join)
 def test_all_ways_share_one_row(project, first):
-    project.run(first)
+    """How Python runs the file matters here, so each run has a new interpreter."""
+    project.run(first, forked=False)
     ids = project.sql("SELECT id FROM otpy_keys")
     ways = [imported("cart"), SCRIPT, MODULE, SPAWNED, SCRIPT]
-    assert [project.run(way) for way in ways] == [*"23456"]
+    assert [project.run(way, forked=False) for way in ways] == [*"23456"]
     assert project.sql("SELECT id FROM otpy_keys") == ids
 
 
@@ -212,11 +209,10 @@ def test_a_class_that_only_another_node_has_is_not_reported(project):
     (project.folder / "gone.py").unlink()
     with ExitStack() as stack:
         for name, module in (("a", "elsewhere"), ("b", "os")):
-            command = [sys.executable, "-Bc", NODE.format(name=name, module=module)]
+            command = [programs.PYTHON, "-c", NODE.format(name=name, module=module)]
             pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-            node = subprocess.Popen(command, cwd=project.folder, text=True, **pipes)
-            stack.enter_context(node)
-            stack.callback(node.kill)
+            options = options_in(project.folder) | pipes
+            node = stack.enter_context(programs.running(command, **options))
             node.stdout.readline()
         (project.folder / "elsewhere.py").unlink()
         assert "gone.Cart" in next(line for line in node.stderr if "formerly" in line)

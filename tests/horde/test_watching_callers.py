@@ -1,8 +1,6 @@
 """``horde.watch`` on a real node: bad input, coroutines, a web server, tools and scripts."""
 
 import asyncio
-import subprocess
-import sys
 import threading
 import urllib.request
 from contextlib import aclosing
@@ -24,6 +22,7 @@ from otpy.tools.look.finding import Short
 from otpy.tools.look.inspect import described_process
 from tests.helpers.paths import ROOT
 from tests.horde.meters import AsyncMeter, Meter, ThreadMeter
+from tests.horde.scripts import run_script
 
 PATIENT = 60.0  # seconds
 ANN = Meter, "ann"
@@ -160,6 +159,5 @@ has_value.wait()
 
 @pytest.mark.parametrize("end", ["", "supervisor.stop(tree)"])
 def test_a_script_ends_quietly_while_it_watches(tmp_path, end):
-    command = [sys.executable, "-c", SCRIPT + end, f"sqlite:///{tmp_path}/db"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=PATIENT)
+    done = run_script(ROOT, "-c", SCRIPT + end, f"sqlite:///{tmp_path}/db", forked=False)
     assert (done.returncode, done.stderr) == (0, "")

@@ -22,12 +22,8 @@ from otpy import (
     sys,
 )
 from otpy.testing import Cluster, ClusterSimulation, eventually
-from tests.helpers.logs import quiet_log
 from tests.presence import trackers
 from tests.presence.trackers import ROOM, Users, join, leave, present
-
-__all__ = ["quiet_log"]
-
 
 # On one node.
 
@@ -216,8 +212,8 @@ def test_bad_arguments_are_refused(users):
 
 
 @pytest.fixture(scope="module")
-def cluster_of_three():
-    with Cluster(3, modules=[trackers]) as made:
+def cluster_of_three(otpy_fork_server):
+    with Cluster(3, modules=[trackers], forks=otpy_fork_server) as made:
         made.top_of_a = made.start_all([Users])[0]
         yield made
 

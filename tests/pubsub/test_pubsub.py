@@ -144,8 +144,8 @@ def test_a_coroutine_can_subscribe_and_broadcast(news):
 
 
 @pytest.fixture(scope="module")
-def cluster_of_three():
-    with Cluster(3, modules=[inboxes], net_ticktime=60.0) as made:
+def cluster_of_three(otpy_fork_server):
+    with Cluster(3, modules=[inboxes], net_ticktime=60.0, forks=otpy_fork_server) as made:
         yield made
 
 

@@ -66,7 +66,7 @@ def fill(path):
                 size //= 2
 
 
-def play(folder, seed, kinds=HARM, seconds=SECONDS):
+def play(folder, seed, kinds=HARM, seconds=SECONDS, forks=None):
     """Check one history. Raises ``AssertionError``; returns what was done to the members."""
     home = folder / "nodes"
     home.mkdir(exist_ok=True)
@@ -76,6 +76,7 @@ def play(folder, seed, kinds=HARM, seconds=SECONDS):
         prevent_overlapping_partitions=False,
         modules=MODULES,
         folder=home,
+        forks=forks,
     ) as cluster:
         nodes = cluster.nodes[:3]
         for name in "abc":

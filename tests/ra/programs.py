@@ -10,6 +10,7 @@ import pytest
 from otpy.testing import eventually
 from tests.across.released.members import home_of
 from tests.helpers import forking
+from tests.helpers.programs import PYTHON, start
 
 NODES = [f"{name}@127.0.0.1" for name in "abc"]
 NODE = """
@@ -43,16 +44,15 @@ class Programs:
         program = f"import sys; sys.path.append({str(release)!r})\n{prelude}{NODE}"
         env = {**os.environ, "PYTHONPATH": home_of(otpy, self.folders), "PYTHONSAFEPATH": "1"}
         for name in names:
-            with (self.folder / f"{name}.log").open("a") as log:
-                self.running[name] = forking.Forked(
-                    ["-c", program, name, self.folder],
-                    (*forking.NODE, "otpy.ra"),
-                    env=env | {"PYTHONHASHSEED": ord(name) % 2},  # members must agree all the same
-                    cookie="x" * 32,
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    stderr=log,
-                )
+            self.running[name] = start(
+                [PYTHON, "-c", program, name, self.folder],
+                preload=(*forking.NODE, "otpy.ra"),
+                env=env | {"PYTHONHASHSEED": ord(name) % 2},  # members must agree all the same
+                cookie="x" * 32,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                log=self.folder / f"{name}.log",
+            )
         for name in names:
             self.ask(name, "None")
 

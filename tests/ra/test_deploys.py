@@ -6,6 +6,7 @@ import pytest
 
 from otpy.testing import eventually
 from tests.helpers.releases import SECOND, each_compatible_release
+from tests.helpers.waiting import until
 from tests.ra.programs import programs  # noqa: F401 - a fixture
 
 # ruff: noqa: F811
@@ -32,6 +33,7 @@ DEPOSIT, WITHDRAW = '("deposit", "ann", 100)', '("withdraw", "ann", 70)'
 KEEPS_THE_ANSWER = r"ra\.fail_command\('shop', \d+\)|has succeeded on the leader"
 
 
+@pytest.mark.always
 def test_old_members_stop_at_a_new_command_and_go_on_with_the_new_code(programs):
     programs.start("a", WITHDRAWING)
     programs.start("bc", BANK)
@@ -318,7 +320,7 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(pr
             return programs.ask(leader, f"{applier}.checks.round")
 
         before = rounds()
-        eventually(lambda: rounds() > before + 1, 120.0)  # the second round ends the first
+        until(lambda: rounds() > before + 1, 120.0)  # the second round ends the first
 
     programs.start("abcd", code, release)
     programs.found(config=FIRST)

@@ -10,6 +10,7 @@ from tests.ra.clusters import ELECTION_TIMEOUT, RaNodes
 from tests.ra.machines import Counter, add_soon, value
 from tests.ra.slow_store import SlowStore
 
+MODULES = ["tests.ra.machines"]
 TIMINGS = ra.Timings(election=ELECTION_TIMEOUT, disk=ELECTION_TIMEOUT)
 
 
@@ -58,9 +59,9 @@ def test_rlog_10_a_leader_whose_disk_hangs_is_replaced(disks):
     eventually(lambda: disks.leader("b") in ("b", "c"))
 
 
-def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
+def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path, otpy_fork_server):
     """Leadership is handed to a suspended member; then the leader itself is suspended."""
-    with Cluster(4, modules=["tests.ra.machines"], folder=tmp_path) as nodes:
+    with Cluster(4, modules=MODULES, folder=tmp_path, forks=otpy_fork_server) as nodes:
         names = nodes.nodes[:3]
         for name in "abc":
             nodes.start(name, [ra.child_spec(tmp_path / name)])
@@ -81,8 +82,10 @@ def test_rbet_02_19_a_hung_member_costs_at_most_a_second_or_two(tmp_path):
         nodes.resume("a")
 
 
-def test_rbet_19_a_member_whose_connection_was_lost_delays_no_command(tmp_path):
-    with Cluster(4, modules=["tests.ra.machines"], folder=tmp_path, net_ticktime=2.0) as nodes:
+def test_rbet_19_a_member_whose_connection_was_lost_delays_no_command(tmp_path, otpy_fork_server):
+    with Cluster(
+        4, modules=MODULES, folder=tmp_path, forks=otpy_fork_server, net_ticktime=2.0
+    ) as nodes:
         names = nodes.nodes[:3]
         for name in "abc":
             nodes.start(name, [ra.child_spec(tmp_path / name)])

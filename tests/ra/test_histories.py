@@ -15,5 +15,7 @@ ROUNDS = int(os.environ.get("OTPY_RAFT_ROUNDS", "1"))
 
 
 @pytest.mark.parametrize("seed", range(ROUNDS))
-def test_histories_are_linearizable_whatever_happens_to_a_minority(seed, tmp_path):
-    play(tmp_path, seed)
+def test_histories_are_linearizable_whatever_happens_to_a_minority(
+    seed, tmp_path, otpy_fork_server
+):
+    play(tmp_path, seed, forks=otpy_fork_server)

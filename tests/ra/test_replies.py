@@ -40,9 +40,12 @@ def test_ra_44_messages_that_follow_a_large_one_arrive_in_order(nodes, cast):
         assert [one.request if cast else one for one in mailbox] == messages
 
 
-def test_ra_46_a_client_that_hangs_stops_nobody_and_gets_its_messages_later(tmp_path):
+def test_ra_46_a_client_that_hangs_stops_nobody_and_gets_its_messages_later(
+    tmp_path, otpy_fork_server
+):
     size = 8_000_000  # more than a connection takes while nobody reads it
-    with Cluster(2, modules=["tests.ra.machines", __name__], net_ticktime=120.0) as cluster:
+    modules = ["tests.ra.machines", __name__]
+    with Cluster(2, modules=modules, forks=otpy_fork_server, net_ticktime=120.0) as cluster:
         cluster.start("a", [ra.child_spec(tmp_path)])
         cluster.call("a", ra.start_cluster, "echo", Echo, cluster.nodes[:1])
         client = cluster.call("b", process.spawn, ask_and_collect, cluster.nodes[0], size)
