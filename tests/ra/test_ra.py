@@ -596,9 +596,14 @@ def spoiled(applying):
 @with_election_timeouts
 def test_rbet_10_a_command_is_never_called_not_done_when_its_member_dies_with_it(nodes):
     """The member takes the command, and its node ends before the answer."""
+
+    def stop_during_the_command():
+        eventually(lambda: "sleep" in str(nodes.run("a", ra.key_metrics, "counter")["busy"]))
+        nodes["a"].stop()
+
     nodes.counter()
     with nodes["c"].attached():
-        threading.Timer(0.3, nodes["a"].stop).start()
+        threading.Thread(target=stop_during_the_command).start()
         with pytest.raises(ra.MaybeDone):
             ra.process_command(At("counter", nodes.name("a")), ("sleep", 3.0), timeout=8.0)
         assert ra.process_command("counter", 1, timeout=20.0).reply == 1
