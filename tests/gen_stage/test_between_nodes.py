@@ -9,15 +9,6 @@ from otpy.testing import eventually
 pytestmark = pytest.mark.usefixtures("quiet_log")
 
 
-@pytest.fixture
-def quiet_log():
-    import logging
-
-    logging.disable(logging.CRITICAL)
-    yield
-    logging.disable(logging.NOTSET)
-
-
 class Numbers(GenStage, green=True):
     def init(self, arg):
         return Producer(0, dispatcher=BroadcastDispatcher() if arg == "broadcast" else None)

@@ -1,6 +1,5 @@
 """Random pipelines whose stages are killed at random moments: every event is handled."""
 
-import logging
 import random
 
 import pytest
@@ -8,16 +7,12 @@ import pytest
 from otpy import GenStage, gen_stage, process
 from otpy.gen_stage import Consumer, Emit, PartitionDispatcher, ProducerConsumer
 from otpy.testing import Simulation
+from tests.helpers.simulations import in_parts
 
 EVENTS = 300
 SEEDS = 80
 
-
-@pytest.fixture(autouse=True)
-def _quiet_log():
-    logging.disable(logging.CRITICAL)
-    yield
-    logging.disable(logging.NOTSET)
+pytestmark = pytest.mark.usefixtures("quiet_log")
 
 
 def options(dice):
@@ -111,8 +106,9 @@ def play(seed):
     Simulation(seed=seed).run(lambda: Pipeline(seed).run())
 
 
-def test_exb_12_and_13_no_crash_stalls_a_pipeline_or_loses_an_event():
-    for seed in range(SEEDS):
+@in_parts(SEEDS, 4)
+def test_exb_12_and_13_no_crash_stalls_a_pipeline_or_loses_an_event(seeds):
+    for seed in seeds:
         try:
             play(seed)
         except Exception as error:

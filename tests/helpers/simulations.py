@@ -49,3 +49,14 @@ def begin(sim, node, *children, name="tree", **flags):
     sim.call(node, process.spawn, run)
     sim.let_pass(0.5)
     return outcome
+
+
+def in_parts(count, parts):
+    """Divide a search into cases, each with its ``seeds``, so that a run takes as many as fit."""
+    shares = [range(first, count, parts) for first in range(min(count, parts))]
+    return pytest.mark.parametrize("seeds", shares, ids=lambda seeds: f"part{seeds.start}")
+
+
+def small_and_full(name, small, full):
+    """Give a test a small case for every run, and a large one for the full run."""
+    return pytest.mark.parametrize(name, [small, pytest.param(full, marks=pytest.mark.full_run)])

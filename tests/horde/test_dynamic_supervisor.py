@@ -21,6 +21,7 @@ from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._hosting.horde import find
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation
+from tests.helpers.simulations import small_and_full
 from tests.horde.children import (
     RUNS,
     Brief,
@@ -498,14 +499,15 @@ def test_a_short_split_stops_nothing_with_a_quorum(simulated):
     assert running(sim) == {"Nameless": 20}
 
 
-def test_hbet_22_sixteen_nodes_that_start_at_once_are_all_members():
-    nodes = tuple(f"n{number}@sim" for number in range(16))
+@small_and_full("size", 8, 16)
+def test_hbet_22_sixteen_nodes_that_start_at_once_are_all_members(size):
+    nodes = tuple(f"n{number}@sim" for number in range(size))
     sim = ClusterSimulation(1, nodes, start=start)
     try:
-        sim.wait(lambda: all(len(members(sim, node)) == 16 for node in nodes), 10.0)
-        pids = [add(sim, nodes[n % 16], (Worker, n)) for n in range(64)]
+        sim.wait(lambda: all(len(members(sim, node)) == size for node in nodes), 10.0)
+        pids = [add(sim, nodes[n % size], (Worker, n)) for n in range(4 * size)]
         sim.let_pass(0.1)
-        assert len({pid.node for pid in pids}) > 12
+        assert len({pid.node for pid in pids}) > size * 3 / 4
         assert all(children(sim, node) == set(pids) for node in nodes)
     finally:
         sim.close()

@@ -21,6 +21,7 @@ from otpy.horde._registry import server as registry_server
 from otpy.horde._registry._machines.names import Names
 from otpy.node import list_ as list_nodes
 from otpy.simulation.faults import Break, Busy, Crash, OneWay, Partition, Pause
+from tests.helpers.simulations import in_parts
 from tests.horde.shop import add, close_shop, logged, name, open_shop, running
 from tests.simulation.searches import Search, breaks_within
 
@@ -115,8 +116,9 @@ def without_a_kill(caplog):
     return Search(partial(nothing_is_lost, caplog), start, 3, (2.0, 15.0), (*CUTS, Pause, Busy))
 
 
-def test_no_answered_request_is_lost_unless_a_node_is_killed(caplog):
-    without_a_kill(caplog).run(range(SEEDS))
+@in_parts(SEEDS, 3)
+def test_no_answered_request_is_lost_unless_a_node_is_killed(caplog, seeds):
+    without_a_kill(caplog).run(seeds)
 
 
 def one_cart_remains(sim):
@@ -131,8 +133,9 @@ def one_cart_remains(sim):
 ALL_FAULTS = Search(one_cart_remains, open_shop, 4, (2.0, 20.0), (*CUTS, Pause, Busy, Crash))
 
 
-def test_each_user_has_one_cart_after_all_faults(quiet_log):
-    ALL_FAULTS.run(range(SEEDS))
+@in_parts(SEEDS, 3)
+def test_each_user_has_one_cart_after_all_faults(quiet_log, seeds):
+    ALL_FAULTS.run(seeds)
 
 
 def never_twice(sim):
@@ -170,11 +173,14 @@ def with_a_quorum(nodes, overlapping):
     return Search(never_twice, start, 0, options=options, nodes=nodes)
 
 
+@in_parts(SEEDS, 3)
 @pytest.mark.parametrize(
     ("nodes", "overlapping"), [(FIVE[:3], True), (FIVE[:3], False), (FIVE, True)]
 )
-def test_with_a_quorum_no_child_runs_twice_however_the_split_moves(quiet_log, nodes, overlapping):
-    with_a_quorum(nodes, overlapping).run(range(SEEDS))
+def test_with_a_quorum_no_child_runs_twice_however_the_split_moves(
+    quiet_log, nodes, overlapping, seeds
+):
+    with_a_quorum(nodes, overlapping).run(seeds)
 
 
 # Mistakes, each of which a search must find.

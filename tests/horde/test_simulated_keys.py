@@ -22,6 +22,7 @@ from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._routing._machines.routes import Routes
 from otpy.horde._storage.sqlite import twin_of
 from otpy.simulation.faults import KINDS
+from tests.helpers.simulations import in_parts
 from tests.horde.carts import Cart, SavedCart, Store, processes, start
 from tests.horde.stored_shop import URL
 from tests.horde.stored_shop import batches as batches
@@ -323,13 +324,14 @@ KILLS = Search(
 QUORUM = Search(with_a_quorum_no_key_runs_twice, partial(start, quorum=NAMES, takeover_after=1), 5)
 
 
+@in_parts(SEEDS, 3)
 @pytest.mark.parametrize(
     "search",
     [FAULTS, STORED, DEPLOYS, SPLITS, CHURN, KILLS, QUORUM],
     ids=lambda one: one.test.__name__,
 )
-def test_the_promises_hold(search):
-    search.run(range(SEEDS))
+def test_the_promises_hold(search, seeds):
+    search.run(seeds)
 
 
 # Mistakes, each of which a search must find.

@@ -21,6 +21,7 @@ from otpy.horde._storage import archive
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.sqlite import twin_of
 from otpy.horde._storage.table_store import TableStore
+from tests.helpers.simulations import in_parts
 from tests.horde.carts import Store, start
 from tests.horde.stored_shop import URL
 from tests.horde.stored_shop import batches as batches
@@ -263,9 +264,10 @@ SEARCHES = {
 }
 
 
+@in_parts(SEEDS, 3)
 @pytest.mark.parametrize("name", SEARCHES)
-def test_the_promises_hold(name):
-    SEARCHES[name].run(range(SEEDS))
+def test_the_promises_hold(name, seeds):
+    SEARCHES[name].run(seeds)
 
 
 @pytest.mark.long

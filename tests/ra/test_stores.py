@@ -17,6 +17,7 @@ from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
 from otpy.ra._store import TRIM_ENTRIES, MemberConfig, MemoryStore
 from otpy.ra._wal import read_wal
 from tests.helpers.paths import FORMATS
+from tests.helpers.simulations import small_and_full
 from tests.ra.stored import ABC, CONFIG, entries, write
 
 
@@ -203,8 +204,9 @@ def test_rlog_03_a_torn_write_is_dropped_and_all_before_it_is_there(disk, tmp_pa
     assert len(heads) > 3
 
 
+@small_and_full("flips", 25, 100)
 @pytest.mark.parametrize("earlier", [0, 30])
-def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
+def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier, flips):
     """One byte of what was acknowledged is flipped, in the write-ahead log or in the main file.
 
     The log may still hold writes of an earlier round, which are in the main file by now.
@@ -216,7 +218,7 @@ def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
     last = disk.folder / f"{FILE}-wal"
     acknowledged, dice, errors = last.read_bytes(), random.Random(2), []
     size = 32 + 4120 * read_wal(last).frames  # of this round
-    for _ in range(100):
+    for _ in range(flips):
         rotten = bytearray(acknowledged)
         rotten[dice.randrange(size * 3 // 4)] ^= 1 << dice.randrange(8)
         copy = copied(disk, tmp_path / "copy", bytes(rotten))
@@ -227,7 +229,7 @@ def test_rlog_04_05_damage_is_never_taken_for_the_end(disk, tmp_path, earlier):
         else:
             assert found.damage or len(found.stored.entries) == 10 * (earlier + 20)
         copy.close()
-    assert len(errors) > 80
+    assert len(errors) > 0.8 * flips
     assert all("is damaged" in error and "ra.replace_member(" in error for error in errors)
 
 
@@ -377,6 +379,7 @@ def write_format(folder):
     store.close()
 
 
+@pytest.mark.every_case
 @pytest.mark.parametrize("version", [1, 2])
 def test_rlog_20_a_stored_file_opens_for_ever(tmp_path, version):
     shutil.copyfile(FORMATS / f"otpy-raft-{version}" / FILE, tmp_path / FILE)

@@ -104,7 +104,7 @@ def test_the_same_failure_comes_back_by_the_line_it_prints(
         simulate(never_paused_while_cut, seeds=200, kinds=[OneWay, Pause])
     seed = failed.value.seed
     here = "test_simulate.py::test_the_same_failure_comes_back_by_the_line_it_prints"
-    assert f"OTPY_SEED={seed} pytest tests/testing/{here}\n" in capsys.readouterr().err
+    assert f"OTPY_SEED={seed} pytest tests/simulation/{here}\n" in capsys.readouterr().err
     monkeypatch.setenv("OTPY_SEED", str(seed))
     with pytest.raises(SimulationFailed) as again:
         simulate(never_paused_while_cut, seeds=200, kinds=[OneWay, Pause])

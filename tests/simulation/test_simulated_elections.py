@@ -19,6 +19,7 @@ from otpy.runtime._current import current
 from otpy.simulation.faults import ClockSkew, Crash, Pause
 from otpy.terms.errors import StoreError
 from otpy.terms.signals import ExitSignal
+from tests.helpers.simulations import in_parts
 from tests.simulation.searches import Search, breaks_within
 
 pytestmark = pytest.mark.usefixtures("quiet_log")
@@ -137,16 +138,19 @@ def leads(sim):
 SEARCH = Search(leads, start, faults=5, window=(1.0, 20.0), kinds=(Crash, Pause, Pause, ClockSkew))
 
 
+@in_parts(SEEDS, 4)
 @pytest.mark.search
-def test_elec_03_elected_and_surrendered_come_in_pairs():
-    SEARCH.run(range(SEEDS))
+def test_elec_03_elected_and_surrendered_come_in_pairs(seeds):
+    SEARCH.run(seeds)
 
 
+@pytest.mark.full_run
 def test_a_missing_margin_is_found(monkeypatch):
     monkeypatch.setattr(machine.Candidate, "lasts", property(lambda self: self.ttl * 1.2))
     assert breaks_within(300, SEARCH)
 
 
+@pytest.mark.full_run
 def test_a_term_that_never_ends_is_found(monkeypatch):
     monkeypatch.setattr(machine.Candidate, "tick", lambda self, now: [])
     monkeypatch.setattr(machine.Candidate, "lasts", 1000.0)

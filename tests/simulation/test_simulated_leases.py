@@ -112,6 +112,7 @@ def put(broken: type[Candidate] | type[Granter], monkeypatch: pytest.MonkeyPatch
             monkeypatch.setattr(sys.modules[driver], name, broken)
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("broken", MISTAKES)
 def test_a_mistake_in_the_machines_is_found_through_their_users(
     broken: Any, monkeypatch: pytest.MonkeyPatch

@@ -74,6 +74,7 @@ def test_members_run_on_a_memory_store():
     assert all(store.read("ledger") for store in stores.values())
 
 
+@pytest.mark.full_run
 def test_a_member_that_acknowledges_before_its_write_is_found(monkeypatch, tmp_path):
     def hasty(disk, order):
         order.keep_promises()

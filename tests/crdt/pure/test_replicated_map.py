@@ -75,6 +75,7 @@ class KeepsWhatWasReplaced(ReplicatedMap):
         return changed
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(
     "mistake",
     [

@@ -11,14 +11,16 @@ from otpy.crdt._machines.replicated_map import ReplicatedMap, Version
 from otpy.distribution.codec import decode, encode
 from otpy.terms.pid import Pid
 from tests.crdt.pure.replicas import Network, play
+from tests.helpers.simulations import in_parts
 
 pytestmark = pytest.mark.search
 
 SEEDS = int(os.environ.get("OTPY_MAP_SEEDS", "100"))
 
 
-def test_replicas_are_equal_and_tidy_once_the_cluster_is_whole_and_quiet():
-    for seed in range(SEEDS):
+@in_parts(SEEDS, 2)
+def test_replicas_are_equal_and_tidy_once_the_cluster_is_whole_and_quiet(seeds):
+    for seed in seeds:
         try:
             play(seed)
         except AssertionError as error:
@@ -102,6 +104,7 @@ class SendsOnce(Exchange):
         return super()._answer(peer, now) if peer.new else []
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("mistake", [NeverAnswers, AnswersForItself, SendsOnce])
 def test_a_seeded_mistake_is_found(mistake):
     for seed in range(2000):

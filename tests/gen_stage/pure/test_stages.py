@@ -24,6 +24,7 @@ def test_exb_13_no_history_stalls_a_pipeline(batch: int) -> None:
             raise AssertionError(f"play({seed}): {error}") from error
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("broken", MISTAKES)
 def test_a_seeded_mistake_is_found(broken: type[Dispatcher]) -> None:
     for seed in range(3000):

@@ -10,6 +10,7 @@ from otpy.crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Directory, Grant, Release
 from otpy.terms.pid import Pid
 from tests.helpers import seeds
+from tests.helpers.simulations import small_and_full
 from tests.horde.pure.directories import Cluster
 
 QUICK_SEEDS = range(50)
@@ -29,11 +30,12 @@ def test_the_promises_hold_for_a_few_seeds():
     assert search(QUICK_SEEDS[:4])["checked starts"]
 
 
-def test_a_shard_has_one_owner_and_a_key_one_process():
-    seen = search(QUICK_SEEDS)
-    assert seen["checked starts"] > 50 * len(QUICK_SEEDS)
+@small_and_full("count", 12, len(QUICK_SEEDS))
+def test_a_shard_has_one_owner_and_a_key_one_process(count):
+    seen = search(range(count))
+    assert seen["checked starts"] > 50 * count
     for event in ("moves", "contests", "leaves", "kills", "freezes"):
-        assert seen[event] > len(QUICK_SEEDS) / 2, event
+        assert seen[event] > count / 2, event
 
 
 @pytest.mark.long
@@ -183,6 +185,7 @@ MISTAKES = [
 ]
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_the_quick_search_finds_a_planted_mistake(mistake):
     with pytest.raises(AssertionError, match=r"^seed \d+"):

@@ -5,6 +5,7 @@ import pytest
 from otpy.crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._registry._machines.names import Names
 from otpy.terms.pid import Pid
+from tests.helpers.simulations import small_and_full
 from tests.helpers.work import CountedPid, counted
 
 
@@ -20,10 +21,13 @@ def steps_of_one(registrations, holders):
     return work.steps / registrations
 
 
+@small_and_full("count", 200, 1_000)
 @pytest.mark.parametrize("each", [True, False])
-def test_hbet_23_ten_thousand_registrations_cost_at_most_twice_as_much_each_as_a_thousand(each):
-    few = steps_of_one(1_000, 1_000 if each else 1)
-    many = steps_of_one(10_000, 10_000 if each else 1)
+def test_hbet_23_ten_thousand_registrations_cost_at_most_twice_as_much_each_as_a_thousand(
+    each, count
+):
+    few = steps_of_one(count, count if each else 1)
+    many = steps_of_one(10 * count, 10 * count if each else 1)
     assert many < 2 * few
 
 

@@ -9,6 +9,7 @@ from otpy.horde._children._machines import table
 from otpy.horde._children._machines.entries import place, read
 from otpy.horde._children._machines.supervisor import Children
 from otpy.terms.pid import Pid
+from tests.helpers.simulations import small_and_full
 from tests.horde.pure.hordes import Horde
 
 SEEDS = int(os.environ.get("OTPY_HORDE_SEEDS", "30"))
@@ -21,11 +22,12 @@ def play(seed, make=Children, gentle=False):
         raise AssertionError(f"seed {seed}: {error}") from error
 
 
+@small_and_full("count", 8, SEEDS)
 @pytest.mark.search
-def test_hbet_05_no_schedule_loses_or_doubles_a_child_while_a_node_that_knew_of_it_lives():
-    seen = sum((play(seed) for seed in range(SEEDS)), Counter())
-    assert seen["kills"] > SEEDS
-    assert seen["children"] > 10 * SEEDS
+def test_hbet_05_no_schedule_loses_or_doubles_a_child_while_a_node_that_knew_of_it_lives(count):
+    seen = sum((play(seed) for seed in range(count)), Counter())
+    assert seen["kills"] > count
+    assert seen["children"] > 10 * count
 
 
 class KeepsTheLoser(Children):
@@ -60,6 +62,7 @@ class TakesOverAtOnce(Children):
         return super().reconcile(keys, members, lambda owner: owner not in members)
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(
     ("mistake", "first"),  # the seed that shows it at present, soon
     [(KeepsTheLoser, 2), (NeverTakesOver, 1), (TakesAll, 16), (TakesOverAtOnce, 1)],
@@ -83,6 +86,7 @@ def _without_ends(entry):
 
 
 # ``first`` is the seed that shows it at present, soon.
+@pytest.mark.full_run
 @pytest.mark.parametrize(("rank", "first"), [(_only_the_epoch, 100), (_without_ends, 75)])
 def test_a_wrong_order_of_entries_is_found(monkeypatch, rank, first):
     monkeypatch.setattr(table, "_rank", rank)

@@ -130,6 +130,7 @@ MISTAKES = {
 }
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(("rule", "make"), [(n, one) for n in MISTAKES for one in MISTAKES[n]])
 def test_a_planted_mistake_is_found(rule, make):
     with pytest.raises(AssertionError, match=f"rule {rule}"):

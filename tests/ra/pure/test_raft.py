@@ -37,6 +37,7 @@ from otpy.ra._machines.state import (
     Timings,
     Write,
 )
+from tests.helpers.simulations import small_and_full
 from tests.ra.pure import raft_mistakes as mistakes
 from tests.ra.pure.raft_bench import ABC, START, Bench, command
 from tests.ra.pure.raft_groups import Group
@@ -209,12 +210,13 @@ def test_raft_17_no_pre_vote_while_a_leader_is_heard():
     assert bench.receive(ask, after=0.3) == [PreVote(1, "a", 1, True)]
 
 
-def test_raft_18_a_member_that_was_cut_off_for_an_hour_deposes_nobody():
+@small_and_full("seconds", 300.0, 3600.0)
+def test_raft_18_a_member_that_was_cut_off_for_an_hour_deposes_nobody(seconds):
     group = Group()
     group.elect("a")
     term = group.rafts["a"].term
     group.cut = {"c"}
-    group.play(3600.0)
+    group.play(seconds)
     group.cut = set()
     group.play(2.0)
     assert group.leaders == ["a"]
@@ -945,6 +947,7 @@ RARE = {
 }
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(("mistake", "scenario"), RARE.items(), ids=lambda one: one.__name__)
 def test_a_rare_mistake_is_found_step_by_step(mistake, scenario, monkeypatch):
     scenario()

@@ -62,6 +62,7 @@ def test_a_mistake_is_found(mistake, first, given):
     assert World(seed, **given).run() is None
 
 
+@pytest.mark.full_run
 @pytest.mark.parametrize(
     ("mistake", "first"),
     [
@@ -76,6 +77,7 @@ def test_a_mistake_in_the_results_of_commands_is_found(mistake, first):
     assert Deploy(seed).run() is None
 
 
+@pytest.mark.full_run
 def test_the_worlds_have_emptied_replaced_and_moved_members():
     worlds = [World(seed) for seed in range(30)]
     assert [world.run() for world in worlds] == [None] * 30
@@ -89,6 +91,7 @@ def test_a_seed_plays_the_same_world_again():
     assert (first.history, first.truth) == (second.history, second.truth)
 
 
+@pytest.mark.full_run
 def test_rbet_09_a_repeated_command_that_counts_twice_is_found():
     given = {"tail": 0.8, "changes": 0, "noise": 0, "snapshots": 0}
     worlds = (
@@ -98,5 +101,6 @@ def test_rbet_09_a_repeated_command_that_counts_twice_is_found():
     assert any(world.run() for world in worlds)
 
 
+@pytest.mark.full_run
 def test_rbet_17_members_that_come_back_without_their_data_are_found():
     assert any(World(seed, forgets=True).run() for seed in range(10))
