@@ -1,52 +1,50 @@
 """Django projects in OS processes of their own, because Django's settings belong to a program."""
 
 import os
-import signal
 import subprocess
-import sys
 import time
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
+from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
 
-from otpy.testing import eventually
+from tests.helpers import programs
+from tests.helpers.forking import NODE
 from tests.helpers.paths import ROOT
-from tests.helpers.servers import module_of
 
 pytest.importorskip("django")
 
 EXAMPLE = ROOT / "examples" / "django_billing"
 WAIT = 120.0  # seconds; for a busy machine
-
-
-@pytest.fixture(scope="session")
-def database_servers(tmp_path_factory):
-    """Start each server when a test first needs it."""
-    running = {}
-    with ExitStack() as stack:
-
-        def server(name):
-            if name not in running:
-                made = module_of(name).Server(tmp_path_factory.mktemp(name))
-                running[name] = stack.enter_context(closing(made))
-            return running[name]
-
-        yield server
+HERE = Path(__file__).parent
+# All projects have the same path, because each other one would need its own forking server.
+PATH = os.pathsep.join(map(str, [HERE / "probe", HERE / "rows", ROOT]))
+PRELOAD = (
+    *NODE,
+    *("otpy.aio", "otpy.asgi", "otpy.cron", "otpy.horde", "otpy.tools.run.command", "otpy.wsgi"),
+    *("django.core.wsgi", "django.db.migrations", "psycopg", "pytest"),
+)
 
 
 @pytest.fixture
 def project(database_servers, tmp_path):
     """Return a function that makes a ``Project`` on a new database."""
     with ExitStack() as stack:
-        yield lambda kind, folder=EXAMPLE, **env: stack.enter_context(
-            closing(Project(kind, database_servers, folder, tmp_path, env))
-        )
+
+        def make(kind, folder=EXAMPLE, servers=database_servers, **env):
+            return stack.enter_context(closing(Project(kind, servers, folder, tmp_path, env)))
+
+        yield make
 
 
 class Project:
-    """A project with the example's variables for its database, and a cluster of its own."""
+    """A project with the example's variables for its database, and a cluster of its own.
+
+    ``run`` and ``start`` take further variables, and another ``home``. They fork the program,
+    unless you pass ``fresh=True`` because its imports or its exit matter.
+    """
 
     def __init__(self, kind, servers, folder, home, env):
         self.folder, self.home, self.programs = folder, home, []
@@ -63,24 +61,24 @@ class Project:
                 "DB_PORT": self.server.port,
             }
         prefixes = ("OTPY_", "PYTEST_")
-        self.env = {key: text for key, text in os.environ.items() if not key.startswith(prefixes)}
-        own = {**dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), home), **database, **env}
-        self.env |= {key: str(value) for key, value in own.items()}
+        unset = {name: None for name in os.environ if name.startswith(prefixes)}
+        self.variables = {**unset, "PYTHONPATH": PATH, **database, **env}
 
     def sql(self, statement):
         return self.server.sql(statement, database=self.name)
 
-    def run(self, *words, check=True, **env):
+    def _options(self, home=None, fresh=False, **variables):
+        env = programs.own_home(home or self.home, **self.variables | variables)
+        return {"cwd": self.folder, "env": env, "preload": None if fresh else PRELOAD}
+
+    def run(self, *words, check=True, **options):
         """Run Python to its end; return its output."""
-        done = subprocess.run(
-            [sys.executable, *words],
-            cwd=self.folder,
-            env=self.env | env,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
+        done = programs.run(
+            [programs.PYTHON, *words],
+            code=None,
             timeout=2 * WAIT,
-            check=False,
+            stderr=subprocess.STDOUT,
+            **self._options(**options),
         )
         assert (done.returncode == 0) == check, done.stdout
         return done.stdout
@@ -92,17 +90,14 @@ class Project:
         options = ["-q", *plugins, "-c", "pytest.ini", "--noconftest", "--tb=short"]
         return self.run("-m", "pytest", *options, *words, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", **env)
 
-    def start(self, command, **env):
+    def start(self, command, **options):
         """Start Python in a process group of its own."""
-        with (self.home / "log").open("a") as log:
-            program = subprocess.Popen(
-                [sys.executable, *command.split()],
-                cwd=self.folder,
-                env=self.env | env,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+        program = programs.start(
+            [programs.PYTHON, *command.split()],
+            log=self.home / "log",
+            start_new_session=True,
+            **self._options(**options),
+        )
         self.programs.append(program)
         return program
 
@@ -112,9 +107,7 @@ class Project:
 
     def close(self):
         for program in self.programs:
-            with suppress(ProcessLookupError):
-                os.killpg(program.pid, signal.SIGKILL)
-            program.wait()
+            programs.end(program)
         if self.programs:
             print(self.log)
 
@@ -128,8 +121,3 @@ def fetch(port, path, method="GET"):
         raise
     except OSError:
         return None
-
-
-def soon(condition):
-    """Wait for a condition that is too costly to check every few milliseconds."""
-    return eventually(lambda: condition() or time.sleep(0.1), WAIT)

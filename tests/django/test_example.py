@@ -6,16 +6,16 @@ import signal
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from datetime import datetime, timedelta
 from urllib.error import HTTPError
 
 import pytest
 
-from tests.django.projects import WAIT, fetch, soon
+from tests.django.projects import WAIT, fetch
 from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
 from tests.helpers.servers import ORACLE
+from tests.helpers.waiting import until
 
 long = pytest.mark.long
 
@@ -38,7 +38,8 @@ def test_the_test_of_the_manual_passes(project, tmp_path):
     block = page.partition("```python django-test\n")[2].partition("```")[0]
     file = tmp_path / "test_trial.py"
     file.write_text(block.replace("shop.models", "billing.models"))
-    assert "1 passed" in project("postgres").run("-m", "pytest", "-q", "-c", "pytest.ini", file)
+    words = ["-m", "pytest", "-q", "-pno:hypothesispytest", "-pno:randomly", "-c", "pytest.ini"]
+    assert "1 passed" in project("postgres").run(*words, file, fresh=True)
 
 
 class Hosts:
@@ -53,21 +54,17 @@ class Hosts:
     def start(self, host, schedule):
         folder = self.billing.home / host
         folder.mkdir(exist_ok=True)
-        env = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(folder))
         options = "--workers 2 --preload" if host == "a" else "--workers 1"
         self.programs[host] = self.billing.start(
             f"-m gunicorn --timeout {WAIT:.0f} -b 127.0.0.1:{self.ports[host]} {options} "
             "billing.wsgi",
             BILLING_SCHEDULE=schedule,
-            **env,
+            home=folder,
         )
 
     def await_answer(self, host):
-        def answers():
-            with suppress(HTTPError):  # on a busy machine the worker serves before its tree runs
-                return fetch(self.ports[host], "/status")
-
-        soon(answers)
+        # On a busy machine the worker serves before its tree runs.
+        until(lambda: fetch(self.ports[host], "/status"), ignoring=HTTPError)
 
     def stop(self, host):
         self.programs[host].terminate()
@@ -86,7 +83,7 @@ class Hosts:
         """Wait until two more runs are mailed."""
         mailed = "SELECT DISTINCT run FROM billing_invoice WHERE mails > 0"
         before = len(self.billing.sql(mailed))
-        soon(lambda: len(self.billing.sql(mailed)) >= before + 2)
+        until(lambda: len(self.billing.sql(mailed)) >= before + 2)
 
 
 @pytest.mark.parametrize(
@@ -123,8 +120,8 @@ def test_a_rolling_deploy_loses_and_repeats_nothing(project, kind, kills):
             hosts.done.set()
         client.result()
     trials = "SELECT customer FROM billing_subscription WHERE in_trial AND customer LIKE '%0'"
-    soon(lambda: not billing.sql(trials))
-    soon(lambda: not billing.sql("SELECT 1 FROM otpy_cron_slot WHERE state <> 'done'"))
+    until(lambda: not billing.sql(trials))
+    until(lambda: not billing.sql("SELECT 1 FROM otpy_cron_slot WHERE state <> 'done'"))
     for host in hosts.programs:
         hosts.stop(host)
     audit(billing, hosts.subscribed, kills)
@@ -157,9 +154,12 @@ def audit(billing, subscribed, kills):
         ),
     ],
 )
-def test_recycled_workers_without_a_home_serve_through_an_outage(project, kind, outage, requests):
+def test_recycled_workers_without_a_home_serve_through_an_outage(
+    project, own_server, kind, outage, requests
+):
     pytest.importorskip("gunicorn")
-    billing, port = project(kind, HOME=os.devnull, BILLING_SCHEDULE="* * * * * *"), free_port()
+    billing = project(kind, servers=own_server, HOME=os.devnull, BILLING_SCHEDULE="* * * * * *")
+    port = free_port()
     billing.run("manage.py", "migrate")
     billing.sql("INSERT INTO billing_subscription (customer, in_trial) VALUES ('ada', FALSE)")
     options = f"--timeout {WAIT:.0f} --workers 2 --preload --max-requests 3"

@@ -1,18 +1,15 @@
 """Connections, transactions and settings, inside a program that has the app installed."""
 
-import os
 from pathlib import Path
 
 import pytest
-
-from tests.helpers.paths import ROOT
 
 LONG = pytest.mark.long
 PROBE = Path(__file__).with_name("probe")
 
 
 def run_cases(project, kind, *words, cases="probe_cases.py", **env):
-    billing = project(kind, PYTHONPATH=f"{PROBE}{os.pathsep}{ROOT}", **env)
+    billing = project(kind, **env)
     return billing.pytest("--ds", "probe_settings", *words, PROBE / cases)
 
 
@@ -33,7 +30,7 @@ def test_a_fence_in_the_settings_is_refused_before_it_reads_them(project, tmp_pa
     early = "from billing.settings import *; import otpy; otpy.election.fence('default')"
     (tmp_path / "early.py").write_text(early)
     billing = project("sqlite", PYTHONPATH=tmp_path)
-    output = billing.run("manage.py", "check", "--settings", "early", check=False)
+    output = billing.run("manage.py", "check", "--settings", "early", check=False, fresh=True)
     assert "Call it in the module that defines your leader" in output
 
 
@@ -43,13 +40,13 @@ def test_keys_are_stored_in_a_test_database_in_memory(project):
 
 @pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=LONG)])
 def test_outside_tests_keys_are_stored_in_the_real_database(project, kind):
-    billing = project(kind, PYTHONPATH=PROBE)
+    billing = project(kind)
     billing.run("manage.py", "shell", "-c", "import probe_tree; probe_tree.count_in_a_new_horde()")
     assert list(billing.sql("SELECT horde, key_text FROM otpy_keys")) == [("counters", "ann")]
 
 
 def test_production_works_with_a_django_that_lacks_the_private_names(project):
-    billing = project("postgres", PYTHONPATH=PROBE)
+    billing = project("postgres")
     program = "import probe_other_django; probe_other_django.use_ledger_and_keys()"
     billing.run("manage.py", "shell", "--settings", "probe_settings", "-c", program)
     entries = billing.sql("SELECT name FROM otpy_cron_entry ORDER BY name")

@@ -1,15 +1,12 @@
 """``horde.Row`` with Django's models and admin. The project and its tests are in ``rows/``."""
 
-import os
 from pathlib import Path
 
 import pytest
 
-from tests.helpers.paths import ROOT
 from tests.helpers.servers import postgres
 
 ROWS = Path(__file__).with_name("rows")
-PATH = f"{ROWS}{os.pathsep}{ROOT}"
 LONG = pytest.mark.long
 # All cases run in memory. Elsewhere they take longer, so the short form has those that differ.
 SHORT = {
@@ -29,15 +26,13 @@ SHORT = {
     ],
 )
 def test_the_cases_pass(project, request, kind, cases):
-    shop = project({"memory": "sqlite", "pgbouncer": "postgres"}.get(kind, kind), PYTHONPATH=PATH)
+    shop = project({"memory": "sqlite", "pgbouncer": "postgres"}.get(kind, kind))
     if kind == "memory":
-        shop.env["IN_MEMORY"] = "1"
+        shop.variables["IN_MEMORY"] = "1"
     if kind == "pgbouncer":
-        if postgres.NO_POOLER:
-            pytest.skip(postgres.NO_POOLER)
         pooler = postgres.Pooler(shop.server)
         request.addfinalizer(pooler.close)
-        shop.env["DB_PORT"] = str(pooler.port)
+        shop.variables["DB_PORT"] = str(pooler.port)
     # The database is kept, because it cannot be dropped while PgBouncer is connected to it.
     options = ["--ds", "rows_settings", "--no-migrations", "--reuse-db", "-k", cases]
     print(shop.pytest(*options, ROWS / "rows_cases.py"))

@@ -3,13 +3,13 @@
 import json
 import os
 import signal
-from pathlib import Path
 
 import pytest
 
 from otpy import cron
-from tests.django.projects import WAIT, fetch, soon
+from tests.django.projects import PATH, WAIT, fetch
 from tests.helpers.ports import free_port
+from tests.helpers.waiting import until
 
 GRACEFUL = ["started", "stopped: shutdown"]
 USUAL = {
@@ -45,8 +45,7 @@ with otpy.django.connected(), otpy.django.connected(), ThreadPoolExecutor() as t
 
 @pytest.fixture
 def probe(project):
-    folder = Path(__file__).with_name("probe")
-    return project("sqlite", PYTHONPATH=folder, DJANGO_SETTINGS_MODULE="probe_settings")
+    return project("sqlite", DJANGO_SETTINGS_MODULE="probe_settings")
 
 
 def events(probe):
@@ -65,11 +64,11 @@ def test_the_tree_starts_before_any_request_and_stops_gracefully(probe, server):
     if not server.startswith("runserver"):
         pytest.importorskip(server.split()[0])
     port = free_port()
-    program = probe.start((USUAL | OTHERS)[server].format(port=port))
-    soon(lambda: events(probe))
-    holder = soon(lambda: fetch(port, "/plain")).split()[0]
+    program = probe.start((USUAL | OTHERS)[server].format(port=port), fresh=True)
+    until(lambda: events(probe))
+    holder = until(lambda: fetch(port, "/plain")).split()[0]
     assert fetch(port, "/async") == holder
-    soon(lambda: "ran" in events(probe))
+    until(lambda: "ran" in events(probe))
     os.kill(int(holder) if server == "runserver" else program.pid, signal.SIGTERM)
     program.wait(WAIT)
     assert lives(probe) in (GRACEFUL, GRACEFUL * 2 if "workers" in server else None)
@@ -79,11 +78,11 @@ def test_the_tree_starts_before_any_request_and_stops_gracefully(probe, server):
 @pytest.mark.always
 def test_an_unknown_server_starts_the_tree_with_its_first_request(probe):
     (script := probe.home / "serve.py").write_text(UNKNOWN_SERVER)
-    port, path = free_port(), f"{probe.env['PYTHONPATH']}{os.pathsep}{probe.folder}"
-    program = probe.start(f"{script} {port}", PYTHONPATH=path)
-    assert soon(lambda: fetch(port, "/plain")) == f"{program.pid} {program.pid}"
+    port, path = free_port(), f"{PATH}{os.pathsep}{probe.folder}"
+    program = probe.start(f"{script} {port}", PYTHONPATH=path, fresh=True)
+    assert until(lambda: fetch(port, "/plain")) == f"{program.pid} {program.pid}"
     fetch(port, "/give-up")
-    soon(lambda: events(probe).count("started") == 2)
+    until(lambda: events(probe).count("started") == 2)
     assert fetch(port, "/up")
     assert "has ended, and is started again" in probe.log
 
@@ -91,13 +90,13 @@ def test_an_unknown_server_starts_the_tree_with_its_first_request(probe):
 def test_the_command_runs_the_tree_beside_workers_that_reach_it(probe):
     setting, port = {"SETTING": '{"IN_WORKERS": false}'}, free_port()
     command = probe.start("manage.py otpy run --settings probe_settings", **setting)
-    soon(lambda: events(probe))
+    until(lambda: events(probe))
     probe.start(f"-m gunicorn -b 127.0.0.1:{port} billing.wsgi", **setting)
-    assert soon(lambda: fetch(port, "/threads")) == "1"
-    holder, worker = soon(lambda: fetch(port, "/plain")).split()
+    assert until(lambda: fetch(port, "/threads")) == "1"
+    holder, worker = until(lambda: fetch(port, "/plain")).split()
     assert holder != worker
     fetch(port, "/async")  # the worker has no Cron, and writes to the ledger
-    soon(lambda: "ran" in events(probe))
+    until(lambda: "ran" in events(probe))
     assert "once" in probe.run("manage.py", "otpy", "cron", "list")
     command.terminate()
     assert command.wait(WAIT) == 0
@@ -109,9 +108,9 @@ def test_commands_join_the_cluster_of_the_workers(probe, given_by):
     folder, port = str(probe.home / "nodes"), free_port()
     node = {"directory": folder, "cookie": "the cookie of this project"}
     in_settings = {"SETTING": json.dumps({"NODE": node})}
-    probe.env |= in_settings if given_by == "settings" else {"OTPY_DIRECTORY": folder}
+    probe.variables |= in_settings if given_by == "settings" else {"OTPY_DIRECTORY": folder}
     probe.start(f"-m gunicorn -b 127.0.0.1:{port} billing.wsgi")
-    holder = soon(lambda: fetch(port, "/plain")).split()[0]
+    holder = until(lambda: fetch(port, "/plain")).split()[0]
     assert f"web-{holder}@" in probe.run("manage.py", "otpy", "ls", "--timeout", "60")
     assert f"held by {holder}" in probe.run("manage.py", "shell", "-c", CALLING_COMMAND)
 
@@ -128,9 +127,9 @@ def test_no_other_command_runs_the_tree_even_if_it_loads_the_application(probe):
 
 def test_children_that_cannot_be_imported_fail_the_command_but_no_worker(probe):
     port, error = free_port(), "'probe_tree.none' cannot be imported"
-    probe.env["SETTING"] = '{"CHILDREN": "probe_tree.none"}'
+    probe.variables["SETTING"] = '{"CHILDREN": "probe_tree.none"}'
     probe.start(OTHERS["gunicorn"].format(port=port))
-    soon(lambda: fetch(port, "/up") and error in probe.log)
+    until(lambda: fetch(port, "/up") and error in probe.log)
     assert error in probe.run("manage.py", "otpy", "run", check=False)
 
 
@@ -138,11 +137,11 @@ def test_a_command_without_a_home_runs_the_jobs_that_views_add_under_gevent(prob
     pytest.importorskip("gevent")
     (probe.home / ".otpy").touch()  # so there can be no cookie
     assert "needs a node of a cluster" in probe.run("manage.py", "otpy", "run", check=False)
-    port, probe.env["SETTING"] = free_port(), '{"CHILDREN": "probe_tree.only_cron"}'
+    port, probe.variables["SETTING"] = free_port(), '{"CHILDREN": "probe_tree.only_cron"}'
     command = probe.start("manage.py otpy run")
-    probe.start(f"-m gunicorn -b 127.0.0.1:{port} -k gevent --preload billing.wsgi")
-    soon(lambda: fetch(port, "/add"))
-    soon(lambda: "ran" in events(probe))
+    probe.start(f"-m gunicorn -b 127.0.0.1:{port} -k gevent --preload billing.wsgi", fresh=True)
+    until(lambda: fetch(port, "/add"))
+    until(lambda: "ran" in events(probe))
     assert "because gevent has replaced the threads" in probe.log
     assert "once" in probe.run("manage.py", "otpy", "cron", "list")
     command.terminate()
@@ -155,7 +154,7 @@ def test_a_command_without_a_home_runs_the_jobs_that_views_add_under_gevent(prob
 def test_a_job_that_a_stopping_worker_kills_is_recorded_and_named(probe, server, number):
     port, setting = free_port(), json.dumps({"CHILDREN": "probe_tree.exporting", "SHUTDOWN": 8})
     program = probe.start((USUAL | OTHERS)[server].format(port=port), SETTING=setting)
-    soon(lambda: events(probe) and fetch(port, "/up"))
+    until(lambda: events(probe) and fetch(port, "/up"))
     program.send_signal(number)
     program.wait(WAIT)
     assert [run.state for run in cron.runs(ledger=probe.home / "billing.db")] == ["interrupted"]

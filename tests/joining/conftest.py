@@ -5,7 +5,6 @@ from contextlib import ExitStack
 import pytest
 
 from otpy.distribution.transport import Timings
-from tests.django.projects import database_servers  # noqa: F401
 from tests.joining.databases import Database
 
 
@@ -15,7 +14,7 @@ def kind():
 
 
 @pytest.fixture
-def db(database_servers, kind, monkeypatch):  # noqa: F811
+def db(database_servers, kind, monkeypatch):
     monkeypatch.delenv("OTPY_COOKIE", raising=False)
     with ExitStack() as stack:
         yield Database(kind, database_servers(kind), stack)

@@ -9,9 +9,9 @@ import pytest
 
 from otpy import wsgi
 from otpy.runtime._default import default_or_none
-from tests.django.projects import WAIT, fetch, soon
-from tests.helpers.paths import ROOT
+from tests.django.projects import WAIT, fetch
 from tests.helpers.ports import free_port
+from tests.helpers.waiting import until
 
 pytest.importorskip("flask")
 
@@ -55,7 +55,7 @@ GUNICORN = "-m gunicorn -t 120 -b 127.0.0.1:{port} app:create_app()"
 def shop(project, tmp_path):
     (tmp_path / "app.py").write_text(APP)
     (tmp_path / "hook.py").write_text(HOOK)
-    return project("sqlite", tmp_path, PYTHONPATH=ROOT)
+    return project("sqlite", tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -73,9 +73,9 @@ def test_each_worker_runs_the_tree_from_before_its_first_request(shop, command, 
         return {int(file.stem) for file in shop.home.glob(f"*.{event}")}
 
     port = free_port()
-    program = shop.start(command.format(port=port))
-    soon(lambda: len(pids("started")) == workers)
-    assert soon(lambda: fetch(port, "/price/lamp")) == "2500"
+    program = shop.start(command.format(port=port), fresh=True)
+    until(lambda: len(pids("started")) == workers)
+    assert until(lambda: fetch(port, "/price/lamp")) == "2500"
     assert fetch(port, "/ready") == "True"
     os.kill(pids("started").pop() if "--debug" in command else program.pid, signal.SIGTERM)
     program.wait(WAIT)
@@ -102,7 +102,7 @@ def test_a_worker_whose_tree_hangs_serves_and_stops(shop):
     )
     port = free_port()
     program = shop.start(f"{GUNICORN.format(port=port)} --graceful-timeout 999")
-    soon(lambda: list(shop.home.glob("*.started")) and "is still starting" in shop.log)
+    until(lambda: list(shop.home.glob("*.started")) and "is still starting" in shop.log)
     assert fetch(port, "/price/lamp") == "2500"
     assert fetch(port, "/ready") == "False"
     program.terminate()
@@ -137,9 +137,10 @@ app.wsgi_app = wsgi.Lifespan(app.wsgi_app, [jobs], start_wait=100)
 """
 
 
+@pytest.mark.always
 def test_a_worker_that_finishes_its_last_request_takes_over_nothing(shop):
     (shop.home / "app.py").write_text(STOPPING)
     port = free_port()
-    shop.start(f"-m gunicorn -t 120 -b 127.0.0.1:{port} app:app")
-    assert soon(lambda: fetch(port, "/ready")) == "True"
+    shop.start(f"-m gunicorn -t 120 -b 127.0.0.1:{port} app:app", fresh=True)
+    assert until(lambda: fetch(port, "/ready")) == "True"
     assert fetch(port, "/last") == "None"

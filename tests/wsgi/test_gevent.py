@@ -31,5 +31,5 @@ def test_greenlets_share_a_ledger_and_start_no_process(project, database_servers
     pytest.importorskip(library)
     server = database_servers(store)
     url = server.url() if store == "postgres" else server.url
-    output = project("sqlite").run("-c", PATCHES[library] + PROGRAM, url)
+    output = project("sqlite").run("-c", PATCHES[library] + PROGRAM, url, fresh=True)
     assert output.count(f"because {library} has replaced the threads") == 3
