@@ -1,6 +1,6 @@
 """The fixtures that the tests of this folder get without an import."""
 
 from tests.cron.ledger_faults import faults
-from tests.cron.ledgers import ledger, postgres, quiet_log
+from tests.cron.ledgers import ledger, postgres
 
-__all__ = ["faults", "ledger", "postgres", "quiet_log"]
+__all__ = ["faults", "ledger", "postgres"]

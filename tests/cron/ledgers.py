@@ -1,38 +1,18 @@
 """What the tests of cron share."""
 
-import logging
 import time
-from contextlib import closing
 
 import pytest
 
-from tests.helpers.servers import module_of
+
+@pytest.fixture
+def postgres(database_servers):
+    return database_servers("postgres")
 
 
 @pytest.fixture
-def quiet_log():
-    """Crash reports of killed processes tell nothing."""
-    logging.disable(logging.CRITICAL)
-    yield
-    logging.disable(logging.NOTSET)
-
-
-@pytest.fixture(scope="session")
-def postgres(tmp_path_factory):
-    """A PostgreSQL server."""
-    module = pytest.importorskip("tests.helpers.servers.postgres", reason="there is no psycopg")
-    if module.MISSING is not None:
-        pytest.skip(module.MISSING)
-    server = module.Server()
-    yield server
-    server.close()
-
-
-@pytest.fixture
-def redis(tmp_path):
-    """A Redis server."""
-    with closing(module_of("redis").Server(tmp_path)) as server:
-        yield server
+def redis(own_server):
+    return own_server("redis")
 
 
 @pytest.fixture(params=["sqlite", "postgres"])

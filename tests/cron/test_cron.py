@@ -24,9 +24,8 @@ from tests.cron.running import (  # noqa: F401 - pytest finds them here
 pytestmark = pytest.mark.usefixtures("node")
 
 
-def test_cron_20_the_clock_of_the_server_counts(ledger, postgres, monkeypatch):
-    if ledger.startswith("sqlite"):
-        pytest.skip("an SQLite file has no clock of its own")
+@pytest.mark.parametrize("ledger", ["postgres"], indirect=True)
+def test_cron_20_the_clock_of_the_server_counts(ledger, monkeypatch):
     import time
 
     real = time.time
@@ -36,14 +35,14 @@ def test_cron_20_the_clock_of_the_server_counts(ledger, postgres, monkeypatch):
     assert -1.0 < ahead < 0.1
 
 
-def test_a_ledger_that_is_down_delays_slots_and_ends_nothing(ledger, postgres, start, quiet_log):
-    if ledger.startswith("sqlite"):
-        pytest.skip("an SQLite file is never down")
+def test_a_ledger_that_is_down_delays_slots_and_ends_nothing(
+    own_server, start_supervised, quiet_log
+):
+    postgres = own_server("postgres")
     postgres.kill()
-    try:
-        started = start(("* * * * * *", notify(process.self_pid()), {"name": "job"}))
-    finally:
-        postgres.start()
+    crontab = [("* * * * * *", notify(process.self_pid()), {"name": "job"})]
+    started = start_supervised((cron.Cron, {"crontab": crontab, "ledger": postgres.url()}))
+    postgres.start()
     next_slot()
     postgres.kill()
     postgres.start()

@@ -18,6 +18,8 @@ from otpy.cron import Cron
 from otpy.cron.default_ledger import DefaultDatabase, application_folder
 from otpy.terms.errors import ProcessExit, StoreRefused
 from otpy.testing import Simulation, eventually
+from tests.helpers import programs
+from tests.helpers.forking import NODE
 
 JOBS = """
 from pathlib import Path
@@ -56,10 +58,10 @@ def home(tmp_path, monkeypatch):
     return home
 
 
-def folder(path, **programs):
+def folder(path, **texts):
     """Make a folder with programs; return it."""
     path.mkdir()
-    for name, text in programs.items():
+    for name, text in texts.items():
         (path / f"{name}.py").write_text(text)
     return path
 
@@ -68,14 +70,9 @@ def folder(path, **programs):
 def running(program, node, cwd="/"):
     """Run a program; yield its log, in which it has named its ledger."""
     log = program.with_suffix(f".{node}.log")
-    with log.open("wb") as file:
-        run = subprocess.Popen([sys.executable, program, node], cwd=cwd, stdout=file, stderr=file)
-    try:
+    with programs.running([sys.executable, program, node], cwd=cwd, log=log, preload=NODE):
         eventually(lambda: ledger_in(log), timeout=60.0)
         yield log
-    finally:
-        run.kill()
-        run.wait()
 
 
 def ledger_in(log):
@@ -123,7 +120,7 @@ def test_the_command_finds_the_ledger_of_a_script(tmp_path):
 
     def otpy(*words):
         command = [sys.executable, "-m", "otpy.tools.cli", "cron", *words]
-        done = subprocess.run(command, cwd=shop, capture_output=True, text=True, timeout=60)
+        done = programs.run(command, code=None, cwd=shop, preload=NODE)
         return done.returncode, done.stdout + done.stderr
 
     assert otpy("list", "app:children")[1].count(" never") == 2

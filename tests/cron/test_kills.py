@@ -79,7 +79,9 @@ def test_cron_15_at_least_once_loses_nothing(figures):
     assert all(row.attempt > 1 for row in rows if effects[row.id] > 1)
 
 
-@pytest.mark.always
+@pytest.mark.parametrize(
+    "ledger", [pytest.param("sqlite", marks=pytest.mark.always), "postgres"], indirect=True
+)
 def test_cron_16_an_effect_in_the_transaction_happens_exactly_once(figures):
     rows, effects = figures("exactly_once")
     assert effects == Counter(row.id for row in rows)

@@ -20,11 +20,12 @@ def tenants(job, count):
     return [("40 0 0 * * *", job, {"name": f"tenant {number}"}) for number in range(count)]
 
 
-def test_thousands_of_entries_that_are_due_at_once(distance):
+@pytest.mark.parametrize("count", [2000, pytest.param(3000, marks=pytest.mark.full_run)])
+def test_thousands_of_entries_that_are_due_at_once(distance, count):
     job, steady, world = Ran(), Ran(), World()
-    world.start([*tenants(job, 3000), ("* * * * * *", steady, {"name": "steady"})])
+    world.start([*tenants(job, count), ("* * * * * *", steady, {"name": "steady"})])
     world.let_pass(20.0)
-    assert len(job.runs) == len({run[1] for run in job.runs}) == 3000
+    assert len(job.runs) == len({run[1] for run in job.runs}) == count
     assert max(distance.trips) < 12
     assert max(distance.changes) < 4 * MAX_STEP
     assert longest_pause(steady) < 1.5

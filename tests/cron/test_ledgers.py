@@ -1,11 +1,9 @@
 """The suite for ledgers, on each kind of database."""
 
-from contextlib import closing
-
 import pytest
 
 from otpy.testing.suites import LedgerSuite
-from tests.helpers.servers import ORACLE, module_of
+from tests.helpers.servers import ORACLE
 
 
 class TestSqliteAndPostgres(LedgerSuite):
@@ -18,22 +16,15 @@ class OnServer(LedgerSuite):
         return server.new_ledger()
 
 
-def started(request, tmp_path_factory):
-    with closing(module_of(request.param).Server(tmp_path_factory.mktemp(request.param))) as made:
-        yield made
-
-
 class TestMySQL(OnServer):
-    @pytest.fixture(scope="class", params=["mariadb", ORACLE])
-    @classmethod
-    def server(cls, request, tmp_path_factory):
-        yield from started(request, tmp_path_factory)
+    @pytest.fixture(params=["mariadb", ORACLE])
+    def server(self, request, servers):
+        return servers(request.param)
 
 
 class TestRedis(OnServer):
     has_transactions = False
 
-    @pytest.fixture(scope="class", params=["redis", "valkey"])
-    @classmethod
-    def server(cls, request, tmp_path_factory):
-        yield from started(request, tmp_path_factory)
+    @pytest.fixture(params=["redis", "valkey"])
+    def server(self, request, servers):
+        return servers(request.param)

@@ -21,16 +21,16 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_stored_entries_are_found_by_name,
 )
 from tests.helpers.paths import FORMATS
-from tests.helpers.servers import ORACLE, module_of
+from tests.helpers.servers import ORACLE
+from tests.helpers.waiting import until
 
 pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-cron-mysql-1.sql"
 
 
 @pytest.fixture(scope="module", params=["mariadb", ORACLE])
-def server(request, tmp_path_factory):
-    with closing(module_of(request.param).Server(tmp_path_factory.mktemp(request.param))) as made:
-        yield made
+def server(request, servers):
+    return servers(request.param)
 
 
 @pytest.fixture
@@ -127,7 +127,7 @@ def test_the_transaction_of_a_slot_commits_after_renewals(start, sql):  # noqa: 
     cron.run_now("job")
     waiting, alive = assert_receive(type(me), timeout=30.0), "SELECT * FROM otpy_cron_node"
     for _ in range(2):
-        eventually(lambda before=sql(alive): sql(alive) != before)  # noqa: B008
+        until(lambda before=sql(alive): sql(alive) != before)  # noqa: B008
     process.send(waiting, "go on")
     assert ended("job").attempt == 1
 

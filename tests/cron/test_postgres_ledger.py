@@ -18,10 +18,11 @@ from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
 from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
 from tests.cron.stored_suite import check_a_role_without_the_right
+from tests.helpers.waiting import until
 
 psycopg = pytest.importorskip("psycopg")
 from otpy.cron.postgres import LOCK_NUMBER  # noqa: E402
-from tests.helpers.servers.postgres import NO_POOLER, Pooler  # noqa: E402
+from tests.helpers.servers.postgres import Pooler  # noqa: E402
 
 pytestmark = pytest.mark.usefixtures("node")
 TERMS, ROOM = {"job": Terms("at_least_once")}, {"default": 1}
@@ -69,8 +70,6 @@ def proxy(postgres):
 
 @pytest.fixture
 def pooler(postgres):
-    if NO_POOLER:
-        pytest.skip(NO_POOLER)
     with closing(Pooler(postgres)) as one:
         yield one
 
@@ -189,7 +188,7 @@ def test_the_transaction_of_a_slot_keeps_its_isolation_across_a_renewal(place, s
                 connection.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
             levels.extend(connection.execute("SELECT current_setting('transaction_isolation')"))
             expired = "SELECT 1 FROM otpy_cron_node, otpy_cron_slot WHERE alive_until > until + 2e6"
-            eventually(lambda: place.sql(expired), timeout=20.0)
+            until(lambda: place.sql(expired), timeout=20.0)
 
     entry = (RARELY, job, {"name": "job", "promise": "at_least_once"})
     start(entry, claim_time=1.5, poll=0.1)
@@ -210,7 +209,7 @@ def test_the_transaction_of_a_slot_passes_a_silent_host_and_leaves_no_connection
     with pytest.raises(cron.SlotLost), SlotTransaction(ledger, Claim("job", "2", None, 1)):
         pass
     assert place.sql("SELECT state FROM otpy_cron_slot") == [("done",)]
-    eventually(lambda: not place.sessions())
+    until(lambda: not place.sessions())
 
 
 def test_a_job_that_exits_with_0_commits_its_transaction(place, opened):

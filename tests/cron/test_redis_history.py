@@ -19,10 +19,9 @@ from otpy.cron.ledger import Ledger
 from otpy.cron.row_copy import key_of
 from otpy.cron.stored import StoredTable
 from otpy.cron.urls import open_database
-from otpy.testing import eventually
 from tests.cron.redis_rows import GONE, ORDER, ROWS, STATE, finished_runs, write_as_released
 from tests.cron.running import RARELY, database, ended, start  # noqa: F401 - fixtures
-from tests.helpers.servers import module_of
+from tests.helpers.waiting import until
 
 pytestmark = pytest.mark.usefixtures("node")
 NAMES = ["a", "a b", 'a","é', "store", "😀"]
@@ -31,10 +30,8 @@ WAIT = 60.0  # seconds; a busy machine needs them
 
 
 @pytest.fixture
-def server(request, tmp_path):
-    kind = getattr(request, "param", "redis")
-    with closing(module_of(kind).Server(tmp_path, ["save ''"])) as made:
-        yield made
+def server(request, own_server):
+    return own_server(getattr(request, "param", "redis"), ["save ''"])
 
 
 @pytest.fixture
@@ -111,9 +108,14 @@ def all_rows(turn):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 12))]
+    ("seed", "changes"),
+    [
+        (0, 150),
+        pytest.param(0, 400, marks=pytest.mark.full_run),
+        *(pytest.param(seed, 400, marks=pytest.mark.long) for seed in range(1, 12)),
+    ],
 )
-def test_redis_answers_as_sqlite_does_beside_a_writer_of_format_1(server, seed):
+def test_redis_answers_as_sqlite_does_beside_a_writer_of_format_1(server, seed, changes):
     rng, now = random.Random(seed), span(datetime(2030, 6, 1, tzinfo=UTC).timestamp())
     with (
         closing(MemoryLedger()) as memory,
@@ -124,7 +126,7 @@ def test_redis_answers_as_sqlite_does_beside_a_writer_of_format_1(server, seed):
             each.open()
             each.now = lambda: instant(now)
         model, *copies = (Ledger(each, "me") for each in (memory, one, two))
-        for _ in range(400):
+        for _ in range(changes):
             now += span(10)
             steps = any_change(rng), rng.choice(questions(rng, now)[:-1])
             before, *expected, after = answers(model, all_rows, *steps, all_rows)
@@ -217,7 +219,7 @@ def test_a_full_server_refuses_new_entries_until_cron_has_pruned_it(server, star
     with pytest.raises(StoreError, match="maxmemory"):
         cron.add("order", "job", RARELY, ledger=server.url)
     start(("@reboot", lambda: None, {"name": "boot"}), jobs={"job": lambda: None}, keep=60)
-    eventually(lambda: server.ask("HLEN", ROWS) < 40, WAIT)
+    until(lambda: server.ask("HLEN", ROWS) < 40, WAIT)
     assert ended("boot").state == "done"
     cron.add("order", "job", RARELY, ledger=server.url)
     assert len(cron.runs()) == (1 if single else 11)

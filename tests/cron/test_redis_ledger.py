@@ -22,16 +22,14 @@ from tests.cron.stored_suite import (  # noqa: F401 - tests of every ledger
     test_stored_entries_are_found_by_name,
 )
 from tests.helpers.paths import FORMATS
-from tests.helpers.servers import module_of
 
 pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-cron-redis-1.json"
 
 
 @pytest.fixture
-def server(tmp_path):
-    with closing(module_of("redis").Server(tmp_path, ["save ''"])) as made:
-        yield made
+def server(own_server):
+    return own_server("redis", ["save ''"])
 
 
 @pytest.fixture

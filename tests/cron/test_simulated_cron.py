@@ -96,12 +96,13 @@ def test_cron_10_a_job_gets_the_id_of_its_slot():
     assert [run[1] for run in job.runs] == ["report@2026-01-01T04:00:00Z"]
 
 
-def test_cron_11_one_of_three_nodes_runs_each_slot():
+@pytest.mark.parametrize("minutes", [3, pytest.param(10, marks=pytest.mark.full_run)])
+def test_cron_11_one_of_three_nodes_runs_each_slot(minutes):
     job, world = Ran(), World()
     for node in world.sim.nodes:
         world.start([("*/10 * * * * *", job)], node)
-    world.let_pass(10 * MINUTE)
-    assert len(job.slots) == len({*job.slots}) == 60
+    world.let_pass(minutes * MINUTE)
+    assert len(job.slots) == len({*job.slots}) == 6 * minutes
     assert len({run[0] for run in job.runs}) > 1
 
 
@@ -169,32 +170,33 @@ def test_ebet_13_a_job_that_has_run_does_not_run_again_after_a_crash():
     assert len(job.runs) == 1
 
 
-def test_cron_17_a_job_longer_than_its_claim_runs_once():
-    job, world = Ran(seconds=10 * MINUTE), World()
+@pytest.mark.parametrize("minutes", [2, pytest.param(10, marks=pytest.mark.full_run)])
+def test_cron_17_a_job_longer_than_its_claim_runs_once(minutes):
+    job, world = Ran(seconds=minutes * MINUTE), World()
     crontab = [("1 0 * * *", job, {"promise": "at_least_once"})]
     for node in world.sim.nodes:
         world.start(crontab, node, claim_time=5.0)
-    world.let_pass(12 * MINUTE)
+    world.let_pass((minutes + 2) * MINUTE)
     assert len(job.runs) == len(job.ended) == 1
 
 
 def test_cron_18_a_new_entry_has_no_past():
     job, world = Ran(), World("2026-01-01T12:00:00.500")
     world.start([("0 0 * * *", job)])
-    world.let_pass(HOUR)
+    world.let_pass(5 * MINUTE)
     assert not job.runs
     assert not world.rows()
 
 
 def test_cron_18_a_changed_expression_counts_from_the_change_on_every_node():
     old, new, world = Ran(), Ran(), World()
-    world.start([("30 * * * *", old, {"name": "job"})], "a@sim")
-    world.until("2026-01-01T00:50:00")
-    world.start([("40 * * * *", new, {"name": "job"})], "b@sim")
+    world.start([("1,7 * * * *", old, {"name": "job"})], "a@sim")
+    world.until("2026-01-01T00:03:00")
+    world.start([("2,8 * * * *", new, {"name": "job"})], "b@sim")
     world.let_pass(2.0)
-    assert world.ask("entries", node="a@sim") == {"job": "40 * * * *"}
-    world.until("2026-01-01T01:59:00")
-    assert sorted(old.slots + new.slots) == ["01-01T00:30:00Z", "01-01T01:40:00Z"]
+    assert world.ask("entries", node="a@sim") == {"job": "2,8 * * * *"}
+    world.until("2026-01-01T00:09:00")
+    assert sorted(old.slots + new.slots) == ["01-01T00:01:00Z", "01-01T00:08:00Z"]
 
 
 def test_ebet_14_a_schedule_changes_everywhere_within_a_second_and_without_a_restart():
@@ -364,7 +366,7 @@ def test_cron_24_millions_of_missed_slots_stop_nothing(monkeypatch):
 
 
 def test_cron_25_a_node_that_dies_a_second_before_the_slot_costs_no_run():
-    job, world = Ran(), World()
+    job, world = Ran(), World("2026-01-01T00:57:30")
     crontab = [("0 * * * *", job, {"catch_up": "skip"})]
     world.start(crontab, "a@sim")
     world.until("2026-01-01T00:59:59")
@@ -543,7 +545,7 @@ def test_cron_30_attempts_with_a_back_off():
 
     options = {"name": "bad", "max_attempts": 5, "backoff": lambda attempt: 10.0 * attempt}
     world.start([("1 0 * * *", crashes, options)])
-    world.let_pass(HOUR)
+    world.let_pass(5 * MINUTE)
     begins = [began for _, _, _, began in job.runs]
     assert [attempt for _, _, attempt, _ in job.runs] == [1, 2, 3, 4]
     waits = [round(b - a) for a, b in itertools.pairwise(begins)]
@@ -598,12 +600,13 @@ def test_cron_31_a_slot_that_cannot_finish_is_handed_on_at_once(promise):
         assert world.ask("last_run", NAME, node="b@sim").state == "interrupted"
 
 
-def test_cron_32_a_year_over_both_changes_of_the_clock():
+@pytest.mark.parametrize("hours", [12, pytest.param(4, marks=pytest.mark.full_run)])
+def test_cron_32_a_year_over_both_changes_of_the_clock(hours):
     zone = ZoneInfo("Europe/Berlin")
     nightly, steady, world = Ran(), Ran(), World("2026-01-01T00:00:00.500")
     crontab = [
         Entry("30 2 * * *", nightly, name="nightly", zone="Europe/Berlin"),
-        Entry("0 */4 * * *", steady, name="steady", zone="Europe/Berlin"),
+        Entry(f"0 */{hours} * * *", steady, name="steady", zone="Europe/Berlin"),
     ]
     for node in ("a@sim", "b@sim"):
         world.start(crontab, node, poll=DAY, claim_time=4 * DAY)
@@ -613,5 +616,5 @@ def test_cron_32_a_year_over_both_changes_of_the_clock():
     changed = [one.isoformat() for one in shown if one.strftime("%H:%M") != "02:30"]
     assert changed == ["2026-03-29T03:00:00+02:00"]
     assert "2026-10-25T02:30:00+02:00" in [one.isoformat() for one in shown]
-    assert len(steady.runs) == 365 * 6
+    assert len(steady.runs) == 365 * 24 // hours
     assert all(began % 60 < 1.0 for _, _, _, began in (*nightly.runs, *steady.runs))

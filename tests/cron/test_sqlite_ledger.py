@@ -16,6 +16,7 @@ from otpy.cron.urls import open_database
 from otpy.terms.errors import StoreError
 from otpy.testing import eventually
 from tests.cron.running import RARELY, ended, next_slot, notify, start  # noqa: F401 - a fixture
+from tests.helpers import programs
 
 pytestmark = pytest.mark.usefixtures("node")
 
@@ -77,7 +78,7 @@ def test_the_program_that_keeps_the_file_locked_is_named(file, ledger):
     holds = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); c.execute('BEGIN IMMEDIATE')"
     command = [sys.executable, "-c", f"{holds}; print(flush=True); sys.stdin.read()", file]
     open_once(ledger)
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+    with programs.running(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
         holder.stdout.readline()
         with closing(open_database(ledger)) as database:
             database.request_timeout = 0.05

@@ -3,6 +3,7 @@
 ``python -m tests.cron.workers LEDGER EFFECTS PROMISE KILLS`` ends when every slot has ended.
 """
 
+import gc
 import logging
 import os
 import random
@@ -76,6 +77,8 @@ def end(pid):
 def main(ledger, effects, promise, kills):
     logging.basicConfig(level=logging.ERROR)
     logging.getLogger("otpy.cron").setLevel(logging.CRITICAL)  # each interrupted slot
+    open_database(ledger).close()  # imports its driver once for all workers
+    gc.freeze()  # a collection in a worker would copy the memory that it shares
     workers = [begin(ledger, effects, promise) for _ in range(WORKERS)]
     try:
         for _ in workers:

@@ -35,11 +35,17 @@ def url_of(kind, servers, folder):
     return f"mysql+pymysql://root@127.0.0.1:{servers(kind).port}/jobs"
 
 
+@pytest.fixture
+def store_servers(servers, database_servers):
+    """Like ``servers``, but with the Redis of all tests: a new one elects nobody for a ttl."""
+    return lambda kind: database_servers(kind) if kind == "redis" else servers(kind)
+
+
 @pytest.fixture(params=[*MAKERS, *STORES])
-def election(request, nodes, servers):
+def election(request, nodes, store_servers):
     if request.param in MAKERS:
         return MAKERS[request.param]()
-    server = servers(request.param)
+    server = store_servers(request.param)
     return server.election(f"job-{time.monotonic_ns()}", max(5.0, server.least_ttl))
 
 

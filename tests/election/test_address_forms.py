@@ -78,8 +78,6 @@ def answers(request):
 def test_a_rotated_password_is_used_for_the_next_connection(
     node, tmp_path, module, kind, rotate, options
 ):
-    if module.MISSING:
-        pytest.skip(module.MISSING)
     with closing(module.Server(tmp_path, **options)) as server:
         urls = [rotate(server, "first")]
 

@@ -76,4 +76,4 @@ def test_the_tls_options_of_redis_decide_what_is_verified(url, mode, checks_name
 def test_a_url_that_names_no_authority_trusts_those_of_the_system(tmp_path, monkeypatch):
     monkeypatch.setenv("SSL_CERT_FILE", str(certificate(tmp_path)))
     trusted = redis_url("rediss://a").tls.context().get_ca_certs()
-    assert ((("commonName", "test"),),) in [one["subject"] for one in trusted]
+    assert ((("commonName", "127.0.0.1"),),) in [one["subject"] for one in trusted]

@@ -101,14 +101,12 @@ class Project:
 
 
 @pytest.fixture(scope="module")
-def server():
+def server(servers):
     """A server for this module alone, because all its databases share the roles."""
-    if postgres.MISSING:
-        pytest.skip(postgres.MISSING)
-    with closing(postgres.Server()) as one:
-        one.sql("CREATE ROLE anon; CREATE ROLE authenticated LOGIN; CREATE ROLE service_role")
-        one.sql("CREATE ROLE member LOGIN IN ROLE anon, authenticated")
-        yield one
+    one = servers("postgres")
+    one.sql("CREATE ROLE anon; CREATE ROLE authenticated LOGIN; CREATE ROLE service_role")
+    one.sql("CREATE ROLE member LOGIN IN ROLE anon, authenticated")
+    return one
 
 
 @pytest.fixture
@@ -214,7 +212,6 @@ def test_one_role_may_be_missing(db, request):
     assert not db.open_to("authenticated")
 
 
-@pytest.mark.skipif(bool(postgres.NO_POOLER), reason=str(postgres.NO_POOLER))
 def test_tables_are_closed_and_checked_through_a_pooler(db, caplog):
     with closing(postgres.Pooler(db.server)) as pooler:
         use_all(pooler.url(database=db.name))
@@ -235,11 +232,11 @@ def test_the_warning_needs_no_node(caplog):
     assert remedies(caplog) == ["REVOKE ALL ON public.otpy_keys FROM anon;"]
 
 
-def test_a_server_without_the_roles_need_not_allow_plpgsql(servers, node):
-    shared = servers("postgres")
+def test_a_server_without_the_roles_need_not_allow_plpgsql(own_server, node):
+    plain = own_server("postgres")
     name = f"shop{time.monotonic_ns()}"
-    shared.sql(f"CREATE ROLE {name} LOGIN")
-    shared.sql(f"CREATE DATABASE {name} OWNER {name}")
-    shared.sql("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC", database=name)
+    plain.sql(f"CREATE ROLE {name} LOGIN")
+    plain.sql(f"CREATE DATABASE {name} OWNER {name}")
+    plain.sql("REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC", database=name)
     for use in (use_keys, use_election, use_ledger):
-        use(shared.url(name, name))
+        use(plain.url(name, name))

@@ -14,32 +14,29 @@ from otpy.election.consul import VARIABLES, Consul
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
+from otpy.testing import eventually
+from tests.helpers import programs
 from tests.helpers.ports import free_ports
-from tests.helpers.servers import consul as servers
+from tests.helpers.servers import consul
 from tests.helpers.servers.certificates import certificate
 from tests.helpers.time_limits import within
+from tests.helpers.waiting import until
 
 now = SystemClock.boottime
 UNKNOWN = "00000000-0000-0000-0000-000000000000"
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    if servers.MISSING:
-        pytest.skip(servers.MISSING)
-    running = servers.Server(tmp_path_factory.mktemp("consul"))
-    yield running
-    running.close()
+def server(servers):
+    return servers("consul")
 
 
 @pytest.fixture(scope="module")
 def strict(tmp_path_factory):
     """A server with access rules, HTTPS for clients with a certificate, and the usual least ttl."""
-    if servers.MISSING:
-        pytest.skip(servers.MISSING)
     directory = tmp_path_factory.mktemp("strict")
     signed, (port,) = str(certificate(directory)), free_ports(1)
-    running = servers.Server(
+    running = consul.Server(
         directory,
         session_ttl_min="10s",
         acl={"enabled": True, "default_policy": "deny"},
@@ -65,15 +62,6 @@ def no_variables(monkeypatch):
 @pytest.fixture
 def name():
     return f"jobs/{time.monotonic_ns()}"
-
-
-def until(action, seconds=20):
-    """Repeat an action until it has a true result; return that."""
-    end = time.monotonic() + seconds
-    while not (result := action()):
-        assert time.monotonic() < end
-        time.sleep(0.02)
-    return result
 
 
 def acquired(store):
@@ -282,13 +270,13 @@ def test_cons_08_consul_lock_and_ours_exclude_each_other(server, name, tmp_path)
     held = store.acquire(None, 5.0)
     mark, stop = tmp_path / "mark", tmp_path / "stop"
     work = f"touch {mark}; while [ ! -e {stop} ]; do sleep 0.05; done"
-    command = [servers.CONSUL, "lock", "-verbose", f"-http-addr={server.url}", name, work]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as theirs:
+    command = [consul.CONSUL, "lock", "-verbose", f"-http-addr={server.url}", name, work]
+    with programs.running(command, stdout=subprocess.PIPE) as theirs:
         try:
             assert any("Attempting lock" in line for line in theirs.stdout)
             assert not mark.exists()
             store.release(held.session, 5.0)
-            until(mark.exists)
+            eventually(mark.exists)
             assert isinstance(store.acquire(None, 5.0), Taken)
         finally:
             stop.touch()
@@ -310,19 +298,16 @@ def test_cons_08_no_term_outlasts_the_longest_lock_delay(server, name):
 
 
 def test_cons_09_nobody_is_elected_within_the_term_of_a_holder_whose_agent_leaves(
-    server, name, tmp_path
+    server, name, own_server
 ):
-    agent = servers.Server(tmp_path, servers=0, join=[f"127.0.0.1:{server.lan}"])
-    try:
-        until(lambda: server.ask("GET", f"catalog/node/n{agent.port}")[1])
-        one, two = agent.election(name, 3).store("one", now), server.election(name, 3)
-        held = one.acquire(None, 5.0)
-        server.ask("PUT", "catalog/deregister", {"Node": f"n{agent.port}"})  # as its leaving does
-        assert server.ask("GET", f"session/info/{held.session}")[1] == []
-        acquired(two.store("two", now))
-        assert now() > held.sent + 3
-    finally:
-        agent.close()
+    agent = own_server("consul", servers=0, join=[f"127.0.0.1:{server.lan}"])
+    until(lambda: server.ask("GET", f"catalog/node/n{agent.port}")[1])
+    one, two = agent.election(name, 3).store("one", now), server.election(name, 3)
+    held = one.acquire(None, 5.0)
+    server.ask("PUT", "catalog/deregister", {"Node": f"n{agent.port}"})  # as its leaving does
+    assert server.ask("GET", f"session/info/{held.session}")[1] == []
+    acquired(two.store("two", now))
+    assert now() > held.sent + 3
 
 
 def test_cons_09_the_session_has_no_health_checks(server, name):
@@ -344,35 +329,27 @@ def test_cons_10_a_restart_starts_the_time_of_each_session_anew(server, name):
     assert 3.9 < now() - back < 9
 
 
-def test_cons_11_without_a_quorum_nobody_is_shown_as_the_holder(tmp_path, name):
-    if servers.MISSING:
-        pytest.skip(servers.MISSING)
+def test_cons_11_without_a_quorum_nobody_is_shown_as_the_holder(own_server, name):
     running = []
-    try:
-        for number in range(3):
-            directory = tmp_path / f"{number}"
-            directory.mkdir()
-            join = [f"127.0.0.1:{one.lan}" for one in running]
-            running.append(servers.Server(directory, servers=3, join=join))
-        first = running[0]
-        until(first.has_leader, 30)
-        urls = [one.url for one in running]
-        store = Consul(name, urls, ttl=5).store("me", now)
-        held = until(lambda: store.acquire(None, 5.0))
-        until(lambda: first.ask("GET", f"kv/{name}?stale")[0] == 200)  # it has the key as well
-        running[2].kill()
-        running[1].kill()
-        # The first one may have been the leader, and then it takes a moment to notice.
-        until(lambda: not first.has_leader())
-        store = Consul(name, first.url, ttl=5).store("me", now)
-        with pytest.raises(StoreError):
-            store.renew(held.session, 1.0)
-        with pytest.raises(StoreError):
-            store.holder(1.0)
-        assert first.ask("GET", f"kv/{name}?stale")[1][0]["Session"] == held.session
-    finally:
-        for one in running:
-            one.close()
+    for _ in range(3):
+        join = [f"127.0.0.1:{one.lan}" for one in running]
+        running.append(own_server("consul", servers=3, join=join))
+    first = running[0]
+    until(first.has_leader)
+    urls = [one.url for one in running]
+    store = Consul(name, urls, ttl=5).store("me", now)
+    held = until(lambda: store.acquire(None, 5.0))
+    until(lambda: first.ask("GET", f"kv/{name}?stale")[0] == 200)  # it has the key as well
+    running[2].kill()
+    running[1].kill()
+    # The first one may have been the leader, and then it takes a moment to notice.
+    until(lambda: not first.has_leader())
+    store = Consul(name, first.url, ttl=5).store("me", now)
+    with pytest.raises(StoreError):
+        store.renew(held.session, 1.0)
+    with pytest.raises(StoreError):
+        store.holder(1.0)
+    assert first.ask("GET", f"kv/{name}?stale")[1][0]["Session"] == held.session
 
 
 # Options.
@@ -411,11 +388,9 @@ def test_a_token_file_is_read_again_when_its_token_is_refused(strict, name, monk
 
 
 def test_an_agent_is_reached_by_its_unix_socket(name, monkeypatch):
-    if servers.MISSING:
-        pytest.skip(servers.MISSING)
     with tempfile.TemporaryDirectory() as directory:  # pytest's are too long for a socket
         address = f"unix://{directory}/consul.sock"
-        agent = servers.Server(Path(directory), addresses={"http": f"127.0.0.1 {address}"})
+        agent = consul.Server(Path(directory), addresses={"http": f"127.0.0.1 {address}"})
         try:
             monkeypatch.setenv("CONSUL_HTTP_ADDR", address)
             assert acquired(Consul(name).store("me", now)).token == key(agent, name)["ModifyIndex"]

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import threading
 import time
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
@@ -17,10 +18,12 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import eventually
 from tests.election.fixtures import Recording
-from tests.helpers.servers.etcd import MISSING, Cluster, Server, text
+from tests.helpers import needs, programs
+from tests.helpers.servers.certificates import NEW_KEY, openssl
+from tests.helpers.servers.etcd import Cluster, text
 from tests.helpers.time_limits import within
+from tests.helpers.waiting import until
 
-pytestmark = [pytest.mark.skipif(MISSING is not None, reason=str(MISSING))]
 now = SystemClock.boottime
 VARIABLES = ("ENDPOINTS", "USER", "PASSWORD", "CACERT", "CERT", "KEY")
 
@@ -32,10 +35,8 @@ def no_variables(monkeypatch):
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    running = Server(tmp_path_factory.mktemp("etcd"))
-    yield running
-    running.close()
+def server(servers):
+    return servers("etcd")
 
 
 @pytest.fixture(scope="module")
@@ -46,17 +47,8 @@ def cluster(tmp_path_factory):
 
 
 @pytest.fixture
-def start(tmp_path):
-    """Start a server that only one test needs."""
-    running = []
-
-    def start(*options, **more):
-        running.append(Server(tmp_path, *options, **more))
-        return running[-1]
-
-    yield start
-    for one in running:
-        one.close()
+def start(own_server):
+    return partial(own_server, "etcd")
 
 
 @pytest.fixture
@@ -66,7 +58,7 @@ def name(request):
 
 def elected(store, seconds=30.0, session=None):
     """Ask as the elector does until the candidate is elected."""
-    until = now() + seconds
+    deadline = now() + seconds
     while True:
         try:
             answer = store.acquire(session, 1.0)
@@ -76,19 +68,19 @@ def elected(store, seconds=30.0, session=None):
             answer = Taken(0.1, session)
         if isinstance(answer, Acquired):
             return answer
-        assert now() < until, f"not elected within {seconds} s"
+        assert now() < deadline, f"not elected within {seconds} s"
         session = answer.session
         time.sleep(min(0.05, answer.again))
 
 
 def renewed(store, session, seconds=30.0):
     """Renew until there is an answer; return it."""
-    until = now() + seconds
+    deadline = now() + seconds
     while True:
         try:
             return store.renew(session, 1.0)
         except StoreError:
-            assert now() < until, f"no answer within {seconds} s"
+            assert now() < deadline, f"no answer within {seconds} s"
 
 
 class Waiting:
@@ -99,10 +91,7 @@ class Waiting:
         self.thread = threading.Thread(target=self.run, args=(seconds,))
         self.seen = None
         self.thread.start()
-        until = now() + 10
-        while not self.watch.answers:
-            assert now() < until, "etcd does not accept the watch"
-            time.sleep(0.005)
+        eventually(lambda: self.watch.answers)
 
     def run(self, seconds):
         self.seen = self.watch.wait(seconds)
@@ -160,8 +149,8 @@ def test_etcd_05_a_waiting_candidate_keeps_its_place(server, name):
     one, two, three = (Etcd(name, server.url, ttl=ttls[c]).store(c, now) for c in ttls)
     held = one.acquire(None, 5.0)
     second, third = two.acquire(None, 5.0), three.acquire(None, 5.0)
-    place, until = second.session, now() + ttls["2"] + 1.5
-    while now() < until:  # three is silent
+    place, deadline = second.session, now() + ttls["2"] + 1.5
+    while now() < deadline:  # three is silent
         time.sleep(second.again / 2)
         one.renew(held.session, 5.0)
         second = two.acquire(second.session, 5.0)
@@ -308,8 +297,8 @@ def test_etcd_14_a_watch_tells_that_etcd_has_revoked_a_renewed_lease(cluster, na
     waiting = Waiting(election)
     paused.pause()
     try:
-        until = now() + election.seconds + 1.0
-        while now() < until:
+        deadline = now() + election.seconds + 1.0
+        while now() < deadline:
             assert isinstance(renewed(store, held.session), float)
             time.sleep(0.2)
     finally:
@@ -419,26 +408,22 @@ class Authority:
         self.directory = directory
         self.ca = self.path("ca.crt")
         made = ("-days", "2", "-out", self.ca)
-        self.run("req", "-x509", *self.new("ca"), "-subj", "/CN=test", *made)
+        openssl("req", "-x509", *self.new("ca"), "-subj", "/CN=test", *made)
 
     def path(self, name):
         return str(self.directory / name)
 
     def new(self, name):
-        curve = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256")
-        return (*curve, "-nodes", "-keyout", self.path(f"{name}.key"))
-
-    def run(self, *arguments):
-        subprocess.run(["openssl", *arguments], check=True, capture_output=True)
+        return (*NEW_KEY, "-keyout", self.path(f"{name}.key"))
 
     def certificate(self, name, subject, usage):
         """Return the paths of a certificate and its key."""
         request, made, extensions = (self.path(f"{name}.{end}") for end in ("csr", "crt", "ext"))
         with open(extensions, "w") as file:
             file.write(f"subjectAltName=IP:127.0.0.1\nextendedKeyUsage={usage}\n")
-        self.run("req", "-new", *self.new(name), "-subj", subject, "-out", request)
+        openssl("req", "-new", *self.new(name), "-subj", subject, "-out", request)
         signer = ("-CA", self.ca, "-CAkey", self.path("ca.key"), "-CAcreateserial")
-        self.run(
+        openssl(
             *("x509", "-req", "-in", request, *signer, "-days", "2"),
             *("-extfile", extensions, "-out", made),
         )
@@ -447,8 +432,6 @@ class Authority:
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory):
-    if shutil.which("openssl") is None:
-        pytest.skip("there is no openssl on the PATH")
     return Authority(tmp_path_factory.mktemp("certificates"))
 
 
@@ -545,26 +528,20 @@ def test_a_server_that_is_not_etcd_gives_no_answer(name):
 
 
 def test_candidates_of_etcdctl_take_part(server, name):
-    program = shutil.which("etcdctl")
-    if program is None:
-        pytest.skip("there is no etcdctl on the PATH (apt-get install etcd-client)")
+    program = needs.program("etcdctl")
     store = Etcd(name, server.url).store("otpy", now)
     held = store.acquire(None, 5.0)
     command = [program, "--endpoints", server.url, "elect", name, "theirs"]
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, text=True, env={**os.environ, "ETCDCTL_API": "3"}
-    ) as theirs:
-        try:
-            while len(server.keys(name)) < 2:
-                assert theirs.poll() is None
-                time.sleep(0.02)
-            store.release(held.session, 5.0)
-            assert theirs.stdout.readline().startswith(f"{name}/")
-            assert store.holder(5.0).candidate == "theirs"
-            waits = store.acquire(None, 5.0)
-            assert isinstance(waits, Taken)
-        finally:
-            theirs.terminate()  # it resigns
+    variables = {**os.environ, "ETCDCTL_API": "3"}
+    with programs.running(command, stdout=subprocess.PIPE, env=variables) as theirs:
+        until(lambda: len(server.keys(name)) >= 2)
+        store.release(held.session, 5.0)
+        assert theirs.stdout.readline().startswith(f"{name}/")
+        assert store.holder(5.0).candidate == "theirs"
+        waits = store.acquire(None, 5.0)
+        assert isinstance(waits, Taken)
+        theirs.terminate()  # it resigns
+        theirs.wait(programs.TIMEOUT)
     assert elected(store, session=waits.session).token == waits.session.revision
 
 

@@ -255,6 +255,7 @@ def reporters():
     return [supervisor.child_spec(Reporter, election=leads)]
 
 
+@pytest.mark.always
 def test_one_host_of_a_drill_works_through_a_split_and_a_kill(drill):
     d = drill(reporters, env={"DATABASE_URL": "sqlite:///{shared}/shop.db"})
     reports = d.watch("report")

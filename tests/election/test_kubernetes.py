@@ -7,7 +7,7 @@ import json
 import shutil
 import threading
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 
 import pytest
@@ -20,31 +20,32 @@ from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from otpy.testing import Proxy, eventually
 from tests.election.fixtures import Recording
+from tests.helpers import needs
 from tests.helpers.ports import free_ports
-from tests.helpers.servers import kubernetes as servers
+from tests.helpers.servers import kubernetes
 from tests.helpers.servers.certificates import certificate
-from tests.helpers.servers.daemon import Daemon
+from tests.helpers.servers.daemon import Daemon, find
 from tests.helpers.time_limits import within
+from tests.helpers.waiting import until
 
 now = SystemClock.boottime
 OLD = "1999-12-31T23:59:59.000000Z"
 
 
-@pytest.fixture(scope="module", params=["fake", "real"])
-def server(request, tmp_path_factory):
-    if request.param == "real" and servers.REAL_MISSING:
-        pytest.skip(servers.REAL_MISSING)
-    kind = servers.RealServer if request.param == "real" else servers.Server
-    running = kind(tmp_path_factory.mktemp(request.param))
-    yield running
-    running.close()
+@pytest.fixture(scope="module")
+def real(tmp_path_factory):
+    with closing(kubernetes.RealServer(tmp_path_factory.mktemp("real"))) as running:
+        yield running
+
+
+@pytest.fixture(params=["fake", "real"])
+def server(request, servers):
+    return request.getfixturevalue("real") if request.param == "real" else servers("kubernetes")
 
 
 @pytest.fixture
-def fake(tmp_path):
-    running = servers.Server(tmp_path)
-    yield running
-    running.close()
+def fake(own_server):
+    return own_server("kubernetes")
 
 
 @pytest.fixture
@@ -281,13 +282,13 @@ def test_klease_10_the_token_is_the_version_of_the_write_that_took_over(server, 
 
 
 def test_klease_11_a_missing_right_is_named(server, name):
-    if isinstance(server, servers.Server):
+    if isinstance(server, kubernetes.Server):
         server.allow("other", "watch")
     try:
         store = server.election(name, 15, token="other").store("me", now)
         with pytest.raises(StoreRefused, match=r"cannot get resource .*get, create and update"):
             store.acquire(None, 5.0)
-        if isinstance(server, servers.Server):
+        if isinstance(server, kubernetes.Server):
             server.allow("other", "get")
             with pytest.raises(StoreRefused, match="cannot create resource"):
                 store.acquire(None, 5.0)
@@ -295,7 +296,7 @@ def test_klease_11_a_missing_right_is_named(server, name):
         with pytest.raises(StoreRefused, match="does not accept the token"):
             store.acquire(None, 5.0)
     finally:
-        if isinstance(server, servers.Server):
+        if isinstance(server, kubernetes.Server):
             server.allow_all()
 
 
@@ -342,7 +343,7 @@ def test_klease_11_a_pod_needs_no_options(name, tmp_path, monkeypatch):
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     with pytest.raises(BadArgument, match=r"KUBERNETES_SERVICE_HOST and the file .*/token"):
         InPod(name)
-    server = servers.Server(tmp_path, tls=signed)
+    server = kubernetes.Server(tmp_path, tls=signed)
     try:
         server.allow("secret", "get", "create", "update")
         monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
@@ -367,13 +368,11 @@ def test_klease_11_a_pod_needs_no_options(name, tmp_path, monkeypatch):
 def pair(request, tmp_path):
     """Two ways to one cluster: the options for both, and a function that ends the first."""
     if request.param == "real":
-        if servers.REAL_MISSING:
-            pytest.skip(servers.REAL_MISSING)
-        one = servers.RealServer(tmp_path)
-        ways = [one, servers.RealServer(tmp_path, beside=one)]
+        one = kubernetes.RealServer(tmp_path)
+        ways = [one, kubernetes.RealServer(tmp_path, beside=one)]
         end = one.api.kill
     else:
-        one = servers.Server(tmp_path)
+        one = kubernetes.Server(tmp_path)
         ways = [Proxy(("127.0.0.1", int(one.url.rpartition(":")[2]))) for _ in range(2)]
         for way in ways:
             way.url = f"http://127.0.0.1:{way.port}"
@@ -540,15 +539,6 @@ class ClientGo:
         return self.server.ask("PUT", f"/{self.name}", old)[0] == 200
 
 
-def until(action, seconds=30, sleep=time.sleep):
-    """Repeat an action until it has a true result; return that."""
-    end = time.monotonic() + seconds
-    while not (result := action()):
-        assert time.monotonic() < end
-        sleep(0.05)
-    return result
-
-
 def test_klease_12_one_leader_beside_an_elector_of_another_make(server, name):
     clock = Clock()
     ours = server.election(name, 1).store("ours", clock)
@@ -558,7 +548,7 @@ def test_klease_12_one_leader_beside_an_elector_of_another_make(server, name):
         assert isinstance(ours.renew(held.session, 5.0), float)
         assert not theirs.try_acquire_or_renew()
         clock.sleep(0.05)
-    until(theirs.try_acquire_or_renew, sleep=clock.sleep)  # we are silent
+    eventually(lambda: theirs.try_acquire_or_renew() or clock.sleep(0.05))  # we are silent
     assert ours.renew(held.session, 5.0) == Lost("other_holder")
     answer = ours.acquire(None, 5.0)
     for _ in range(25):
@@ -572,7 +562,7 @@ def test_klease_12_one_leader_beside_an_elector_of_another_make(server, name):
         answer = ours.acquire(answer.session, 5.0)
         return isinstance(answer, Acquired)
 
-    until(take, sleep=clock.sleep)  # they are silent
+    eventually(lambda: take() or clock.sleep(0.05))  # they are silent
     assert answer.token > held.token
     assert ours.holder(5.0).token == answer.token
     assert not theirs.try_acquire_or_renew()
@@ -594,10 +584,10 @@ def test_klease_12_no_term_outlasts_the_wait_of_an_elector_that_sees_whole_secon
         sent = ours.renew(held.session, 5.0)
 
 
+@pytest.mark.parametrize("server", ["real"], indirect=True)
 def test_klease_12_kubernetes_own_controller_manager_takes_turns_with_us(server, name, tmp_path):
-    program = servers.find("kube-controller-manager", "OTPY_KUBERNETES")
-    if program is None or isinstance(server, servers.Server):
-        pytest.skip("it needs a real kube-apiserver")
+    program = find("kube-controller-manager", "OTPY_KUBERNETES")
+    needs.server(None if program else "there is no kube-controller-manager")
     config = {
         "clusters": [
             {"name": "a", "cluster": {"server": server.url, "certificate-authority": server.ca}}

@@ -1,38 +1,27 @@
 """A leader that was paused between its look at the lease and its write."""
 
 import signal
-import subprocess
 import sys
+from contextlib import ExitStack
+from subprocess import PIPE
 
 import pytest
 
-from tests.helpers.servers import postgres
+from tests.helpers import programs
 from tests.helpers.stopping import stop
 
 
 @pytest.fixture
-def url(servers):
-    if postgres.MISSING is not None:
-        pytest.skip(postgres.MISSING)
-    return servers("postgres").election("any", 1.0).url
+def start(tmp_path, servers):
+    url = servers("postgres").url()
+    with ExitStack() as stack:
 
+        def start(name):
+            command = [sys.executable, "-m", "tests.election.late_writer", name, tmp_path, url]
+            running = programs.running(command, stdin=PIPE, stdout=PIPE, bufsize=1)
+            return stack.enter_context(running)
 
-@pytest.fixture
-def start(tmp_path, url):
-    started = []
-
-    def start(name):
-        program = [sys.executable, "-m", "tests.election.late_writer", name, str(tmp_path), url]
-        made = subprocess.Popen(
-            program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1
-        )
-        started.append(made)
-        return made
-
-    yield start
-    for one in started:
-        one.kill()
-        one.wait()
+        yield start
 
 
 def test_elec_19_the_write_of_a_paused_leader_is_refused(start):

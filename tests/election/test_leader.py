@@ -174,8 +174,8 @@ class Silent(MemoryServer):
 
 
 @pytest.mark.parametrize("name", STORES)
-def test_elec_13_a_server_that_never_answers_ends_the_term(nodes, servers, name, log, start):
-    server = servers(name)
+def test_elec_13_a_server_that_never_answers_ends_the_term(nodes, store_servers, name, log, start):
+    server = store_servers(name)
     election = server.election(f"silent-{time.monotonic_ns()}", max(5.0, server.least_ttl))
     job = type("Job", (Recording,), {"log": log}, election=election)
     one = start(nodes[0], job, "one")

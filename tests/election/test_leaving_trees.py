@@ -223,8 +223,8 @@ def test_a_busy_follower_does_not_begin_a_term_that_it_won_before_the_drain(simu
 
 @pytest.mark.parametrize("store", STORES)
 @pytest.mark.timeout(240)
-def test_a_draining_node_passes_on_its_place_in_each_store(nodes, servers, store, log):
-    server = servers(store)
+def test_a_draining_node_passes_on_its_place_in_each_store(nodes, store_servers, store, log):
+    server = store_servers(store)
     ttl = 120.0 if store == "etcd" else max(5.0, server.least_ttl)  # its queue must not expire
     chosen = server.election("draining", ttl)
     leader_class = type("Job", (Recording,), {"log": log}, election=chosen)

@@ -10,7 +10,9 @@ from otpy.election import _lock
 from otpy.testing import eventually
 from tests.election.migrating import Migration, cause
 from tests.election.migrating import migrations as migrations
-from tests.helpers.servers import ORACLE, module_of
+from tests.helpers.servers import ORACLE
+from tests.helpers.servers.postgres import Pooler
+from tests.helpers.waiting import until
 
 LONG = pytest.mark.long
 only_postgres = pytest.mark.parametrize("server", ["postgres"], indirect=True)
@@ -81,7 +83,7 @@ def test_the_next_node_waits_for_the_code_of_a_lost_term(
     first.may_end.set()
     second.may_end.set()
     eventually(lambda: first.has_started.is_set() and second.has_started.is_set())
-    eventually(lambda: holder(server, chosen) is None)
+    until(lambda: holder(server, chosen) is None)
 
 
 @only_postgres
@@ -103,7 +105,7 @@ def test_the_lock_outlasts_its_node_and_holds_up_no_index_and_no_stop(
         eventually(lambda: not process.alive(tree))
     assert holder(server, chosen)
     first.may_end.set()
-    eventually(lambda: holder(server, chosen) is None)
+    until(lambda: holder(server, chosen) is None)
     assert not second.runs
 
 
@@ -120,7 +122,7 @@ def test_a_helper_that_outlives_a_finished_function_keeps_no_lock(
     migration.plain = migrate
     migration.start(nodes[0], chosen)
     eventually(migration.has_started.is_set)
-    eventually(lambda: holder(server, chosen) is None)
+    until(lambda: holder(server, chosen) is None)
 
 
 @LONG
@@ -130,7 +132,7 @@ def test_the_lock_is_taken_again_after_a_restart(nodes, migrations, server, chos
     server.kill()
     eventually(lambda: "has lost its lock" in caplog.text)
     server.start()
-    eventually(lambda: holder(server, chosen))
+    until(lambda: holder(server, chosen))
 
 
 def locked(chosen, silence_limit):
@@ -145,23 +147,21 @@ def locked(chosen, silence_limit):
 
 def test_a_silent_session_loses_the_lock(node, server, chosen):
     with closing(locked(chosen, 1)[0]):
-        eventually(lambda: holder(server, chosen) is None)
+        until(lambda: holder(server, chosen) is None)
 
 
 def test_a_copy_of_the_socket_as_in_a_forked_child_keeps_no_lock(node, server, chosen):
     session, guard = locked(chosen, 100)
     with guard.dup():
         session.close()
-        eventually(lambda: holder(server, chosen) is None)
+        until(lambda: holder(server, chosen) is None)
 
 
 @only_postgres
 @pytest.mark.parametrize("is_direct", [False, True])
 def test_no_lock_is_taken_through_a_pooler(nodes, migrations, server, chosen, is_direct, caplog):
-    module, migration = module_of("postgres"), migrations[0]
-    if module.NO_POOLER:
-        pytest.skip(module.NO_POOLER)
-    with closing(module.Pooler(server, "transaction")) as pooler:
+    migration = migrations[0]
+    with closing(Pooler(server, "transaction")) as pooler:
         direct = server.url() if is_direct else None
         migration.start(nodes[0], Postgres(chosen.name, pooler.url(), direct=direct))
         eventually(lambda: migration.runs)
@@ -169,7 +169,7 @@ def test_no_lock_is_taken_through_a_pooler(nodes, migrations, server, chosen, is
         assert ("runs without a lock" in caplog.text) != is_direct
         migration.may_end.set()
         eventually(migration.has_started.is_set)
-        eventually(lambda: not server.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
+        until(lambda: not server.sql("SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"))
         assert pooler.sql("SHOW idle_session_timeout") == [("0",)]
 
 

@@ -18,36 +18,27 @@ from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
 from tests.helpers.paths import FORMATS
-from tests.helpers.servers import postgres as servers
+from tests.helpers.servers.postgres import Pooler
 from tests.helpers.time_limits import within
-
-if servers.MISSING is not None:
-    pytest.skip(servers.MISSING, allow_module_level=True)
+from tests.helpers.waiting import until
 
 now = SystemClock.boottime
 
 
 @pytest.fixture(scope="module")
-def server():
-    running = servers.Server()
-    yield running
-    running.close()
+def server(servers):
+    return servers("postgres")
 
 
 @pytest.fixture
-def standby(server):
-    running = servers.Server(source=server)
-    yield running
-    running.close()
+def standby(server, own_server):
+    return own_server("postgres", source=server)
 
 
 @pytest.fixture(scope="module")
 def pooler(server):
-    if servers.NO_POOLER is not None:
-        pytest.skip(servers.NO_POOLER)
-    running = servers.Pooler(server)
-    yield running
-    running.close()
+    with closing(Pooler(server)) as running:
+        yield running
 
 
 @pytest.fixture
@@ -76,13 +67,6 @@ def together(calls):
     return results
 
 
-def eventually(holds):
-    until = now() + 20
-    while not holds():
-        assert now() < until
-        time.sleep(0.02)
-
-
 def test_pgsql_01_an_expired_holder_is_replaced_though_the_server_was_paused(server, name):
     one, two = stores(Postgres(name, server.url(), ttl=4.0), "one", "two")
     held = one.acquire(None, 5.0)
@@ -99,10 +83,11 @@ def test_pgsql_01_an_expired_holder_is_replaced_though_the_server_was_paused(ser
     assert one.renew(held.session, 5.0) == Lost("other_holder")
 
 
-def test_pgsql_01_every_race_has_one_winner(server, name):
+@pytest.mark.parametrize("races", [20, pytest.param(60, marks=pytest.mark.full_run)])
+def test_pgsql_01_every_race_has_one_winner(server, name, races):
     racing = stores(Postgres(name, server.url()), *"abcd")
     tokens = [0]
-    for _ in range(60):
+    for _ in range(races):
         answers = together([lambda store=store: store.acquire(None, 5.0) for store in racing])
         (won,) = (answer for answer in answers if isinstance(answer, Acquired))
         assert won.token > tokens[-1]
@@ -151,7 +136,7 @@ def test_pgsql_05_a_failover_does_not_set_the_token_back(server, standby, name):
     tokens = [one.acquire(None, 5.0).token]
     ((written,),) = server.sql("SELECT pg_current_wal_flush_lsn()::text")
     replayed = "SELECT 1 WHERE pg_last_wal_replay_lsn() >= %s::pg_lsn"
-    eventually(lambda: standby.sql(replayed, written))  # until then the table may be missing
+    until(lambda: standby.sql(replayed, written))  # until then the table may be missing
     assert standby.sql("SELECT 1 FROM otpy_elections WHERE name = %s", name)
     standby.kill()
     # The standby misses as many numbers as the server writes to its log at once, and more.
@@ -290,6 +275,7 @@ def test_a_url_that_chooses_its_schema_gets_a_table_there_with_a_warning(roles, 
 
 
 @pytest.mark.parametrize("comment", ["'otpy elections 1'", "NULL", "'elections of the shop'"])
+@pytest.mark.every_case
 def test_a_stored_table_goes_on_with_or_without_its_version(server, database, comment):
     server.sql((FORMATS / "otpy-elections-1.sql").read_text(), database=database)
     server.sql(f"COMMENT ON TABLE otpy_elections IS {comment}", database=database)
@@ -367,9 +353,7 @@ def test_pgsql_07_a_watch_through_a_pooler_says_that_it_hears_nothing(pooler, na
 
 
 def test_pgsql_07_notices_pass_a_pooler_that_keeps_sessions(server, name, caplog):
-    if servers.NO_POOLER is not None:
-        pytest.skip(servers.NO_POOLER)
-    with closing(servers.Pooler(server, "session")) as pooler:
+    with closing(Pooler(server, "session")) as pooler:
         election = Postgres(name, pooler.url())
         (one,) = stores(election, "one")
         held = one.acquire(None, 5.0)
@@ -474,7 +458,7 @@ def test_pgsql_11_a_server_that_stops_taking_writes_is_left(server, standby, nam
     server.sql(read_only.format("on"))
     server.sql("SELECT pg_reload_conf()")
     try:
-        eventually(lambda: server.sql("SHOW default_transaction_read_only") == [("on",)])
+        until(lambda: server.sql("SHOW default_transaction_read_only") == [("on",)])
         assert isinstance(one.acquire(None, 5.0), Acquired)
         assert isinstance(two.acquire(None, 5.0), Taken)
         assert standby.sql("SELECT candidate FROM otpy_elections WHERE name = %s", name)
@@ -514,11 +498,11 @@ def test_pgsql_12_statements_that_nobody_waits_for_do_not_pile_up(server, name):
         for _ in range(3):
             with pytest.raises(StoreError):
                 one.renew(held.session, 0.1)
-        eventually(lambda: not server.sql(waiting))
+        until(lambda: not server.sql(waiting))
         forgotten.execute("LOCK otpy_elections")
         with pytest.raises(StoreError):
             two.holder(0.1)
-        eventually(lambda: not server.sql(waiting))
+        until(lambda: not server.sql(waiting))
     assert isinstance(one.renew(held.session, 5.0), float)
     assert isinstance(two.acquire(None, 5.0), Taken)
 
@@ -639,11 +623,12 @@ def test_a_url_works_as_other_tools_and_files_have_it(server, name, form):
     assert isinstance(one.acquire(None, 5.0), Acquired)
 
 
-def test_tls_with_the_files_that_libpq_knows(server, name):
+def test_tls_with_the_files_that_libpq_knows(own_server, name):
+    server = own_server("postgres")
     authority = server.add_certificate()
     server.sql("ALTER SYSTEM SET ssl = on")
     server.sql("SELECT pg_reload_conf()")
-    eventually(lambda: server.sql("SHOW ssl") == [("on",)])
+    until(lambda: server.sql("SHOW ssl") == [("on",)])
     election = Postgres(name, server.url(sslmode="verify-full", sslrootcert=authority))
     assert isinstance(election.store("one", now).acquire(None, 5.0), Acquired)
     encrypted = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE query LIKE %s"

@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.helpers import needs
 from tests.helpers.servers.certificates import certificate
-from tests.horde.key_tables import database_servers as database_servers
 
 PATIENCE = 60.0  # seconds
 READY_FOR_QUERY = b"Z\0\0\0\5"
@@ -64,8 +64,7 @@ def relay(listener, context, port, greeting):
 
 @pytest.mark.parametrize("reader", ["greeting", "query", "cursor"])
 def test_an_answer_in_large_records_is_read_to_its_end(database_servers, tmp_path, reader):
-    if not ctypes.util.find_library("pq"):
-        pytest.skip("the system has no libpq")
+    needs.server(None if ctypes.util.find_library("pq") else "the system has no libpq")
     postgres = database_servers("postgres")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate(tmp_path))

@@ -5,6 +5,7 @@ import sys
 import time
 from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -27,8 +28,8 @@ from otpy.testing.suites._elections import now, wait_until_held
 from tests.election.fixtures import Recording
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
-from tests.helpers.servers import module_of
 from tests.helpers.servers.certificates import certificate
+from tests.helpers.waiting import until
 
 pytestmark = pytest.mark.usefixtures("node")
 FORMAT = FORMATS / "otpy-elections-redis-1.json"
@@ -42,8 +43,8 @@ def running():
 
 
 @pytest.fixture
-def new_server(tmp_path, running):
-    return lambda *args, **options: running(module_of("redis").Server(tmp_path, *args, **options))
+def new_server(own_server):
+    return partial(own_server, "redis")
 
 
 def store(url, candidate="one", ttl=1.0):
@@ -188,9 +189,9 @@ def test_settings_that_lose_keys_are_warned_of(new_server, caplog):
 
 
 @pytest.fixture(params=["redis", "valkey"])
-def full_server(request, tmp_path, running):
+def full_server(request, own_server):
     """A server that refuses writes. Its user "app" has the rights that otpy 0.5 asks for."""
-    server = running(module_of(request.param).Server(tmp_path, ["maxmemory-policy noeviction"]))
+    server = own_server(request.param, ["maxmemory-policy noeviction"])
     rights = "~otpy:* &otpy:* +@read +@write +@pubsub +eval +info +select +time"
     server.ask("ACL", "SETUSER", "app", "on", ">pw", "resetchannels", *rights.split())
     server.ask("SETRANGE", "backlog", 8 * 2**20, "x")
@@ -259,7 +260,7 @@ def test_a_cluster_works_until_the_keys_are_in_another_shard(new_server):
     one, other = (new_server(["cluster-enabled yes", f"cluster-port {port}"]) for port in ports)
     one.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
     one.ask("CLUSTER", "MEET", "127.0.0.1", other.port, ports[1])
-    eventually(lambda: all("state:ok" in s.ask("CLUSTER", "INFO") for s in (one, other)), 60.0)
+    until(lambda: all("state:ok" in s.ask("CLUSTER", "INFO") for s in (one, other)), 60.0)
     candidate = store(one.url)
     eventually(lambda: isinstance(candidate.acquire(None, 30.0), Acquired), 60.0)
     cron.add("order", "remind", "0 0 29 2 *", ledger=one.url)

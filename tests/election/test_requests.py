@@ -9,8 +9,6 @@ from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fixtures import Recording
 
-LEASES = 5
-
 
 @pytest.fixture
 def asked(monkeypatch):
@@ -28,7 +26,10 @@ def asked(monkeypatch):
 # In etcd the place in the queue is a lease, which must be renewed before it is over. The watch of a
 # Lease shows each renewal.
 @pytest.mark.parametrize(("store", "most"), [("etcd", 2), ("consul", 1), ("kubernetes", 0)])
-def test_how_often_a_follower_asks_in_a_lease(nodes, servers, log, start, asked, store, most):
+@pytest.mark.parametrize("leases", [3, pytest.param(5, marks=pytest.mark.full_run)])
+def test_how_often_a_follower_asks_in_a_lease(
+    nodes, servers, log, start, asked, store, most, leases
+):
     a, b = nodes
     ttl = max(2.0, servers(store).least_ttl)
     election = servers(store).election(f"asked-{time.monotonic_ns()}", ttl)
@@ -40,7 +41,7 @@ def test_how_often_a_follower_asks_in_a_lease(nodes, servers, log, start, asked,
     while count is None:  # again if the machine was too busy for the leader to renew in time
         time.sleep(ttl)  # for the first requests
         before, events = asked.count(b.name), len(log)
-        time.sleep(LEASES * ttl)
+        time.sleep(leases * ttl)
         if len(log) == events and log[-1] == ("one", "elected"):
             count = asked.count(b.name) - before
-    assert count <= LEASES * most + 1, "one more may be that of a long wait"
+    assert count <= leases * most + 1, "one more may be that of a long wait"

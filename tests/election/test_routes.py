@@ -44,8 +44,8 @@ def store(request):
 
 
 @pytest.fixture
-def port(servers, store):
-    server = servers(store)
+def port(store_servers, store):
+    server = store_servers(store)
     return getattr(server, "port", None) or urlsplit(server.url).port
 
 

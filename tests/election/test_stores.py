@@ -1,19 +1,16 @@
 """The suite for stores, on a real server of each."""
 
-from contextlib import closing
-
 import pytest
 
 from otpy.testing.suites import ElectionSuite
-from tests.helpers.servers import ORACLE, module_of
+from tests.helpers.servers import ORACLE
 
 STORES = ["memory", "etcd", "consul", "postgres", "kubernetes", "redis", "valkey", "mariadb"]
 
 
 @pytest.fixture(scope="module", params=[*STORES, ORACLE])
-def server(request, tmp_path_factory):
-    with closing(module_of(request.param).Server(tmp_path_factory.mktemp(request.param))) as made:
-        yield made
+def server(request, servers):
+    return servers(request.param)
 
 
 class TestStore(ElectionSuite):

@@ -15,7 +15,7 @@ from otpy.cron.urls import _database_at
 from otpy.election import in_database
 from otpy.horde._storage.table import COMPARE_INTERVAL, table_at
 from otpy.testing import eventually
-from tests.helpers.forking import Forked
+from tests.helpers import programs
 
 sqlalchemy = pytest.importorskip("sqlalchemy")
 CRON_TABLES = [name for name in TABLES if "cron" in name]
@@ -125,7 +125,7 @@ def test_crons_tables_are_created_again_and_the_problem_stays(node, db, start_su
 def test_autogenerate_drops_only_the_users_tables(db, tmp_path):
     def alembic(*words):
         preload = ("alembic.config", "psycopg", "pymysql", "otpy._stores.tables")
-        assert Forked(["-m", "alembic", *words], preload, cwd=tmp_path).wait() == 0
+        programs.run([programs.PYTHON, "-m", "alembic", *words], preload=preload, cwd=tmp_path)
 
     def fill_in(path, pattern, text):
         path.write_text(re.sub(pattern, text, path.read_text()))

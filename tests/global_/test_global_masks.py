@@ -96,6 +96,7 @@ def test_whereis_after_a_down_never_gives_the_dead_pid_in_the_simulator(hears: A
         sim.call(C, one_round, "x", hears, pid)
 
 
+@pytest.mark.full_run
 def test_without_the_mask_the_dead_pid_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     def no_mask(self: DeadPids, pid: Pid) -> None:
         """Forget it."""
@@ -110,9 +111,10 @@ def takes_over(name: str, holder: Pid) -> bool:
     return global_.register_name(name, process.spawn(waits, green=True))
 
 
-def test_who_has_heard_of_the_holders_death_may_register_at_once() -> None:
+@pytest.mark.parametrize("seeds", [15, pytest.param(40, marks=pytest.mark.full_run)])
+def test_who_has_heard_of_the_holders_death_may_register_at_once(seeds: int) -> None:
     """``register_name`` treats a holder known to be dead as free."""
-    for seed in range(40):
+    for seed in range(seeds):
         sim = ClusterSimulation(seed, (A, B, C))
         sim.wait(lambda sim=sim: all(len(m.nodes()) == 2 for m in sim.meshes.values()))  # type: ignore[misc]
         for holder, taker in ((B, C), (C, B), (A, C), (C, A)):

@@ -55,8 +55,10 @@ def test_another_holds_the_name_soon_after_its_holder_is_killed_or_stopped(
     assert term.won - began < CEILING
 
 
+@pytest.mark.always
 def test_a_holder_that_was_stopped_was_never_valid_when_another_was(led: Cluster) -> None:
     leader, _ = holder(led)
+    led.wait_for(lambda: led.call(leader, first_term).valid)  # its watch has begun
     led.pause(leader)
     _, later = holder(led, others(leader))
     led.resume(leader)

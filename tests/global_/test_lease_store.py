@@ -18,6 +18,7 @@ from otpy.distribution.codec import encode
 from otpy.global_._lease_store import FLOOR, LOCK, Directory, LeaseStore, StoredLeases
 from otpy.global_._machines.lease_granter import FEW_NAMES, Record
 from otpy.global_._machines.lease_messages import Quorum
+from tests.helpers import programs
 from tests.helpers.paths import FORMATS
 
 NAME = "a@127.0.0.1"
@@ -214,20 +215,11 @@ signal.pause()
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="no fork here")
 def test_a_forked_child_neither_gives_the_directory_back_nor_keeps_it(tmp_path: Path) -> None:
-    with subprocess.Popen(
-        [sys.executable, "-c", FORKS, str(tmp_path)],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    ) as parent:
-        assert parent.stdin is not None
-        assert parent.stdout is not None
-        try:
-            assert parent.stdout.readline() == "forked\n"
-            assert attempt(tmp_path) == "another has it"
-        finally:
-            parent.kill()
-            parent.wait(30)
+    command = [sys.executable, "-c", FORKS, tmp_path]
+    with programs.running(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        assert parent.stdout.readline() == "forked\n"
+        assert attempt(tmp_path) == "another has it"
+        programs.kill(parent)
         assert attempt(tmp_path) == "has it"
         parent.stdin.write("lives\n")
         parent.stdin.flush()

@@ -208,20 +208,18 @@ def dumb_next(expression, after, zone, hours=75):
     """Return the next run by trying every minute, by the two rules as they are written."""
     at = (after + timedelta(minutes=1)).replace(second=0, microsecond=0)
     minutes, hours_ = set(expression.minutes), set(expression.hours)
-    previous = at - timedelta(minutes=1)
+
+    def fits(wall):
+        if wall.minute not in minutes or wall.hour not in hours_:
+            return False
+        days = expression.month_days.match(wall.date()), expression.week_days.match(wall.date())
+        day = all(days) if expression.both_days else any(days)
+        return day and wall.month in expression.months
+
+    minute = timedelta(minutes=1)
+    previous = (at - minute).astimezone(zone).replace(tzinfo=None)
     for _ in range(hours * 60):
-        local, before = at.astimezone(zone), previous.astimezone(zone)
-
-        def fits(wall):
-            days = expression.month_days.match(wall.date()), expression.week_days.match(wall.date())
-            day = all(days) if expression.both_days else any(days)
-            return (
-                day
-                and wall.month in expression.months
-                and wall.hour in hours_
-                and wall.minute in minutes
-            )
-
+        local = at.astimezone(zone)
         wall = local.replace(tzinfo=None)
         if expression.elapsed:
             if fits(wall):
@@ -230,12 +228,12 @@ def dumb_next(expression, after, zone, hours=75):
             repeated = local.fold == 1
             if fits(wall) and not repeated:
                 return at
-            skipped = before.replace(tzinfo=None) + timedelta(minutes=1)
+            skipped = previous + minute
             while skipped < wall:  # what the clock has skipped just now
                 if fits(skipped):
                     return at
-                skipped += timedelta(minutes=1)
-        at, previous = at + timedelta(minutes=1), at
+                skipped += minute
+        at, previous = at + minute, wall
     return None
 
 

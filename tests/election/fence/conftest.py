@@ -5,15 +5,13 @@ from contextlib import closing
 import pytest
 
 from tests.election.fence.shop import Shop, turn_off_watches
-from tests.helpers.servers import postgres as servers
+from tests.helpers.servers.postgres import SETTINGS, Server
 
 
 @pytest.fixture(scope="module")
 def postgres():
-    if servers.MISSING is not None:
-        pytest.skip(servers.MISSING)
-    settings = {**servers.SETTINGS, "max_prepared_transactions": "2"}
-    with closing(servers.Server(settings=settings)) as server:
+    settings = {**SETTINGS, "max_prepared_transactions": "2"}
+    with closing(Server(settings=settings)) as server:
         yield server
 
 

@@ -27,6 +27,7 @@ from otpy import (
 from otpy.election import LeaseLost
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, Clerk, Job, inside, leads, write
+from tests.helpers.waiting import until
 
 election.fence(create_engine("sqlite://"))  # isolated children import this line, too
 
@@ -124,11 +125,11 @@ def test_the_successor_ends_the_transaction_of_each_kind_of_child(shop, kind):
     shop.engine()
     child = supervisor.child_spec(CHILDREN[kind](shop.server.url()), election=shop.election())
     tree = supervisor.start_link([child])
-    eventually(lambda: shop.server.sql(SLEEPERS))
+    until(lambda: shop.server.sql(SLEEPERS))
     shop.successor()
     assert not shop.server.sql(SLEEPERS)
     if kind not in ("Isolated", "IsolatedAsync", "FencedOnlyInTheParent"):  # these may be killed
-        eventually(lambda: shop.server.sql("SELECT number FROM invoice") == [(-1,)])
+        until(lambda: shop.server.sql("SELECT number FROM invoice") == [(-1,)])
     supervisor.stop(tree)
 
 

@@ -74,6 +74,7 @@ class KeepsItsLossToItself(Candidate):
         (KeepsItsLossToItself, 4),
     ],
 )
+@pytest.mark.full_run
 def test_a_mistake_is_found(mistake, first):
     with pytest.raises(AssertionError):
         search(mistake, first)

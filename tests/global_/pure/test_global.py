@@ -77,6 +77,7 @@ def test_two_registrations_at_once_have_one_winner() -> None:
 @pytest.mark.parametrize(
     "broken", [ForgetsNodeDown, TellsNobodyOfDeaths, NeverYields, NeverRefuses]
 )
+@pytest.mark.full_run
 def test_a_seeded_mistake_is_found(broken: type[g.Names]) -> None:
     for seed in range(300):
         try:
@@ -98,6 +99,7 @@ class KeepsDeadWatchers(g.Names):
 
 
 @pytest.mark.parametrize("broken", [KeepsDeadWatchers, TellsNoWatcher])
+@pytest.mark.full_run
 def test_a_mistake_about_watchers_is_found(broken: type[g.Names]) -> None:
     for seed in range(200):
         try:

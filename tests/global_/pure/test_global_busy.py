@@ -133,10 +133,12 @@ def test_all_nodes_agree_on_living_holders_though_their_servers_were_busy(
     assert failures(300, g.Names, loose) == []
 
 
+@pytest.mark.full_run
 def test_a_claim_that_outlives_its_session_is_found() -> None:
     assert failures(100, KeepsWhatASyncLacks, ("a",)) != []
 
 
+@pytest.mark.full_run
 def test_what_is_sent_late_must_be_lost() -> None:
     """Where no node binds its messages to a session, no machine can put all of it right."""
     assert failures(100, KeepsWhatASyncLacks, NODES) != []

@@ -414,6 +414,7 @@ class FreesForAnybody(g.Locks):
         (FreesForAnybody, g.LockClient),
     ],
 )
+@pytest.mark.full_run
 def test_a_seeded_mistake_is_found(table: type[g.Locks], asker: type[g.LockClient]) -> None:
     for seed in range(300):
         try:

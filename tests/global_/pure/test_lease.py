@@ -102,6 +102,7 @@ def search(first: int = 0, **options: Any) -> None:
         (mistakes.DropsOtherMembers, 356, {"durable": True, "kinds": CHANGES}),
     ],
 )
+@pytest.mark.full_run
 def test_a_seeded_mistake_is_found(broken: type[Any], first: int, options: dict[str, Any]) -> None:
     role: dict[str, Any] = {"candidate" if issubclass(broken, Candidate) else "granter": broken}
     if broken is mistakes.ChangesAnyNumber:
@@ -145,6 +146,7 @@ def test_another_holds_soon_after_the_holder_is_gone(harm: str, most: float) -> 
     assert failovers(harm)[-1] < most * LEASE
 
 
+@pytest.mark.full_run
 def test_candidates_that_do_not_ask_again_take_several_leases_to_agree() -> None:
     assert failovers("pause", mistakes.AsksOnlyOnce)[-1] > 3 * LEASE
 

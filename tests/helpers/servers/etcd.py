@@ -36,7 +36,7 @@ class Server(Daemon):
             *("--listen-client-urls", self.url, "--advertise-client-urls", self.url),
             *("--listen-peer-urls", members[name], "--initial-advertise-peer-urls", members[name]),
             *("--initial-cluster", ",".join(f"{one}={url}" for one, url in members.items())),
-            *("--logger", "zap", *(options or QUICK)),
+            *("--logger", "zap", "--bcrypt-cost", "4", *(options or QUICK)),
         ]
         super().__init__(command, directory / f"{name}.log", self.answers, start=start)
 

@@ -33,6 +33,7 @@ def test_all_nodes_agree_at_rest_whatever_happened(batch: int) -> None:
 
 
 @pytest.mark.parametrize("broken", MISTAKES)
+@pytest.mark.full_run
 def test_a_seeded_mistake_is_found(broken: type[pg.Groups]) -> None:
     first = 400 if broken is KeepsTheStale else 0  # it shows late at present
     for seed in range(first, first + 1500):
