@@ -1,7 +1,5 @@
 """A look at a cluster from outside, over real sockets: the CLI lines about all commands."""
 
-import subprocess
-import sys
 import threading
 import time
 
@@ -13,6 +11,9 @@ from otpy.inspection.cluster import Cluster, inspecting
 from otpy.inspection.merging import disputed, merged_names, unconnected_pairs, unled
 from otpy.runtime._current import current
 from otpy.testing import eventually
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
+from tests.helpers.waiting import until
 from tests.inspection.looking import A, B, C
 
 ROW = {
@@ -57,15 +58,15 @@ def test_cli_04_a_silent_node_is_a_row_and_the_others_are_complete(start):
     ]
     assert all(set(one) >= ROW for one in found)
     looked.nodes.kill("c")
-    eventually(
-        lambda: [one["sees"] for one in looked.cluster.ask("node") if one["sees"]] == [[B], [A]]
-    )
+    until(lambda: [one["sees"] for one in looked.cluster.ask("node") if one["sees"]] == [[B], [A]])
     assert looked.cluster.ask("node")[2]["state"] == "silent"
 
 
+@pytest.mark.always
 def test_cli_04_a_node_that_dies_while_it_answers_is_out_of_reach(start):
     looked = start()
     sampling = {"rates": True, "sort": "name"}  # takes a second at first
+    looked.nodes.pause("b")  # so that it has not answered, however late the kill comes
     threading.Timer(0.3, looked.nodes.kill, ["b"]).start()
     found = {
         one["node"]: one["error"]
@@ -74,7 +75,6 @@ def test_cli_04_a_node_that_dies_while_it_answers_is_out_of_reach(start):
     assert found == {A: None, B: "noconnection"}
 
 
-@pytest.mark.always
 def test_cli_03_a_member_finds_the_others_by_itself(start):
     looked = start()
     options = {"cookie": looked.nodes.cookie, "directory": looked.nodes.directory}
@@ -95,7 +95,7 @@ def test_cli_03_a_node_that_joins_later_is_found_through_the_named_one(cluster):
         start_node(C, cookie=nodes.cookie, directory=nodes.directory),
     ):
         found = {A: None, C: None}
-        eventually(lambda: {one["node"]: one["error"] for one in look.ask("totals")} == found, 30.0)
+        until(lambda: {one["node"]: one["error"] for one in look.ask("totals")} == found, 30.0)
 
 
 def test_cli_04_without_a_node_there_is_no_answer(tmp_path):
@@ -115,13 +115,10 @@ with Node("bare@127.0.0.1") as node:
 
 def test_cli_02_a_node_without_names_answers(tmp_path):
     cookie = "a cookie that is long enough"
-    command = [sys.executable, "-c", BARE, cookie, str(tmp_path)]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen(command, **pipes) as program:
-        assert program.stdout.readline() == b"up\n"
+    with Terminal([PYTHON, "-c", BARE, cookie, tmp_path]) as program:
+        program.prints("up\n")
         with inspecting(cookie=cookie, directory=tmp_path) as cluster:
             (row,) = cluster.ask("node")
-        program.communicate()
     assert (row["node"], row["state"], row["error"]) == ("bare@127.0.0.1", "ready", None)
 
 

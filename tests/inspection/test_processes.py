@@ -1,8 +1,6 @@
 """What a node says of its processes, alive and dead: the CLI lines about them."""
 
 import math
-import subprocess
-import sys
 import threading
 from itertools import pairwise
 from unittest.mock import patch
@@ -14,6 +12,10 @@ from otpy.inspection.merging import merged_processes
 from otpy.inspection.processes import SORTS
 from otpy.runtime._watch.sampling import Sampling
 from otpy.testing import eventually
+from tests.helpers.forking import NODE
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
+from tests.helpers.waiting import until
 from tests.helpers.work import counted
 from tests.inspection import shop
 from tests.inspection.crowd import LOOKS, crowded
@@ -45,7 +47,7 @@ def test_cli_12_the_busiest_process_comes_first(start):
         found = looked.ask("processes", sort="queued", most=2)
         return found["items"][0]["queued_change"] == 0 and found
 
-    found = eventually(busiest_at_rest)
+    found = until(busiest_at_rest)
     row = found["items"][0]
     assert len(found["items"]) == 2 < found["matching"] == found["processes"]
     assert (row["name"], row["queued"], row["queued_change"]) == ("orders", 2, 0)
@@ -224,12 +226,11 @@ with inspecting(cookie=sys.argv[1], directory=sys.argv[2]) as cluster:
 def test_cli_15_nothing_is_left_of_a_trace_whose_command_is_killed(start):
     looked = start()
     words = [looked.nodes.cookie, str(looked.nodes.directory)]
-    with subprocess.Popen([sys.executable, "-c", TRACER, *words], stdout=subprocess.PIPE) as tracer:
+    with Terminal([PYTHON, "-c", TRACER, *words], preload=NODE, stderr=None) as tracer:
         eventually(lambda: looked.nodes.call("b", shop.is_traced))
         looked.nodes.call("b", shop.buy, "x")
-        assert tracer.stdout is not None
-        assert b"Buy" in tracer.stdout.readline()
-        tracer.kill()
+        assert "Buy" in tracer.satisfies(str.splitlines)[0]
+        tracer.process.kill()
     eventually(lambda: not looked.nodes.call("b", shop.is_traced))
     assert looked.nodes.call("b", shop.buy, "x") == "sold"
 
@@ -274,7 +275,14 @@ def slices_of(look, node):
     return [end - start for start, end in pairwise([*pauses, work.steps])]
 
 
-@pytest.mark.parametrize("many", [20_000, pytest.param(100_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "many",
+    [
+        8_000,
+        pytest.param(20_000, marks=pytest.mark.full_run),
+        pytest.param(100_000, marks=pytest.mark.long),
+    ],
+)
 def test_cli_07_and_obet_01_a_look_at_many_processes_is_cheap_and_in_slices(many):
     with crowded(many) as node:
         for name, look in LOOKS.items():

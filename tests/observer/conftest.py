@@ -48,8 +48,6 @@ def observer(observe, two):
 @pytest.fixture
 def page(tmp_path):
     """A browser. It has no errors at the end of a test."""
-    if not browser.FOUND:
-        pytest.skip("there is no Chromium on the PATH")
     one = browser.Browser(tmp_path)
     yield one
     one.close()

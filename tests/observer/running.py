@@ -2,45 +2,37 @@
 
 import http.client
 import json
-import os
 import re
 import subprocess
 import time
-from pathlib import Path
 from urllib.parse import urlencode, urlsplit
 
-import otpy
-from tests.helpers.forking import NODE, Forked
+from tests.helpers.forking import NODE
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
 from tests.observer import shop
+from tests.tools.running import home_in
 
 PRELOAD = (*NODE, "otpy.observer.serving", "otpy.tools.observer")
 TIMEOUT = 60.0  # seconds; a busy machine needs them
 
 
-class Running:
+class Running(Terminal):
     """An observer of a test's cluster. ``link`` is what it has printed."""
 
     def __init__(self, cluster, folder, *words, port=0, cookie=None):
         places = [f"{name}:{cluster.call(name, shop.port)}" for name in cluster.nodes]
-        self.process = Forked(
-            ["-m", "otpy.tools.cli", "observer", "--port", str(port), *words],
-            PRELOAD,
-            stdout=subprocess.PIPE,
+        super().__init__(
+            [PYTHON, "-m", "otpy.tools.cli", "observer", "--port", port, *words],
+            preload=PRELOAD,
             stderr=subprocess.STDOUT,
-            env={
-                **os.environ,
-                "PYTHONPATH": str(Path(otpy.__file__).parents[1]),
-                "OTPY_COOKIE": cookie or cluster.cookie,
-                "TMPDIR": str(folder),  # where it would find other nodes of this user
-                "XDG_RUNTIME_DIR": "",
-                "OTPY_NODE": ",".join(places),
-            },
+            env=home_in(folder, OTPY_COOKIE=cookie or cluster.cookie, OTPY_NODE=",".join(places)),
         )
-        self.told = ""  # before the link
-        while not (found := re.search(r"https?://\S+", line := self.process.stdout.readline())):
-            self.told += line
-            assert line, self.told
-        self.link = found[0]
+        try:
+            self.link = self.satisfies(re.compile(r"https?://\S+").search)[0]
+        except AssertionError:
+            self.close()
+            raise AssertionError(self.text) from None
         self.port = urlsplit(self.link).port
         self.cookie = None
 
@@ -85,9 +77,3 @@ class Running:
         body = json.dumps(order)
         answer = self.request(f"/act/{action}", "POST", body, Content_Type="application/json")
         return answer.status, answer.read().decode()
-
-    def close(self):
-        if self.process.poll() is None:
-            self.process.kill()
-        self.process.wait()
-        self.process.stdout.close()

@@ -1,7 +1,6 @@
 """Who gets into the observer, and what they may do."""
 
 import logging
-import shutil
 import signal
 import ssl
 import subprocess
@@ -15,6 +14,7 @@ from otpy.observer.serving import Place
 from otpy.terms.errors import BadArgument
 from otpy.testing import eventually
 from otpy.tools.cli import main
+from tests.helpers import needs
 from tests.observer import shop
 
 PATHS = ("/", "/processes", "/static/main.js", "/live/cluster", "/nothing", "/live/trace")
@@ -69,8 +69,8 @@ def test_obs_01_another_address_needs_a_certificate_or_consent(capsys):
     Place(host="::1").check()
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl for a certificate")
 def test_obs_01_it_serves_https(observe, two, tmp_path):
+    needs.program("openssl")
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     subprocess.run(
         [
@@ -98,12 +98,11 @@ def test_obs_01_a_wrong_cookie_of_the_cluster_is_told_once(observe, two):
     heading = next(one.stream("cluster"))["page"]["heading"]
     assert heading in ("No node answers", "No node has been found")
     one.process.send_signal(signal.SIGINT)
-    told = one.told + one.process.stdout.read()
+    told = one.ends()
     assert told.count("the cookie is refused; set OTPY_COOKIE") == 1
     assert "handshake" not in told
 
 
-@pytest.mark.always
 def test_obs_02_it_changes_nothing_by_default(observer, two):
     pid = two.call("a", shop.pid_of, "orders")
     assert observer.act("stop", of=pid)[0] == 403

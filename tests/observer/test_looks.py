@@ -65,6 +65,7 @@ def test_obs_04_a_branch_of_the_tree_opens_by_its_pid(observer, two):
     assert len(opened["branches"][top["pid"]]) == len(shop.children())
 
 
+@pytest.mark.always
 def test_obs_05_problems_stand_on_top_with_a_link(observe, own):
     one = observe(own)
     one.enter()
@@ -146,9 +147,7 @@ def test_a_connection_is_described_from_the_node_that_saw_it():
         assert f"{row['about']} {row['text']}".replace("@h", "") == text
 
 
-def test_obs_06_and_obet_12_one_look_serves_all_pages_and_none_is_taken_without(
-    observer, own, observe
-):
+def test_obs_06_and_obet_12_one_look_serves_all_pages_and_none_is_taken_without(own, observe):
     one = observe(own)
     one.enter()
     own.call("a", shop.count_questions)
@@ -180,7 +179,7 @@ def test_obs_07_ctrl_c_ends_it_though_pages_are_open(observe, two):
     one.process.send_signal(signal.SIGINT)
     assert one.process.wait(30) == 0
     assert time.monotonic() - began < 5  # 0.4 s on an idle machine; uvicorn alone waits for ever
-    assert "Traceback" not in one.process.stdout.read()
+    assert "Traceback" not in one.ends()
 
 
 def test_obs_07_it_ends_while_a_node_does_not_answer(observe, own):
@@ -234,10 +233,11 @@ def test_obs_09_the_graphs_have_the_last_hour_of_the_nodes(observer):
     assert graph == [0.5, *[None] * 118, 0.25]
 
 
-def test_obs_10_a_node_with_many_processes_sends_a_hundred_rows(observe, own):
+@pytest.mark.parametrize("many", [10_000, pytest.param(100_000, marks=pytest.mark.full_run)])
+def test_obs_10_a_node_with_many_processes_sends_a_hundred_rows(observe, own, many):
     one = observe(own)
     one.enter()
-    count = own.call("a", shop.spawn_many, 100_000, timeout=200)
+    count = own.call("a", shop.spawn_many, many, timeout=200)
 
     def of_both(page):  # on a starved machine, the large node can miss the deadline of a poll
         return page["processes"] > count and not page["failed"]

@@ -13,7 +13,7 @@ from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import renamed
 from otpy.horde._storage.table import LAST_TIME, Row, Write, table_at
-from otpy.testing import eventually
+from tests.helpers.waiting import until
 from tests.tools import mail_shop
 
 TEXT = "document.body.innerText"
@@ -26,8 +26,8 @@ def nodes(cluster, tmp_path):
     return made
 
 
-def until(nodes, **expected):
-    eventually(lambda: nodes.call("a", mail_shop.statuses) == expected, 50)
+def await_statuses(nodes, **expected):
+    until(lambda: nodes.call("a", mail_shop.statuses) == expected, 50)
 
 
 def confirm(page, button, result):
@@ -42,7 +42,7 @@ def test_an_operator_clears_up_after_an_outage(page, observe, nodes, tmp_path):
     call(mail_shop.mail, ["ann", "bob", "eve"], 2)
     call(mail_shop.mail, ["ann"], 3, 9000)
     call(mail_shop.call, "ann", "start", "linger")
-    until(nodes, failed=6, pending=3, running=1)
+    await_statuses(nodes, failed=6, pending=3, running=1)
     page.look(1280, 720)
     page.open(observe(nodes, "--allow", "tasks").link)
     page.click("Tasks", "nav")
@@ -60,7 +60,7 @@ def test_an_operator_clears_up_after_an_outage(page, observe, nodes, tmp_path):
     page.wait_text("Select all 2")
     page.run("document.querySelector('label.ticked').click()")
     confirm(page, "Discard…", "2 tasks were discarded.")
-    until(nodes, failed=4, pending=3, running=1)
+    await_statuses(nodes, failed=4, pending=3, running=1)
     page.wait_text("No such task was found")
 
     page.click("Tasks", "nav")
@@ -74,7 +74,7 @@ def test_an_operator_clears_up_after_an_outage(page, observe, nodes, tmp_path):
 
     page.click("All tasks")
     confirm(page, "Retry all…", "3 tasks were retried.")
-    until(nodes, pending=3, running=1)
+    await_statuses(nodes, pending=3, running=1)
     assert not page.exceptions
     assert "hunter2" not in details
     assert "mail_shop.py" in details.partition("Last frames")[2]
@@ -83,7 +83,7 @@ def test_an_operator_clears_up_after_an_outage(page, observe, nodes, tmp_path):
 def test_an_action_needs_its_permission_and_a_task_that_is_still_troubled(observe, nodes):
     (failed,) = nodes.call("a", mail_shop.mail, ["ann"])
     (planned,) = nodes.call("a", mail_shop.mail, ["ann"], 1, 9000)
-    until(nodes, failed=1, pending=1)
+    await_statuses(nodes, failed=1, pending=1)
     reader = observe(nodes, "--allow", "cron,stop")
     reader.enter()
     assert reader.act("tasks", how="discard", ids=failed)[0] == 403
@@ -92,7 +92,7 @@ def test_an_action_needs_its_permission_and_a_task_that_is_still_troubled(observ
     for order in ({"how": "drop", "ids": failed}, {"how": "discard"}):
         assert not json.loads(operator.act("tasks", **order)[1])["done"]
     assert "for 1 of 2" in operator.act("tasks", how="discard", ids=f"{failed} {planned}")[1]
-    until(nodes, pending=1)
+    await_statuses(nodes, pending=1)
 
 
 def write_backlog(url):

@@ -1,18 +1,19 @@
 """The pages of a cluster whose nodes have long names, as those in production do."""
 
 import os
-import subprocess
-import sys
-from pathlib import Path
+from contextlib import ExitStack
 from pprint import pformat
 from types import SimpleNamespace
 
 import pytest
 
-import otpy
 from otpy.observer.pages import BUSIEST_SHOWN, PAGES
-from tests.observer.running import Running
+from tests.helpers import programs
+from tests.helpers.paths import ROOT
+from tests.helpers.programs import PYTHON
+from tests.observer.running import PRELOAD, Running
 from tests.observer.webshop import ORDER
+from tests.tools.running import home_in
 
 COOKIE = "a cookie for the tests of the webshop"
 NAMES = [f"webshop-checkout-7d9f8b6c5d-x2k4{end}" for end in "pqr"]  # as Kubernetes names pods
@@ -39,33 +40,19 @@ MISFITS = """(() => {
 def webshop(tmp_path_factory):
     """The observer of three nodes, with the action "cron"."""
     folder = tmp_path_factory.mktemp("webshop")
-    environment = {
-        **os.environ,
-        "PYTHONPATH": str(Path(otpy.__file__).parents[1]),
-        "LEDGER": f"sqlite:///{folder}/cron.db",
-        "OTPY_COOKIE": COOKIE,
-        "TMPDIR": str(folder),
-        "XDG_RUNTIME_DIR": "",
-    }
-    command = [sys.executable, "-m", "otpy", "run", "tests.observer.webshop:children", "--name"]
-    quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    programs = [subprocess.Popen([*command, name], env=environment, **quiet) for name in NAMES]
-    observer = None
-    try:
-        observer = Running(
-            SimpleNamespace(nodes=(), cookie=COOKIE), folder, "--allow", "cron,stop,log-level"
-        )
+    env = home_in(folder, LEDGER=f"sqlite:///{folder}/cron.db", OTPY_COOKIE=COOKIE)
+    command = [PYTHON, "-m", "otpy", "run", "tests.observer.webshop:children", "--name"]
+    options = {"preload": PRELOAD, "cwd": ROOT, "env": env, "log": folder / "log"}
+    with ExitStack() as stack:
+        for name in NAMES:
+            stack.enter_context(programs.running([*command, name], **options))
+        cluster = SimpleNamespace(nodes=(), cookie=COOKIE)
+        observer = stack.enter_context(Running(cluster, folder, "--allow", "cron,stop,log-level"))
         observer.enter()
         observer.until(
             "cron", lambda page: len(entries(page).get(FAILING, {}).get("nodes", ())) == 3
         )
         yield observer
-    finally:
-        for program in programs:
-            program.kill()
-            program.wait()
-        if observer is not None:
-            observer.close()
 
 
 def entries(page):
