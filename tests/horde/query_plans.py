@@ -27,6 +27,7 @@ class Recorder:
     def __init__(self, kind, monkeypatch):
         self.messages = []  # the text and the values of each
         self.lines = set()  # the file and the number of each
+        self.is_paused = False
         if kind == "sqlite":
             connection = type("Connection", (sqlite3.Connection,), {})
             monkeypatch.setattr(sqlite3, "connect", partial(sqlite3.connect, factory=connection))
@@ -52,12 +53,14 @@ class Recorder:
 
     @contextmanager
     def paused(self):
-        """Forget what is sent inside the block."""
-        before = self.messages.copy(), self.lines.copy()
+        """Ignore what is sent inside the block."""
+        self.is_paused = True
         yield
-        self.messages, self.lines = before
+        self.is_paused = False
 
     def _note(self, text, values):
+        if self.is_paused:
+            return
         self.messages.append((text, values))
         frame = inspect.currentframe()
         while frame := frame.f_back:

@@ -11,6 +11,7 @@ from otpy.horde import dynamic_supervisor, registry
 from otpy.horde.dynamic_supervisor import DynamicSupervisor
 from otpy.horde.registry import Registry
 from otpy.runtime._current import current
+from tests.helpers.waiting import until
 from tests.horde.children import Crashing, Recorded, Worker
 
 GRACE = 2.0  # seconds
@@ -20,7 +21,7 @@ CHILDREN = 60
 def start(cluster, **options):
     options = {"name": "jobs", "takeover_after": GRACE, **options}
     cluster.start_all([(Registry, {"name": "names"}), (DynamicSupervisor, options)])
-    cluster.wait_for(lambda: all(cluster.call(n, joined) for n in cluster.nodes))
+    until(lambda: all(cluster.call(n, joined) for n in cluster.nodes))
 
 
 def start_horde(cluster, node):
@@ -87,14 +88,14 @@ def test_a_blip_moves_nothing_and_a_split_leaves_one_of_each(three):
     pids = three.call("a", add, 0, CHILDREN)
     three.partition({"a"}, {"b", "c"})
     three.heal()
-    three.wait_for(lambda: whole(three))
+    until(lambda: whole(three))
     assert three.call("b", resolved) == pids
 
     three.partition({"a"}, {"b", "c"})
-    three.wait_for(lambda: len(three.call("a", running)) == CHILDREN)
-    three.wait_for(lambda: whole(three, "bc"))
+    until(lambda: len(three.call("a", running)) == CHILDREN)
+    until(lambda: whole(three, "bc"))
     three.heal()
-    three.wait_for(lambda: whole(three))
+    until(lambda: whole(three))
     process_count = sum(len(three.call(node, running)) for node in "abc")
     assert process_count == CHILDREN
 
@@ -103,10 +104,10 @@ def test_a_blip_moves_nothing_and_a_split_leaves_one_of_each(three):
 def test_hbet_24_an_early_kill_loses_nothing_and_an_orderly_stop_hands_over(three):
     three.call("a", add, 0, CHILDREN)
     three.kill("c")
-    three.wait_for(lambda: whole(three, "ab"))
+    until(lambda: whole(three, "ab"))
     three.call("a", add_to_all)
     three.stop("b")
-    three.wait_for(lambda: whole(three, "a"))
+    until(lambda: whole(three, "a"))
     assert three.call("a", values) == [1] * CHILDREN
     assert "[ERROR]" not in three.logs("a") + three.logs("b")
 
@@ -114,7 +115,7 @@ def test_hbet_24_an_early_kill_loses_nothing_and_an_orderly_stop_hands_over(thre
 def test_hbet_04_a_crash_loop_harms_no_other_child(three):
     pids = three.call("a", add, 0, CHILDREN)
     three.call("a", add_crashing)
-    three.wait_for(lambda: "was given up" in "".join(map(three.logs, "abc")))
+    until(lambda: "was given up" in "".join(map(three.logs, "abc")))
     assert three.call("b", resolved) == pids
 
 
@@ -128,7 +129,7 @@ def test_hbet_06_the_minority_has_stopped_before_the_majority_starts(cluster, tm
     assert 0 < len(moved) < CHILDREN
 
     three.partition({"a"}, {"b", "c"})
-    three.wait_for(lambda: len(path.read_text().splitlines()) == CHILDREN + 2 * len(moved))
+    until(lambda: len(path.read_text().splitlines()) == CHILDREN + 2 * len(moved))
     three.heal()
     three.call("a", dynamic_supervisor.wait_for_quorum, "jobs")
     pids = [three.call(node, pids_of_children) for node in "abc"]
@@ -146,15 +147,15 @@ def test_a_node_that_has_not_loaded_a_child_leaves_it_to_the_others(three):
     assert three.call("a", add_newer, None) == CHILDREN
     assert three.call("a", add_newer, three.name("c")) == ("not_readable", three.name("c"))
     three.kill("a")
-    three.wait_for(lambda: len(three.call("b", running)) == CHILDREN)
+    until(lambda: len(three.call("b", running)) == CHILDREN)
     three.stop("b")
     three.restart("b")
     start_horde(three, "b")
-    three.wait_for(lambda: three.logs("b").count("leaves a child to other nodes") == CHILDREN)
+    until(lambda: three.logs("b").count("leaves a child to other nodes") == CHILDREN)
     three.restart("a")
     three.call("a", load)
     start_horde(three, "a")
-    three.wait_for(lambda: len(three.call("a", running)) == CHILDREN)
+    until(lambda: len(three.call("a", running)) == CHILDREN)
 
 
 def load():
@@ -184,10 +185,10 @@ def test_hmem_04_connected_nodes_are_members_and_hidden_ones_are_not(three):
         everyone = [three.name(name) for name in "abc"]
         assert dynamic_supervisor.members("jobs") == ["h@127.0.0.1"]
         three.stop("c")
-        three.wait_for(lambda: three.call("a", members) == everyone[:2])
+        until(lambda: three.call("a", members) == everyone[:2])
         three.restart("c")
         three.start("c", [(DynamicSupervisor, {"name": "jobs"})])
-        three.wait_for(lambda: [three.call(name, members) for name in "abc"] == [everyone] * 3)
+        until(lambda: [three.call(name, members) for name in "abc"] == [everyone] * 3)
 
 
 def members():

@@ -7,7 +7,7 @@ import pytest
 
 from otpy import MaybeHandled, horde, node, process, sys
 from otpy.horde.dynamic_supervisor import members
-from otpy.testing import eventually
+from tests.helpers.waiting import until
 from tests.horde.carts import AsyncCart, Cart, SavedCart, ThreadCart
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL, overwrite, stored
@@ -87,7 +87,7 @@ def test_the_casts_in_the_socket_of_a_frozen_node_are_not_saved_late(cluster, tm
     def ask(function, key, request):
         return nodes.call("a", function, "carts", (Cart, key), request, timeout=60)
 
-    eventually(lambda: len(nodes.call("a", members, "carts")) == 2)
+    until(lambda: len(nodes.call("a", members, "carts")) == 2)
     pids = {}
     for key in range(30):
         ask(horde.cast, key, 1)
@@ -99,7 +99,7 @@ def test_the_casts_in_the_socket_of_a_frozen_node_are_not_saved_late(cluster, tm
         nodes.pause("b")
     for key in frozen:
         ask(horde.cast, key, 2)
-    eventually(lambda: not nodes.call("a", node.list_), 60)
+    until(lambda: not nodes.call("a", node.list_), 60)
     assert all(ask(horde.call, key, 3) == [1, 3] for key in frozen)
     nodes.resume("b")
 
@@ -107,5 +107,5 @@ def test_the_casts_in_the_socket_of_a_frozen_node_are_not_saved_late(cluster, tm
         old = frozen[key]
         return not nodes.call("b", process.alive, old) or ask(horde.call, key, "pid") == old
 
-    eventually(lambda: all(map(has_one_process, frozen)), 60)
+    until(lambda: all(map(has_one_process, frozen)), 60)
     assert [ask(horde.call, key, "items") for key in frozen] == [[1, 3]] * len(frozen)

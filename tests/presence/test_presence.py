@@ -22,6 +22,7 @@ from otpy import (
     sys,
 )
 from otpy.testing import Cluster, ClusterSimulation, eventually
+from tests.helpers.waiting import until
 from tests.presence import trackers
 from tests.presence.trackers import ROOM, Users, join, leave, present
 
@@ -284,7 +285,7 @@ def test_pres_06_each_side_of_a_split_keeps_its_own_and_all_agree_afterwards(thr
     agree(three, {"a": [1], "b": [1], "c": [1]})
     three.partition({"a"}, {"b", "c"})
     assert three.call("a", present) == {"a": [1], "b": [1], "c": [1]}
-    three.wait_for(lambda: three.call("a", present) == {"a": [1]})
+    until(lambda: three.call("a", present) == {"a": [1]})
     three.wait_for(lambda: three.call("b", present) == {"b": [1], "c": [1]})
     three.call("a", presence.update, Users, pids["a"], ROOM, "a", 2)
     three.call("b", leave, pids["b"])
@@ -339,13 +340,13 @@ def test_exb_07_only_a_silent_node_has_a_grace_period(cluster):
     two = cluster(2, modules=[trackers], net_ticktime=1.0)
     two.start_all([Users])
     two.call("b", join, "ann")
-    two.wait_for(lambda: two.call("a", present) == {"ann": [None]})
+    until(lambda: two.call("a", present) == {"ann": [None]})
     two.pause("b")
-    two.wait_for(lambda: two.call("a", trackers.trackers) == 1)
+    until(lambda: two.call("a", trackers.trackers) == 1)
     assert two.call("a", present) == {"ann": [None]}
-    two.wait_for(lambda: two.call("a", present) == {})
+    until(lambda: two.call("a", present) == {})
     two.resume("b")
-    two.wait_for(lambda: two.call("a", present) == {"ann": [None]})
+    until(lambda: two.call("a", present) == {"ann": [None]})
 
 
 def test_exb_08_lists_are_read_while_the_tracker_is_busy(three):

@@ -286,7 +286,7 @@ def test_a_cluster_of_a_release_is_upgraded_under_traffic(programs, release):
 
     def traffic():
         before = programs.ask("d", "len(shop.ANSWERED)")
-        eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
+        until(lambda: programs.ask("d", "len(shop.ANSWERED)") > before + 25)
 
     programs.start("abcd", ORDERS, release, OFTEN)
     programs.found(config=FIRST)
@@ -325,7 +325,7 @@ def test_a_constant_in_the_state_stops_no_member_in_an_upgrade_from_a_release(pr
     programs.start("abcd", code, release)
     programs.found(config=FIRST)
     programs.ask("d", "shop.start_client()")
-    eventually(lambda: programs.ask("d", "len(shop.ANSWERED)") > 5)
+    until(lambda: programs.ask("d", "len(shop.ANSWERED)") > 5)
     for name, leader in ("aa", "bc", "cb"):
         programs.deploy(name, code)
         compare_under(leader)

@@ -6,6 +6,7 @@ from otpy import At, RemoteError, node, ra
 from otpy.testing import Cluster, eventually
 from tests.helpers.nodes import cluster  # noqa: F401 - a fixture
 from tests.helpers.time_limits import within
+from tests.helpers.waiting import until
 from tests.ra.clusters import ELECTION_TIMEOUT, RaNodes
 from tests.ra.machines import Counter, add_soon, value
 from tests.ra.slow_store import SlowStore
@@ -91,7 +92,7 @@ def test_rbet_19_a_member_whose_connection_was_lost_delays_no_command(tmp_path, 
             nodes.start(name, [ra.child_spec(tmp_path / name)])
         nodes.call("a", ra.start_cluster, "counter", Counter, names)
         nodes.pause("a")
-        eventually(lambda: names[0] not in nodes.call("d", node.list_))
+        until(lambda: names[0] not in nodes.call("d", node.list_))
         members = [At("counter", name) for name in names]
         assert nodes.call("d", ra.process_command, members, 1).reply == 1
         for number in range(2, 5):  # a new connection to a program that hangs takes 3 s to fail
