@@ -12,6 +12,7 @@ from otpy.testing import eventually
 from tests.cron.virtual import HOUR, MINUTE, Ran, World
 
 MINUTELY = "* * * * *"
+SLOW = {"poll": 10.0, "claim_time": MINUTE}  # less to simulate
 
 
 def problems(world):
@@ -69,7 +70,7 @@ def test_failures_on_different_nodes_count_together():
     world.let_pass(5 * MINUTE)
     assert not problems(world)
     world.stop()
-    world.start(crontab, "b@sim")
+    world.start(crontab, "b@sim", **SLOW)
     world.let_pass(HOUR)
     assert "b@sim: the job prices has failed" in problems(world)["cron_job_failing", "prices"]
 
@@ -125,7 +126,7 @@ def test_a_pause_ends_the_problem():
 @pytest.mark.parametrize("overlap", ["skip", "queue"])
 def test_a_job_is_reported_while_it_keeps_later_slots_from_running(overlap, caplog):
     world = World()
-    world.start([("1,31 0 * * *", Ran(HOUR), {"name": "export", "overlap": overlap})])
+    world.start([("1,31 0 * * *", Ran(HOUR), {"name": "export", "overlap": overlap})], **SLOW)
     world.until("2026-01-01T00:30:50")
     assert not problems(world)
     world.until("2026-01-01T01:00:00")
@@ -138,7 +139,7 @@ def test_a_job_is_reported_while_it_keeps_later_slots_from_running(overlap, capl
 @pytest.mark.parametrize("timeout", [None, 2 * HOUR])
 def test_a_timeout_is_suggested_only_for_an_entry_without_one(timeout):
     world = World()
-    world.start([("1,31 0 * * *", Ran(HOUR), {"name": "export", "timeout": timeout})])
+    world.start([("1,31 0 * * *", Ran(HOUR), {"name": "export", "timeout": timeout})], **SLOW)
     world.until("2026-01-01T00:40:00")
     assert ("a timeout" in problems(world)["cron_job_hanging", "export"]) == (timeout is None)
 
@@ -158,7 +159,7 @@ def test_a_full_queue_is_reported_while_slots_wait_for_it():
 
     world = World()
     crontab = [("1 0 * * *", export, {"name": "export"}), ("10 0 * * *", Ran())]
-    world.start(crontab, queues={"default": 1})
+    world.start(crontab, queues={"default": 1}, **SLOW)
     world.until("2026-01-01T00:10:30")
     assert not problems(world)
     world.until("2026-01-01T00:12:00")
