@@ -9,11 +9,9 @@ import pytest
 
 from otpy.testing import eventually
 from tests.across.platforms.laptop import IS_WINDOWS, Laptop, shows
-from tests.cron.ledgers import postgres
 from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
 
-__all__ = ["postgres"]
 pytestmark = [
     pytest.mark.skipif(sys.platform == "linux" and not IS_WINDOWS, reason="tox -e windows,macos"),
 ]
@@ -68,7 +66,7 @@ def test_the_shop_of_the_tutorial_fails_over(laptop):
     a = laptop.otpy("run shop:children --name a").prints("keeps the stock")
     b = laptop.otpy("run shop:children --name b").prints("runs shop")
     assert laptop.python("buy.py").ends() == "2 left\n"
-    a.kill()
+    a.close()
     b.prints("keeps the stock")
     assert laptop.python("buy.py").ends() == "1 left\n"
     laptop.otpy("run shop:children --name a").prints("runs shop")
@@ -139,7 +137,8 @@ children = [
 """
 
 
-def test_cron_keys_and_an_election_in_postgresql(laptop, postgres):
+def test_cron_keys_and_an_election_in_postgresql(laptop, own_server):
+    postgres = own_server("postgres")
     laptop.write("jobs.py", f"URL = {postgres.url()!r}{STORED}")
     first = laptop.otpy("run jobs:children").prints("elected").prints("run 1;")
     assert "jobs:job" in laptop.otpy("cron list jobs:children").ends()
@@ -174,8 +173,8 @@ def test_raft_survives_a_kill_and_is_restored_from_a_backup(laptop):
     laptop.env["DATA"] = "data"
     run = "run hits:children --name a"
     killed = laptop.otpy(run).prints("counted 10")
-    killed.kill()
-    killed.ends(killed.process.returncode)
+    killed.close()
+    killed.wait()
     node = laptop.otpy(run).prints("counted 20")
     laptop.otpy("backup hits hits.backup").ends()
     node.ctrl_c().ends()

@@ -97,7 +97,7 @@ def test_a_node_counts_as_ended_after_the_time_that_this_system_takes_to_refuse(
     absent = Static([f"b@127.0.0.1:{free_port()}"])
     with start_node("a@127.0.0.1", cookie="c" * 30, discovery=[absent]) as a, a.attached() as me:
         a.connections.end_readers[me] = None
-        node.connect("b@127.0.0.1")
+        process.spawn(node.connect, "b@127.0.0.1")  # it goes on trying for several seconds
         assert process.receive(NodeEnded, timeout=30) == NodeEnded("b@127.0.0.1")
 
 
