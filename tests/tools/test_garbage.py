@@ -16,7 +16,7 @@ class Thing:
         self.me: Thing | None = self
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture(scope="module", autouse=True)
 def frozen_anew() -> Iterator[None]:
     yield
     gc.unfreeze()
