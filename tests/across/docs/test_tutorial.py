@@ -83,9 +83,8 @@ def test_the_leader_of_the_readme_runs_on_one_node_and_then_on_the_next(start):
     b.prints("only one node")
     assert a.process.wait(30) == 0
     shown = re.search(r"```text\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[1]
-    printed = [re.sub(r"\d+", "0", line) for line in b.text.splitlines()]
-    for line in re.sub(r"\d+", "0", shown).splitlines():
-        assert any(one.endswith(line) for one in printed), printed
+    endings = re.sub(r"\d+", "0", shown).splitlines(keepends=True)
+    b.satisfies(lambda log: all(ending in re.sub(r"\d+", "0", log) for ending in endings))
 
 
 def test_the_supervisor_of_the_readme_restarts_its_workers(start, tmp_path):
