@@ -1,11 +1,16 @@
 """What the drills share."""
 
+import subprocess
 from contextlib import closing
 from importlib.util import find_spec
+from types import SimpleNamespace
 
 import pytest
 
 from otpy.testing._fork_server import ForkServer
+from tests.helpers import programs
+from tests.helpers.programs import PYTHON
+from tests.tools.looking import LOOK
 
 # The drills start hundreds of nodes, which would spend most of their time on these imports.
 PRELOAD = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra", "psycopg", "pymysql", "redis")
@@ -15,6 +20,21 @@ PRELOAD = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra", "psycopg", "py
 def otpy_fork_server():
     with closing(ForkServer(preload=list(filter(find_spec, PRELOAD)))) as server:
         yield server
+
+
+@pytest.fixture(autouse=True)
+def _looks_are_forked(monkeypatch):
+    """Fork ``otpy ls`` and ``otpy tree``, whose imports would cost as much as a short drill.
+
+    ``tests/testing`` shows that the test kit can start them itself.
+    """
+
+    def run(command, *, env, timeout, **options):
+        if command[:3] == [PYTHON, "-m", "otpy"] and command[3] in ("ls", "tree"):
+            return programs.run(command, preload=LOOK, env=env, timeout=timeout, code=None)
+        return subprocess.run(command, env=env, timeout=timeout, **options)
+
+    monkeypatch.setattr("otpy.testing._hosts.subprocess", SimpleNamespace(run=run))
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ WAIT = 90.0  # seconds
 @pytest.mark.parametrize(
     ("count", "interval", "seconds"),
     [
-        pytest.param(4, 0.1, 0.0, id="short"),
+        pytest.param(4, 0.1, 1.0, id="short"),
         pytest.param(50, 0.02, 30.0, marks=pytest.mark.long, id="long"),
     ],
 )

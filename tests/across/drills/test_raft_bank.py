@@ -97,6 +97,10 @@ class Bank:
         """Wait until the new member of a host votes. Only then may the next disk be lost."""
         eventually(lambda: self.ask(host, "bank:voters") == 3, PATIENT)
 
+    def await_health(self):
+        """Wait until no problem of Raft is shown. A member checks its own only once a second."""
+        until(lambda: not any("Raft" in line for line in self.d.problems()), PATIENT)
+
     def ask(self, host, function):
         try:
             return self.d.call(host, function)
@@ -183,7 +187,7 @@ def test_a_member_that_is_rolled_back_behind_a_new_command_agrees_or_says_why(
         until(lambda: any("bank" in line and "a@" in line for line in d.problems()), PATIENT)
         d.roll_back()
     bank.audit()
-    assert [line for line in d.problems() if "Raft" in line] == []
+    bank.await_health()
 
 
 def test_a_leader_is_killed_in_a_deploy_while_a_third_of_the_commands_fail(drill, form):
@@ -340,4 +344,4 @@ def test_a_lost_majority_is_named_while_it_lasts(drill, form):
 
     d.kill(["a", "b"], until_it_is_named)
     bank.audit()
-    assert [line for line in d.problems() if "Raft" in line] == []
+    bank.await_health()

@@ -45,22 +45,24 @@ class Tables:
 
 
 @pytest.mark.parametrize(
-    ("kind", "rounds", "interval"),
+    ("kind", "rounds", "scale", "interval"),
     [
-        ("postgres", 1, 0.4),
-        pytest.param("postgres", 1, 0.02, marks=pytest.mark.full_run),
-        *(pytest.param(one, 4, 0.02, marks=pytest.mark.long) for one in DATABASES),
+        ("postgres", 1, 1, 0.1),
+        pytest.param("postgres", 1, 3, 0.02, marks=pytest.mark.full_run),
+        *(pytest.param(one, 4, 3, 0.02, marks=pytest.mark.long) for one in DATABASES),
     ],
 )
-def test_rows_agree_with_replies_and_states(drill, tmp_path, kind, rounds, interval):
+def test_rows_agree_with_replies_and_states(drill, tmp_path, kind, rounds, scale, interval):
     with database(kind, tmp_path) as (store, url):
         tables = Tables(
             url if kind == "sqlite" else url.format(store=f"127.0.0.1:{store.address()[1]}")
         )
         query(tables.url, TABLE)
         d = drill(listed_orders.children, env={"STORE": url}, store=store, new_names=True)
-        buyers = d.clients(listed_orders.place, 9, interval=interval, timeout=PATIENT)
-        leavers = d.clients(listed_orders.place_and_delete, 3, interval=interval, timeout=PATIENT)
+        buyers = d.clients(listed_orders.place, 3 * scale, interval=interval, timeout=PATIENT)
+        leavers = d.clients(
+            listed_orders.place_and_delete, scale, interval=interval, timeout=PATIENT
+        )
         for hosts in KILLS * rounds:
             tables.compare_during(buyers, 30)
             d.kill(hosts, tables.compare)

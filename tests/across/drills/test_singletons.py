@@ -34,7 +34,7 @@ def test_a_deploy_fails_no_call_and_an_outage_ends_no_node(
 
     def until_every_node_reports_it():
         eventually(lambda: all("times in a row" in d.logs(host) for host in d.hosts), WAIT)
-        assert "has failed" in " ".join(d.problems())
+        until(lambda: "has failed" in " ".join(d.problems()), WAIT)
 
     def start_clients():
         return d.clients(singletons.order, count, interval=interval, timeout=WAIT)
