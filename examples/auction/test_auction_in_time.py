@@ -14,12 +14,15 @@ def ask(request: Any) -> Any:
 
 
 def test_the_highest_bid_wins_after_an_hour(capsys: pytest.CaptureFixture[str]) -> None:
+    sim = Simulation(seed=1)
+
     def body() -> None:
         supervisor.start_link(children)
         assert not ask(Auction.bid("ann", 10))
         assert ask(Auction.open(hours(1)))
         assert ask(Auction.bid("ann", 10))
-        process.sleep(minutes(55))
+        process.sleep(minutes(2))  # the idle auction stops
+        sim.jump_clock(minutes(53))
         assert ask(Auction.bid("bob", 20))
         assert not ask(Auction.bid("ann", 20))
         assert not ask(Auction.open(hours(1)))
@@ -27,7 +30,7 @@ def test_the_highest_bid_wins_after_an_hour(capsys: pytest.CaptureFixture[str]) 
         assert capsys.readouterr().out == "vase goes to bob for 20\n"
         assert ask(Auction.show()).status == "closed"
 
-    Simulation(seed=1).run(body, limit=hours(2))
+    sim.run(body, limit=hours(2))
 
 
 def test_a_late_bid_is_refused_even_if_the_alarm_is_late_too() -> None:

@@ -21,6 +21,13 @@ def add_tea(count: int) -> int:
     return horde.call("shop", (Stock, "tea"), Stock.add(count))
 
 
+def skip_minutes(sim: ClusterSimulation, count: int) -> None:
+    """Jump over most of each minute, which is quicker than simulating it."""
+    for _ in range(count):
+        sim.let_pass(10)
+        sim.jump_clock(50)
+
+
 @pytest.fixture
 def sim() -> ClusterSimulation:
     """A shop with one packet of tea."""
@@ -87,7 +94,7 @@ def test_any_other_error_leaves_the_payment_unknown_and_the_item_reserved(
 
     monkeypatch.setattr(payments, "charge", broken)
     sim.run(ask, "ann", Order.place("tea", "visa"))
-    sim.let_pass(minutes(15))
+    skip_minutes(sim, 15)
     assert sim.run(ask, "ann", Order.status()) == "payment unknown"
     assert sim.run(add_tea, 0) == 0
     assert f"ask the provider about the charge {keys[0]}" in caplog.text
@@ -109,7 +116,7 @@ def test_a_charge_that_is_killed_in_every_attempt_is_not_declined(
             attempts.clear()
             sim.kill(NODE)
             sim.restart(NODE)
-        sim.let_pass(10)
+        skip_minutes(sim, 1)
     assert sim.run(ask, "ann", Order.status()) == "payment unknown"
     assert sim.run(add_tea, 0) == 0
 
@@ -119,5 +126,5 @@ def test_a_stock_that_crashes_is_not_reported_as_sold_out(
 ) -> None:
     monkeypatch.setattr("examples.checkout.checkout.SoldOut", RuntimeError)
     sim.run(ask, "ann", Order.place("milk", "visa"))
-    sim.let_pass(minutes(15))
+    skip_minutes(sim, 15)
     assert sim.run(ask, "ann", Order.status()) == "failed"

@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Callable
 from random import Random
 
+import pytest
+
 from examples.connection_pool.database import Database, Link
 from examples.connection_pool.pool import (
     Options,
@@ -97,7 +99,8 @@ class Clients:
         return pids
 
 
-def test_no_connection_is_lost_or_lent_twice_whatever_clients_do() -> None:
+@pytest.mark.parametrize("first_seed", [0, 100])
+def test_no_connection_is_lost_or_lent_twice_whatever_clients_do(first_seed: int) -> None:
     seen: Counter[str] = Counter()
 
     def body(database: Database) -> None:
@@ -110,7 +113,7 @@ def test_no_connection_is_lost_or_lent_twice_whatever_clients_do() -> None:
         for pid in left:
             process.exit(pid, "kill")
 
-    for seed in range(200):
+    for seed in range(first_seed, first_seed + 100):
         rng = Random(seed)
         assert beside_a_pool(body, seed).connected == set()
     # What is asserted was put to the test.
