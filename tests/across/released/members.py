@@ -5,7 +5,7 @@ import os
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import otpy
 from tests.helpers import programs
 from tests.helpers.forking import NODE
 from tests.helpers.logs import without_watchdog
+from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON
 from tests.helpers.releases import unpack_for_tests
 
@@ -24,13 +25,30 @@ CURRENT = Path(otpy.__file__).parents[1]
 COOKIE = "the cookie of both versions"
 SHOWN = 4000  # characters of a node's log that a failure shows
 PRELOAD = (*NODE, "mixed_node")
+# The option ``imports`` of the nodes that load hordes, and of those that load every subsystem.
+WITH_KEYS = (
+    "first_use",
+    "mixed_keys",
+    "mixed_links",
+    "mixed_queues",
+    "mixed_watches",
+    "racing_keys",
+)
+WITH_SHOP = ("mixed_auctions", "mixed_orders", "mixed_shelves", "stored_shop")
+
+
+def preload_for(imports: str) -> tuple[str, ...]:
+    """The large modules that a node imports anyway. Each distinct result costs an interpreter."""
+    if imports in WITH_SHOP:
+        return (*PRELOAD, "mixed_shop")
+    return (*PRELOAD, "otpy.horde") if imports in WITH_KEYS else PRELOAD
 
 
 def environment_for(otpy_home: Path) -> dict[str, str]:
     """The environment of a program that runs the ``otpy`` in this folder."""
     return {
         **os.environ,
-        "PYTHONPATH": f"{otpy_home}{os.pathsep}{HERE}",
+        "PYTHONPATH": os.pathsep.join(map(str, (otpy_home, HERE, ROOT))),
         "PYTHONSAFEPATH": "1",  # not the otpy of the present directory
     }
 
@@ -52,10 +70,11 @@ class Member:
         told = {"cookie": COOKIE, "directory": str(folder / "nodes")}
         if options.pop("durable", False):
             told["state_dir"] = str(folder / f"state-{short}")
-        program = f"import {options.pop('imports', 'mixed_node')}, mixed_node; mixed_node.main()"
+        imports = options.pop("imports", "mixed_node")
+        program = f"import {imports}, mixed_node; mixed_node.main()"
         self._process = programs.start(
             [PYTHON, "-c", program, self.name, json.dumps(told | options)],
-            preload=PRELOAD,
+            preload=preload_for(imports),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             log=self._log,
@@ -134,6 +153,13 @@ def home_of(version: Version, folders: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def start_members(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Start]]:
     """Begin a cluster: gives ``start(options of start_node, a=LATEST, b="current")``."""
+    with clusters_in(tmp_path_factory) as new_cluster:
+        yield new_cluster
+
+
+@contextmanager
+def clusters_in(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[], Start]]:
+    """Give a function that begins a cluster, and kill all nodes after the block."""
     started: list[Member] = []
 
     def new_cluster() -> Start:

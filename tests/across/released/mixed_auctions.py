@@ -32,6 +32,7 @@ from otpy import (
     supervisor,
 )
 from otpy.testing import eventually
+from tests.helpers.waiting import until
 
 LOTS = 5  # for which all nodes bid
 CLOSING_TIME = datetime(2100, 1, 1, microsecond=250_000, tzinfo=UTC)
@@ -170,7 +171,7 @@ def check_lots(origins: list[str]) -> None:
         return [sale for sale, _ in shown]
 
     assert sorted(origin_of(bid) for sale in sales() for bid in sale.bids) == sorted(origins)
-    eventually(lambda: {origin for sale in sales() for origin in sale.paid} == {*origins}, TIMEOUT)
+    until(lambda: {origin for sale in sales() for origin in sale.paid} == {*origins}, TIMEOUT)
 
 
 def deposit_for(origin: str) -> Transfer:

@@ -13,7 +13,7 @@ from mixed_auctions import Bid, bid_of, origin_of
 from mixed_shop import ANSWERED, TIMEOUT
 
 from otpy import At, GenServer, Ok, gen_server, horde, process, supervisor
-from otpy.testing import eventually
+from tests.helpers.waiting import until
 
 TILLS = 3  # to which all orders report
 PAYMENT_DELAY = 1.0  # seconds; longer than a round of the client, so some tasks are always pending
@@ -108,9 +108,7 @@ def open_warehouse() -> None:
 
 def check_orders(orders: list[list[Any]], lives: list[str]) -> None:
     """Wait until no task is left, and check that each has had its effect exactly once."""
-    eventually(
-        lambda: not any(one.tasks for one in horde.stored_states("checkout", Order)), TIMEOUT
-    )
+    until(lambda: not any(one.tasks for one in horde.stored_states("checkout", Order)), TIMEOUT)
     origins = [origin for origin, _, _ in orders]
     shipped = {life: [f"shipped {life}"] for life in lives}
     assert states_of("checkout", Order) == dict.fromkeys(origins, STEPS) | shipped

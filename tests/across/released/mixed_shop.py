@@ -46,10 +46,12 @@ from otpy import (
 from otpy.gen_stage import Consumer, Emit, Producer
 from otpy.horde import dynamic_supervisor, registry
 from otpy.testing import eventually
+from tests.helpers.waiting import until
 
 TIMEOUT = 30.0  # seconds
 TIMINGS = ra.Timings(snapshot_entries=40, kept_entries=5)  # members compare their states often
-ROUND_PAUSE = 0.4  # seconds between two rounds of the client
+ROUND_PAUSE = 0.4  # seconds between two rounds of the client, at least
+LONGEST_PAUSE = 2.0  # seconds
 CARTS = 3  # that each node starts
 # By what was heard: "news", "orders", "joins", "registered", "slots", "reminded" or "terms".
 HEARD: dict[str, list[Any]] = {}
@@ -290,7 +292,7 @@ def await_reminders() -> None:
         found = cron.find("remind_", most=1000)
         return [one.name for one in found if [row.state for row in one.runs] != ["done"]]
 
-    eventually(lambda: not waiting(), TIMEOUT)
+    until(lambda: not waiting(), TIMEOUT)
 
 
 def client(bank: list[At], life: str) -> None:
@@ -300,6 +302,7 @@ def client(bank: list[At], life: str) -> None:
     for number in itertools.count(1):
         if CLOSING.is_set():
             return
+        began = time.monotonic()
         item = Item(f"{life}#{number}")
         transfer = Transfer(me, "bank", item)
         eventually(lambda t=transfer, n=number: transferred(bank, t, (life, n)), TIMEOUT)
@@ -320,7 +323,8 @@ def client(bank: list[At], life: str) -> None:
         presence.update("visitors", self_pid(), "all", life, item)
         pubsub.broadcast("news", "all", item)
         gen_stage.cast("orders", [Transfer(me, to, item) for to in [me, *node.list_()]])
-        process.sleep(ROUND_PAUSE)
+        # On a slow machine the clients must leave time for the deploy, or their work piles up.
+        process.sleep(min(ROUND_PAUSE + time.monotonic() - began, LONGEST_PAUSE))
 
 
 def transferred(bank: list[At], transfer: Transfer, once: tuple[str, int]) -> bool:
@@ -369,7 +373,7 @@ def hears(lives: list[str]) -> None:
 def await_slots() -> None:
     """Wait for a further run of the crontab's entry and of the stored one, on any node."""
     runs = {name: cron.last_run(name) for name in ("tick", "tock")}
-    eventually(lambda: all(cron.last_run(name) != run for name, run in runs.items()), TIMEOUT)
+    until(lambda: all(cron.last_run(name) != run for name, run in runs.items()), TIMEOUT)
 
 
 def in_carts(lives: list[str]) -> list[str]:

@@ -13,12 +13,19 @@ from itertools import pairwise
 
 import pytest
 
-from tests.across.released.members import Member, Start, Version, ask_all
+from tests.across.released.members import Member, Start, Version, ask_all, clusters_in
 from tests.helpers.releases import FIFTH, SIXTH, each_compatible_release, releases_since
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
 )
+
+
+@pytest.fixture
+def start_members(tmp_path_factory):
+    """The nodes end with each test. After a failure, their clients would starve the next one."""
+    with clusters_in(tmp_path_factory) as new_cluster:
+        yield new_cluster
 
 
 def check_terms(terms: list[list]) -> None:

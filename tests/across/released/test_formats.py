@@ -188,7 +188,7 @@ def test_stored_raft_members_have_what_was_in_snapshot_checkpoint_and_log(
         places,
         [*places, "later"],
     ):  # the second start reads what the first one has added
-        (member,) = start(a="current")
+        (member,) = start({"imports": "stored_shop"}, a="current")
         member.ask("stored_shop:start_raft", str(data))
         assert member.ask("stored_shop:read_bank", places) == [transfers, places]
         leaders = [member.ask("mixed_shop:leader", "raft", place, "") for place in places]
@@ -232,7 +232,7 @@ def test_a_stored_backup_is_restored_with_its_holders_and_their_tokens(reader, s
 def test_a_restored_member_goes_on_in_its_epoch(start_members, sample, tmp_path) -> None:
     folder = copied(sample, tmp_path / "sample")
     last = int((folder / "index").read_text())
-    (member,) = start_members()(a="current")
+    (member,) = start_members()({"imports": "stored_shop"}, a="current")
     index = member.ask("stored_auctions:read_epoch", str(folder / "data"))
     assert 2**50 < last < index < last + 100
     member.kill()

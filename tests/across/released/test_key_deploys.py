@@ -82,24 +82,25 @@ def keys_cluster(request, start_members):
 
 @pytest.mark.parametrize("has_store", [False, True], ids=["unstored", "stored"])
 @pytest.mark.parametrize(
-    ("options", "keys"),
+    ("options", "keys", "answers"),
     [
-        pytest.param({}, 100, id="few"),
-        pytest.param({}, 1500, id="plain", marks=long),
-        pytest.param(QUORUM, 1500, id="quorum", marks=long),
-        pytest.param({"process_redistribution": "active"}, 1500, id="active", marks=long),
-        pytest.param({"max_children": 100_000}, 1500, id="max_children", marks=long),
+        pytest.param({}, 40, 12, id="fewest"),
+        pytest.param({}, 100, 40, id="few", marks=pytest.mark.full_run),
+        pytest.param({}, 1500, 40, id="plain", marks=long),
+        pytest.param(QUORUM, 1500, 40, id="quorum", marks=long),
+        pytest.param({"process_redistribution": "active"}, 1500, 40, id="active", marks=long),
+        pytest.param({"max_children": 100_000}, 1500, 40, id="max_children", marks=long),
     ],
 )
 def test_three_nodes_go_to_this_version_and_back_beside_clients_of_both(
-    keys_cluster, options, keys, has_store, tmp_path
+    keys_cluster, options, keys, answers, has_store, tmp_path
 ):
     cluster = keys_cluster
     cluster.options |= options
     if has_store:
         cluster.options["store"] = f"sqlite:///{tmp_path}/store.db"
     cluster.connect("xY")  # they never run the horde
-    cluster.join("abc", answers=40)
+    cluster.join("abc", answers)
     cluster.start_clients("xY")
     assert cluster.append_to_many("Y", keys) == [1]
     for letter in "abcABC":
@@ -107,7 +108,7 @@ def test_three_nodes_go_to_this_version_and_back_beside_clients_of_both(
             assert cluster.append_to_many("x", keys) == [2]
             assert cluster.append_to_many("x", 2 * keys) == [1, 3]  # half start on this version
         cluster.leave(letter)
-        cluster.join(letter.swapcase(), answers=40)
+        cluster.join(letter.swapcase(), answers)
     assert cluster.append_to_many("Y", 2 * keys) == [2, 4]
     cluster.check("a")
     if has_store:  # without a hand-off, each version finds everything in the store

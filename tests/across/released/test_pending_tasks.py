@@ -9,9 +9,9 @@ import pytest
 from otpy.distribution.codec import decode
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.table import PARTS
-from otpy.testing import eventually
 from tests.across.released.members import ask_all
 from tests.helpers.releases import FIFTH, each_release_since
+from tests.helpers.waiting import until
 
 pytest.importorskip("opentelemetry.trace")
 pytestmark = each_release_since(FIFTH)
@@ -52,12 +52,12 @@ class Shop:
         """Leave a failed task, more mails than there are places, and undelivered requests."""
         member = self.serving[0]
         member.ask("mixed_queues:ask", batch, "payer", "pay")
-        eventually(lambda: self.tasks(batch)["payer"][0].at is None, PATIENT)
+        until(lambda: self.tasks(batch)["payer"][0].at is None, PATIENT)
         methods = dict.fromkeys(READERS, "subscribe")
         methods |= {"sleeper": "remind", "leaver": "leave", "buyer": "order"}
         for name, method in methods.items():
             member.ask("mixed_queues:ask", batch, name, method)
-        eventually(lambda: self.bodies(batch)["leaver"].books.is_deleting, PATIENT)
+        until(lambda: self.bodies(batch)["leaver"].books.is_deleting, PATIENT)
 
     def finish(self, batch):
         """Release a batch and check its results; return the nodes that have sent its mails."""
@@ -70,7 +70,7 @@ class Shop:
             assert not any(tasks.values()), tasks
             return "leaver" not in self.bodies(batch)
 
-        eventually(is_done, PATIENT)
+        until(is_done, PATIENT)
         logs = {name: decode(body.state) for name, body in self.bodies(batch).items()}
         senders = [logs.pop(name) for name in (*READERS, "sleeper")]
         assert {*map(len, senders)} == {1}
@@ -101,7 +101,7 @@ def test_pending_tasks_survive_a_deploy_from_a_release_and_back(shop):
     tasks = shop.tasks("back")
     assert "in charge" in tasks["payer"][0].frames
     assert all(task.trace for of_key in tasks.values() for task in of_key)
-    eventually(lambda: shop.tasks("back")["buyer"][-1].is_unhandled, PATIENT)
+    until(lambda: shop.tasks("back")["buyer"][-1].is_unhandled, PATIENT)
     shop.new.ask("mixed_keys:has_running", PLACES)  # the keys that wait have stopped
     shop.open(shop.old)
     shop.close(shop.new)
@@ -117,5 +117,5 @@ def test_both_releases_work_off_the_tasks_that_this_one_has_saved(shop):
         tasks = [task for of_key in shop.tasks("mixed").values() for task in of_key]
         return sum(task.unfinished for task in tasks if task.name == "mail")
 
-    eventually(lambda: attempts() == 2 * PLACES, PATIENT)
+    until(lambda: attempts() == 2 * PLACES, PATIENT)
     assert shop.finish("mixed") == {shop.old.name, shop.new.name}

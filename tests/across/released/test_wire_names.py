@@ -6,7 +6,6 @@ data has the same form. After a move, add the old place to ``otpy/terms/released
 If a recorded name cannot leave its node, add it to ``local_names.txt`` and renew the records.
 """
 
-import os
 import shutil
 import subprocess
 import sys
@@ -15,9 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.across.released.members import CURRENT, HERE, home_of
+from tests.across.released.members import CURRENT, HERE, environment_for, home_of
 from tests.across.released.signatures import RECORD, RECORDS, Parameters, read
-from tests.helpers.paths import ROOT
 from tests.helpers.releases import LATEST, long_unless_latest
 
 NEW_MODULE = """
@@ -30,7 +28,7 @@ def run(home: Path, *args: str, given: str = "", scripts: Path = HERE) -> dict[s
     """Run the script with the version in a folder."""
     done = subprocess.run(
         [sys.executable, str(scripts / "wire_names.py"), *args],
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(map(str, (home, HERE, ROOT)))},
+        env=environment_for(home),
         input=given,
         capture_output=True,
         text=True,
