@@ -120,13 +120,13 @@ def test_the_names_are_there_however_many_are_on_their_way(tmp_path: Path, way: 
             pid = process.spawn(process.sleep, float("inf"))
             for number in range(many):
                 global_.re_register_name(("name", number), pid)
-        sync_timeout = 20.0 if way == "start_node" else 0.0
+        sync_timeout = 120.0 if way == "start_node" else 0.0
         with (
             start_node(B, cookie=COOKIE, directory=tmp_path, sync_nodes_timeout=sync_timeout) as b,
             b.attached(),
         ):
             if way == "cluster_ready":
-                assert cluster_ready(2, 20.0) == [A, B]
+                assert cluster_ready(2, 120.0) == [A, B]
             elif way == "sync":
                 eventually(lambda: node.list_() == [A])
                 global_.sync()

@@ -9,6 +9,7 @@ import pytest
 
 from otpy import BadArgument, Down, counters, phash2, process, self_pid
 from tests.behaviours.racing import side_by_side
+from tests.helpers.simulations import small_and_full
 
 pytestmark = pytest.mark.usefixtures("node")
 
@@ -40,17 +41,18 @@ class Slow(list):
         return found
 
 
-def test_cnt_01_no_addition_is_lost():
+@small_and_full("rounds", 400, 2000)
+def test_cnt_01_no_addition_is_lost(rounds):
     made = counters.new(1)
     made.values = Slow(made.values)
 
     def body():
-        for _ in range(2_000):
+        for _ in range(rounds):
             counters.add(made, 1, 3)
             counters.sub(made, 1, 2)
 
     side_by_side(*[body] * 8)
-    assert counters.get(made, 1) == 16_000
+    assert counters.get(made, 1) == 8 * rounds
 
 
 def test_cnt_01_only_ints_are_counted():

@@ -13,6 +13,7 @@ from otpy.terms.atom import Atom
 from tests.distribution.classes import KINDS, order
 from tests.distribution.graphs import Frozen, Job, Pair, again, random_graph
 from tests.distribution.releases import NAME
+from tests.helpers.simulations import small_and_full
 
 STATE = "class State(enum.Enum):\n    NEW = 1"
 RENAMED = "@formerly('State')\nclass Status(enum.Enum):\n    NEW = 1"
@@ -102,8 +103,9 @@ def test_an_atom_equals_the_text_as_which_it_is_stored():
     assert common_fingerprint(value) == common_fingerprint(again(value))
 
 
-def test_a_graph_keeps_its_digest_when_parts_of_it_are_copied():
-    for seed in range(20):
+@small_and_full("seeds", 8, 20)
+def test_a_graph_keeps_its_digest_when_parts_of_it_are_copied(seeds):
+    for seed in range(seeds):
         value = random_graph(Random(seed))
         apart = [value, copy(value), again(value)]
         assert common_fingerprint(apart) == common_fingerprint([value] * 3), f"seed {seed}"

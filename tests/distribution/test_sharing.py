@@ -19,6 +19,7 @@ from otpy.distribution.codec import (
 )
 from tests.distribution.graphs import Box, Checked, Frozen, Job, again, random_graph
 from tests.distribution.releases import release
+from tests.helpers.simulations import small_and_full
 
 
 @dataclasses.dataclass
@@ -58,8 +59,9 @@ def structure(root):
 
 
 @pytest.mark.search
-def test_a_random_graph_comes_back_with_its_structure():
-    for seed in range(150 * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))):
+@small_and_full("seeds", 40, 150)
+def test_a_random_graph_comes_back_with_its_structure(seeds):
+    for seed in range(seeds * int(os.environ.get("OTPY_SEEDS_TIMES", "1"))):
         value = random_graph(Random(seed))
         back = again(value)
         assert structure(back) == structure(value), f"seed {seed}"

@@ -13,6 +13,7 @@ from otpy import NotSendable, Pid
 from otpy.distribution.codec import decode, encode, encode_key, encode_stored
 from tests.distribution.reading import read
 from tests.distribution.values import Colour, Item, Late, Order, Point
+from tests.helpers.simulations import small_and_full
 from tests.helpers.work import counted
 
 
@@ -59,8 +60,9 @@ def maker(random, depth, odd):
 
 
 @pytest.mark.parametrize("first", range(0, 200, 50))
-def test_slices_give_what_packing_item_by_item_gives(first):
-    for seed in range(first, first + 50):
+@small_and_full("seeds", 20, 50)
+def test_slices_give_what_packing_item_by_item_gives(first, seeds):
+    for seed in range(first, first + seeds):
         random = Random(seed)
         depth = random.randrange(4)
         make = maker(random, depth, random.choice([0, 0.002, 0.1]))

@@ -20,6 +20,7 @@ from otpy import (
 )
 from otpy.testing import eventually
 from otpy.testing.plugin import Reports
+from tests.helpers.simulations import small_and_full
 
 
 class Odd:
@@ -153,7 +154,8 @@ def test_a_supervisor_replaces_a_blocked_thread_on_its_deadline(node: Node) -> N
 
 
 @pytest.mark.usefixtures("eager_switching")
-def test_no_message_follows_a_down_in_a_storm_of_kills(node: Node) -> None:
+@small_and_full("kills", 60, 200)
+def test_no_message_follows_a_down_in_a_storm_of_kills(node: Node, kills) -> None:
     def chatter(to: Pid) -> None:
         number = 0
         while True:
@@ -161,7 +163,7 @@ def test_no_message_follows_a_down_in_a_storm_of_kills(node: Node) -> None:
             number += 1
 
     dead: set[Pid] = set()
-    for _ in range(200):
+    for _ in range(kills):
         pid, ref = process.spawn_monitor(chatter, self_pid())
         process.receive(tuple, timeout=5)
         process.spawn(process.exit, pid, "kill")
@@ -172,4 +174,4 @@ def test_no_message_follows_a_down_in_a_storm_of_kills(node: Node) -> None:
                 dead.add(pid)
                 break
             assert message[1] not in dead, f"{message} after the down of its sender"
-    assert len(dead) == 200
+    assert len(dead) == kills

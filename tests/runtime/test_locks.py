@@ -6,16 +6,20 @@ as ``list(x for x in y)``, and a function of its own are safe.
 """
 
 import ast
+import re
 from pathlib import Path
 
 import otpy
 
 LOCKS = ("lock", "owned")  # parts of the names of otpy's locks
+WITH = re.compile(r"^ *with\b", re.MULTILINE)
 COMPREHENSIONS = ast.ListComp | ast.SetComp | ast.DictComp
 
 
 def locked_comprehensions(source):
     """Return the lines of a source on which a comprehension runs with a lock held."""
+    if not any(lock in source for lock in LOCKS) or not WITH.search(source):
+        return set()  # parsing all modules takes seconds
     return {
         node.lineno
         for block in ast.walk(ast.parse(source))

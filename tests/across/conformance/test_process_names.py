@@ -26,6 +26,7 @@ from tests.across.conformance.kinds import (
     everywhere,
     idle,
 )
+from tests.helpers.simulations import small_and_full
 
 
 @everywhere
@@ -197,13 +198,14 @@ def test_proc_51_a_child_linked_from_the_start_dies_with_its_parent(world: World
         assert down_of(process.monitor(child)) in ("boom", "noproc")
 
 
+@small_and_full("rounds", 500, 1500)
 def test_proc_33_a_process_that_two_register_at_once_gets_one_name_and_leaves_none(
-    node: Node,
+    node: Node, rounds
 ) -> None:
     before = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     try:
-        for _ in range(1500):
+        for _ in range(rounds):
             pid, ref = process.spawn_monitor(process.receive, green=True)
             start = threading.Barrier(2)
 

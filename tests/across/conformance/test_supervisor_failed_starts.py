@@ -262,7 +262,9 @@ def stuck(run: Runner, strategy: str = "one_for_one") -> tuple[Any, Door]:
     boss = start(run, children, strategy, max_restarts=MANY)
     door.open = False
     process.exit(pids(boss)["x"], "kill")
-    eventually(lambda: door.asked >= 3)
+    # Each answer follows another attempt. A pause would let a simulation make thousands of them.
+    while door.asked < 3:
+        pids(boss)
     return boss, door
 
 
@@ -313,7 +315,9 @@ def test_sup_38_a_failing_loop_leaves_the_supervisor_responsive(run: Runner, str
     def body() -> None:
         boss, door = stuck(run, strategy)
         before = door.asked
-        eventually(lambda: set(pids(boss)) == {"a", "x"} and door.asked >= before + 5)
+        while door.asked < before + 5:
+            pids(boss)
+        assert set(pids(boss)) == {"a", "x"}
         ref = process.monitor(boss)
         supervisor.stop(boss, timeout=5.0)
         assert down(ref) == "normal"
