@@ -1,7 +1,5 @@
 """Nodes of one program that meet through a real database. ``hosts/`` has separate hosts."""
 
-import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,8 +16,10 @@ from otpy.runtime import _default
 from otpy.testing import eventually
 from otpy.testing.proxy import Proxy
 from tests.across.docs.output import shows
+from tests.helpers import programs
 from tests.helpers.paths import FORMATS
 from tests.helpers.ports import free_port
+from tests.helpers.waiting import until
 from tests.joining.databases import LOOPBACK, WAIT, each_store, problems
 
 COOKIE = "the cookie of the sample rows"
@@ -43,7 +43,7 @@ def test_a_start_returns_with_the_others_names_and_a_stop_removes_the_row(db):
         assert second.run(global_.whereis_name, "job") == holder
     assert db.names() == {first.name, second.name}
     second.stop()
-    eventually(lambda: db.names() == {first.name}, WAIT)
+    until(lambda: db.names() == {first.name}, WAIT)
 
 
 @each_store
@@ -55,6 +55,7 @@ def test_a_name_separates_applications(db):
 
 
 @each_store
+@pytest.mark.every_case
 def test_the_table_of_format_1_is_read_also_with_a_later_column(db):
     kind = kind_of(db.url)
     for statement in (FORMATS / f"otpy-nodes-{kind}-1.sql").read_text().split(";")[:-1]:
@@ -79,7 +80,7 @@ def test_rows_of_long_ago_and_of_the_future_are_deleted(db, hasty):
             "INSERT INTO otpy_nodes VALUES "
             f"('{year:064}', '', 'old@gone', '127.0.0.1', 1, TRUE, FALSE, '', 1, '{year}-01-01')"
         )
-    eventually(lambda: db.names() == {running.name}, WAIT)
+    until(lambda: db.names() == {running.name}, WAIT)
 
 
 def test_the_url_may_be_an_object_a_function_or_quoted(db):
@@ -122,9 +123,7 @@ def test_manage_py_finds_the_cluster_of_the_settings(db, tmp_path, cluster):
     database = {"NAME": db.name, "USER": "postgres", "HOST": LOOPBACK, "PORT": db.server.port}
     (tmp_path / "site_settings.py").write_text(SETTINGS % (db.url, database, cluster))
     words = ["-m", "django", "otpy", "--settings=site_settings", "ls", "--timeout=60"]
-    done = subprocess.run(
-        [sys.executable, *words], cwd=tmp_path, capture_output=True, text=True, check=False
-    )
+    done = programs.run([programs.PYTHON, *words], cwd=tmp_path, code=None)
     assert web.name in done.stdout, done.stderr
 
 
@@ -135,7 +134,7 @@ def test_a_running_node_joins_leaves_and_joins_again(db):
             node.start(name, cluster=db.url, host=LOOPBACK)
             assert node.list_() == [other.name]
             node.stop()
-            eventually(lambda: db.names() == {other.name}, WAIT)
+            until(lambda: db.names() == {other.name}, WAIT)
 
 
 def test_a_script_becomes_a_service_with_its_first_global_name(db):
@@ -143,7 +142,7 @@ def test_a_script_becomes_a_service_with_its_first_global_name(db):
     assert db.names("NOT script") == {service.name}
     with script.attached() as me:
         global_.register_name("job", me)
-    eventually(lambda: script.name in db.names("NOT script"), WAIT)
+    until(lambda: script.name in db.names("NOT script"), WAIT)
 
 
 def test_only_services_are_reported_and_the_report_ends(db, hasty):
@@ -183,7 +182,7 @@ def test_a_node_without_the_database_admits_whom_its_peer_knows(db, hasty):
     new = db.service()
     eventually(lambda: sees(new, blind, peer), WAIT)
     proxy.heal()
-    eventually(lambda: not problems(blind) and blind.name in db.names(), WAIT)
+    until(lambda: not problems(blind) and blind.name in db.names(), WAIT)
 
 
 def test_a_lost_connection_is_made_again_without_any_row(db, hasty, monkeypatch):
@@ -244,9 +243,7 @@ def test_a_role_without_a_right_fails_with_the_remedy_and_leaves_nothing_open(db
     with pytest.raises(NodeError, match="GRANT SELECT, INSERT, UPDATE, DELETE") as raised:
         db.script(cluster=db.url_at(db.server.port, f"{db.name}:hunter2"))
     assert "hunter2" not in str(raised.value)
-    eventually(
-        lambda: not db.sql(f"SELECT 1 FROM pg_stat_activity WHERE usename='{db.name}'"), WAIT
-    )
+    until(lambda: not db.sql(f"SELECT 1 FROM pg_stat_activity WHERE usename='{db.name}'"), WAIT)
     eventually(
         lambda: {one for one in threading.enumerate() if one.name == "otpy-listing"} <= before, WAIT
     )

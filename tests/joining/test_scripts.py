@@ -1,14 +1,14 @@
 """A script that cannot reach a service does not cost that service its other connections."""
 
 import os
-import subprocess
-import sys
 
 import pytest
 
 from otpy import asgi, global_, start_node
 from otpy.testing import eventually
+from tests.helpers.programs import PYTHON
 from tests.helpers.releases import SIXTH, unpack_for_tests
+from tests.helpers.terminal import Terminal
 from tests.joining.databases import LOOPBACK, WAIT
 
 COOKIE = "the cookie of these three nodes"
@@ -85,18 +85,10 @@ def release(tmp_path_factory):
 @pytest.mark.parametrize("upgraded", ["old", "new", pytest.param("shell", marks=pytest.mark.long)])
 def test_it_is_enough_that_one_of_the_three_nodes_is_newer_than_06(db, release, tmp_path, upgraded):
     def start(name):
-        program = subprocess.Popen(
-            [sys.executable, "-c", NODE, name, db.url],
-            cwd=tmp_path,
-            env=os.environ | ({} if name == upgraded else {"PYTHONPATH": str(release)}),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            text=True,
-        )
-        db.stack.enter_context(program)
-        db.stack.callback(program.kill)
-        assert program.stdout.readline() == "started\n"
-        return program
+        env = os.environ | ({} if name == upgraded else {"PYTHONPATH": str(release)})
+        command = [PYTHON, "-c", NODE, name, db.url]
+        terminal = db.stack.enter_context(Terminal(command, cwd=tmp_path, env=env, stderr=None))
+        return terminal.prints("started\n")
 
     old, *_ = map(start, ["old", "shell", "new"])
-    assert old.communicate("\n", WAIT)[0] == "True\n"
+    assert old.press("\n").ends() == "started\nTrue\n"

@@ -2,7 +2,8 @@
 
 import json
 
-from tests.joining.hosts.network import PATIENCE, until
+from tests.helpers.waiting import until
+from tests.joining.hosts.network import PATIENCE
 
 GAVE_UP = "the start goes on after"
 # With this option a node that waits for the wrong peer does not start, so no test measures a time.

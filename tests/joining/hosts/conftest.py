@@ -1,6 +1,5 @@
 """Each test has its own hosts and its own database server."""
 
-import shutil
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -9,6 +8,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from otpy.testing._namespaces import NoNamespaces, check_possible
+from tests.helpers import needs
 from tests.helpers.servers import postgres
 from tests.joining.hosts.database import Database
 from tests.joining.hosts.network import NFT, UNSHARE, Network
@@ -31,8 +31,7 @@ def namespaces():
 
 @pytest.fixture(scope="session")
 def nftables(namespaces):
-    if NFT is None:
-        pytest.skip("there is no nft (Debian: apt-get install nftables)")
+    needs.server(None if NFT else "there is no nft (Debian: apt-get install nftables)")
     table = "table ip test { chain out { type nat hook postrouting priority 0; masquerade; }; }"
     skip_unless_it_runs("nftables", NFT, table)
 
@@ -49,8 +48,6 @@ def network(namespaces):
 
 @pytest.fixture
 def database(network):
-    if postgres.MISSING:
-        pytest.skip(postgres.MISSING)
-    if shutil.which("openssl") is None:
-        pytest.skip("openssl is not installed")
+    needs.server(postgres.MISSING)
+    needs.program("openssl")
     return Database(network)

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import psycopg
 
+from otpy._joining.roster import FRESH_TIME
 from tests.helpers.servers import postgres
-from tests.joining.hosts.network import until
+from tests.helpers.waiting import until
 
 PASSWORD = "correct-horse"
 AS_POSTGRES = ("setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups")
@@ -139,6 +140,10 @@ class Database:
         """
         self.sql(trigger, database)
 
-    def let_age(self, database="shop"):
-        """Undo ``keep_fresh``."""
+    def let_age(self, host, database="shop"):
+        """Undo ``keep_fresh``, and skip all but a second of the time until the rows are stale."""
         self.sql("DROP FUNCTION renew CASCADE", database)
+        earlier = f"now() - interval '{FRESH_TIME - 1} seconds'"
+        self.sql(
+            f"UPDATE otpy_nodes SET seen_at = {earlier} WHERE host = '{host.address}'", database
+        )

@@ -12,7 +12,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPConnection
@@ -21,7 +20,10 @@ from pathlib import Path
 import pytest
 
 from otpy.testing import eventually
+from tests.helpers import programs
+from tests.helpers.forking import NODE
 from tests.helpers.paths import ROOT
+from tests.helpers.waiting import until
 
 PROGRAMS = "tests.joining.hosts.programs"
 PATIENCE = 120  # seconds for any event; only a test that fails waits that long
@@ -30,17 +32,20 @@ UNSHARE = ("unshare", *NAMESPACES, "--fork", "--mount-proc", "--kill-child")
 NFT = shutil.which("nft", path=f"{os.environ['PATH']}{os.pathsep}/usr/sbin")
 GATEWAY = "10.77.0.254"
 WEB_PORT = 8000
-INHERITED = ("PATH", "PYTHON", "LANG", "LC_", "LD_")  # prefixes of variables
-
-
-def until(probe):
-    """Return the first true result of a function."""
-    return eventually(probe, PATIENCE)
+# Prefixes of the variables that a program gets, from the test or from ``own_home``.
+KEPT = ("PATH", "PYTHON", "LANG", "LC_", "LD_", "HOME", "TMPDIR", "XDG_RUNTIME_DIR")
+PRELOAD = (
+    *NODE,
+    *("otpy._joining.setting", "otpy.tools.run.command", "otpy.tools.run.guardian"),
+    *("otpy._stores.postgres_connection", "otpy.aio", "otpy.asgi", "otpy.horde", "otpy.wsgi"),
+    *("fastapi", "flask", "psycopg", "uvicorn"),
+)
 
 
 def child_of(process):
     """Return the pid, on this machine, of the program that ``unshare`` or ``nsenter`` runs."""
-    return int(until(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text))
+    children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+    return int(eventually(children.read_text, PATIENCE))
 
 
 class Program:
@@ -51,24 +56,20 @@ class Program:
         self.words = [str(word) for word in words]
         self.folder = host.home / f"program{len(host.programs)}"
         self.folder.mkdir()
-        environment = {
-            **{name: text for name, text in os.environ.items() if name.startswith(INHERITED)},
-            **dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), host.home),
-            "PYTHONPATH": ROOT,
-            "PYTHONUNBUFFERED": "1",
-            "REPORTS": self.folder,
-            **variables,
+        self.is_forked = self.words[0] == programs.PYTHON
+        unset = {name: None for name in os.environ if not name.startswith(KEPT)}
+        own = {"PYTHONPATH": ROOT, "PYTHONUNBUFFERED": 1, "REPORTS": self.folder}
+        options = {
+            "env": programs.own_home(host.home, **unset | own | variables),
+            "cwd": host.home,
+            "log": self.folder / "log",
+            "stdin": subprocess.PIPE,
+            "start_new_session": True,
         }
-        with (self.folder / "log").open("a") as log:
-            self.process = subprocess.Popen(
-                [*host.enter, *self.words],
-                env=environment,
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                bufsize=0,
-                process_group=0,
-            )
+        if self.is_forked:
+            self.process = programs.start(words, preload=PRELOAD, namespaces_of=host.pid, **options)
+        else:
+            self.process = programs.start([*host.enter, *words], **options)
 
     @property
     def log(self):
@@ -83,10 +84,10 @@ class Program:
 
     def proceed(self):
         """Let the program's ``input()`` return."""
-        self.process.stdin.write(b"\n")
+        print(file=self.process.stdin, flush=True)
 
     def send_signal(self, number):
-        os.kill(child_of(self.process), number)
+        os.kill(self.process.pid if self.is_forked else child_of(self.process), number)
 
     def wait(self):
         return self.process.wait(PATIENCE)
@@ -131,7 +132,7 @@ class Host:
         self.address6 = address6
         self.programs = []
         home.mkdir()
-        self.first = subprocess.Popen(
+        self.first = programs.start(
             [*UNSHARE, "sh", "-c", "echo; cat; exit"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -156,7 +157,7 @@ class Host:
         return self.programs[-1]
 
     def python(self, module, *words, **variables):
-        return self.start(sys.executable, "-m", module, *words, **variables)
+        return self.start(programs.PYTHON, "-m", module, *words, **variables)
 
     def otpy(self, url, *words, **variables):
         return self.python("otpy", *words, OTPY_CLUSTER=url, **variables)

@@ -4,10 +4,11 @@ import json
 
 import pytest
 
+from tests.helpers import needs
 from tests.helpers.servers import postgres
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import GAVE_UP, LS, address_in, formed, job_starts, shown_by
 from tests.joining.hosts.database import AS_POSTGRES, PASSWORD
-from tests.joining.hosts.network import until
 
 pytestmark = pytest.mark.linux
 
@@ -16,6 +17,7 @@ PORTS = "9100-9109"
 
 def start_pooler(host, database):
     """Start PgBouncer on the loopback address of a host, and return its URL."""
+    needs.server(postgres.NO_POOLER)
     users, settings = database.folder / "users", database.folder / "pgbouncer.ini"
     users.write_text(f'"app" "{PASSWORD}"\n')
     lines = [
@@ -45,7 +47,6 @@ def ports_of(host, database):
     return sorted(database.sql(f"SELECT port FROM otpy_nodes WHERE host = '{host.address}'"))
 
 
-@pytest.mark.skipif(bool(postgres.NO_POOLER), reason=str(postgres.NO_POOLER))
 def test_with_a_local_pooler_or_a_socket_file_the_default_route_counts(network, database):
     here, there = network.hosts(2)
     pooled = start_pooler(here, database)

@@ -5,9 +5,9 @@ import re
 import pytest
 
 import otpy
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import LS, NEVER_GIVE_UP, formed, job_starts
 from tests.joining.hosts.database import PASSWORD
-from tests.joining.hosts.network import until
 
 pytestmark = pytest.mark.linux
 
@@ -21,7 +21,7 @@ def test_a_copy_of_the_database_with_fresh_rows_makes_another_cluster(network, d
     database.keep_fresh(production.host, "staging")
     staging = [host.service(database.url_of(database="staging")) for host in network.hosts(2)]
     production.await_log(REFUSAL)
-    database.let_age("staging")
+    database.let_age(production.host, "staging")
 
     formed(*staging)
     assert job_starts(*staging) == 1

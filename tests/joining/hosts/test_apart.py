@@ -5,8 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import NEVER_GIVE_UP, formed, job_starts
-from tests.joining.hosts.network import WEB_PORT, until
+from tests.joining.hosts.network import WEB_PORT
 
 pytestmark = pytest.mark.linux
 

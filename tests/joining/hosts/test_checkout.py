@@ -9,6 +9,7 @@ from http.client import HTTPException
 
 import pytest
 
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import (
     GAVE_UP,
     LS,
@@ -16,7 +17,6 @@ from tests.joining.hosts.checks import (
     shown_by,
 )
 from tests.joining.hosts.database import Database
-from tests.joining.hosts.network import until
 
 pytestmark = pytest.mark.linux
 
@@ -24,13 +24,17 @@ STOCK = 1_000_000
 # The seconds that each customer waits for the outcome. Most do not wait, because watching an order
 # would wake it if the nodes had forgotten it.
 WAITS = (0, 0, 0, 0, 10, 10)
-ORDER_INTERVAL = 0.4  # seconds between the orders of a customer, which limits the CPU time
 
 
 class Customers:
-    """Clients that order tea. They repeat a failed request at the next host, with the same key."""
+    """Clients that order tea. They repeat a failed request at the next host, with the same key.
 
-    def __init__(self, hosts):
+    Each pauses for ``interval`` seconds between its orders, which limits the CPU time. That must be
+    less than a payment takes, so that every stop interrupts some.
+    """
+
+    def __init__(self, hosts, interval):
+        self.interval = interval
         self.hosts = itertools.cycle(hosts)
         self.numbers = itertools.count()
         self.orders = []
@@ -50,7 +54,7 @@ class Customers:
             customer.result()
 
     def _keep_ordering(self, wait):
-        while not self.closing.wait(ORDER_INTERVAL):
+        while not self.closing.wait(self.interval):
             order = f"order-{next(self.numbers)}"
             self.outcomes.add(self.ask("POST", f"/orders?item=tea&card={order}&wait={wait}", order))
             self.orders.append(order)
@@ -86,8 +90,15 @@ def synchronous_standby(network, primary):
     return standby
 
 
-@pytest.mark.parametrize("orders_per_step", [8, pytest.param(200, marks=pytest.mark.long)])
-def test_no_order_is_lost_or_doubled(network, database, orders_per_step):
+@pytest.mark.parametrize(
+    ("orders_per_step", "interval"),
+    [
+        (8, 1.5),
+        pytest.param(8, 0.4, marks=pytest.mark.full_run),
+        pytest.param(200, 0.4, marks=pytest.mark.long),
+    ],
+)
+def test_no_order_is_lost_or_doubled(network, database, orders_per_step, interval):
     standby = synchronous_standby(network, database)
     both = f"{database.host.address},{standby.host.address}"
     url = f"{database.url_of(address=both)}&target_session_attrs=read-write"
@@ -99,7 +110,7 @@ def test_no_order_is_lost_or_doubled(network, database, orders_per_step):
     old, new = [deploy(host) for host in hosts], []
     for server in old:
         server.await_log("Uvicorn running")
-    customers = Customers(hosts)
+    customers = Customers(hosts, interval)
     customers.ask("POST", f"/stock/tea?count={STOCK}", key="delivery")
 
     with customers:

@@ -9,8 +9,9 @@ from itertools import count
 
 import pytest
 
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import formed
-from tests.joining.hosts.network import NFT, until
+from tests.joining.hosts.network import NFT
 
 pytestmark = pytest.mark.linux
 ROUND = 40  # calls in which a worker reaches each server once

@@ -2,9 +2,9 @@
 
 import pytest
 
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import LS, formed, job_starts, shown_by
 from tests.joining.hosts.database import PASSWORD
-from tests.joining.hosts.network import until
 
 pytestmark = pytest.mark.linux
 

@@ -6,10 +6,12 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.helpers import needs
 from tests.helpers.servers import mariadb
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import LS, address_in, formed, job_starts, shown_by
 from tests.joining.hosts.database import PASSWORD
-from tests.joining.hosts.network import PATIENCE, PROGRAMS, until
+from tests.joining.hosts.network import PATIENCE, PROGRAMS
 
 pytestmark = pytest.mark.linux
 
@@ -91,8 +93,8 @@ def test_sqlite_means_the_nodes_of_one_host(network):
     formed(elsewhere)
 
 
-@pytest.mark.skipif(bool(mariadb.MISSING), reason=str(mariadb.MISSING))
 def test_three_hosts_meet_through_mariadb(network):
+    needs.server(mariadb.MISSING)
     host = network.host()
     setup = host.home / "setup.sql"
     setup.write_text(

@@ -6,13 +6,14 @@ import signal
 
 import pytest
 
+from tests.helpers.waiting import until
 from tests.joining.hosts.checks import (
     GAVE_UP,
     NEVER_GIVE_UP,
     formed,
     job_starts,
 )
-from tests.joining.hosts.network import PROGRAMS, until
+from tests.joining.hosts.network import PROGRAMS
 
 pytestmark = pytest.mark.linux
 
@@ -52,6 +53,7 @@ def test_scripts_do_not_take_their_own_stall_for_the_silence_of_the_others(netwo
     assert leaders_of_rounds(network, database, "stalled script", 3) == [1] * 3
 
 
+@pytest.mark.full_run
 def test_nodes_that_read_before_they_commit_would_all_lead(network, database):
     assert leaders_of_rounds(network, database, "mutant", 1) == [4]
 
@@ -75,7 +77,7 @@ def test_after_a_power_cut_a_start_waits_until_the_row_is_stale(network, databas
     database.await_renewal(new.host)
     assert job_starts(new) == 0
 
-    database.let_age()
+    database.let_age(dead.host)
     new.started()
     later = network.host().service(database.url, NEVER_GIVE_UP)
     formed(new, later)
