@@ -1,11 +1,11 @@
 """The cells of a notebook, run by a real kernel."""
 
-import os
 import re
 
 import pytest
 
 from tests.helpers.paths import ROOT
+from tests.helpers.programs import own_home
 
 jupyter_client = pytest.importorskip("jupyter_client.manager")
 pytest.importorskip("ipykernel")
@@ -26,9 +26,8 @@ class Counter(GenServer):
 
 @pytest.fixture(scope="module")
 def cell(tmp_path_factory):
-    own = dict.fromkeys(("HOME", "TMPDIR", "XDG_RUNTIME_DIR"), str(tmp_path_factory.mktemp("user")))
     manager, client = jupyter_client.start_new_kernel(
-        kernel_name="python3", cwd=str(ROOT), env={**os.environ, **own}
+        kernel_name="python3", cwd=str(ROOT), env=own_home(tmp_path_factory.mktemp("user"))
     )
 
     def run(code):

@@ -1,9 +1,6 @@
 """A singleton behind a web server's workers fails no request while they are all replaced."""
 
-import os
 import signal
-import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,8 +10,9 @@ from itertools import count
 import pytest
 
 from otpy.testing import eventually
+from tests.helpers.os_processes import runs
 from tests.helpers.ports import free_port
-from tests.helpers.web_servers import alone
+from tests.helpers.web_servers import serving
 
 APP = """
 import os
@@ -29,7 +27,7 @@ class Orders(GenServer):
     def handle_call(self, number, from_, state):
         with open(os.environ["NOTES"], "a") as file:
             file.write(f"{number}\\n")
-        process.sleep(0.002)  # as a call to another process would
+        process.sleep(float(os.environ["CALL_TIME"]))  # as a call to another process would
         return Reply(os.getpid())
 
 async def order(scope, receive, send):
@@ -42,7 +40,8 @@ async def order(scope, receive, send):
 app = asgi.Lifespan(order, [Orders], strategy="one_for_one", node="web")
 """
 SERVERS = {
-    "uvicorn": "uvicorn served:app --workers 2 --port {} --timeout-worker-healthcheck 60",
+    "uvicorn": "uvicorn served:app --workers 2 --port {} --no-access-log "
+    "--timeout-worker-healthcheck 60",
     "gunicorn": "gunicorn served:app -k uvicorn_worker.UvicornWorker -w 2 -b 127.0.0.1:{}",
 }
 
@@ -78,22 +77,20 @@ class Clients:
         return None, failure
 
 
-def is_running(pid):
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
-
-
 @pytest.mark.parametrize(
-    ("clients", "deploys"), [(3, 1), pytest.param(50, 5, marks=pytest.mark.long, id="long")]
+    ("clients", "deploys", "call_time"),
+    [
+        (3, 1, 0.03),
+        pytest.param(3, 1, 0.002, marks=pytest.mark.full_run),
+        pytest.param(50, 5, 0.002, marks=pytest.mark.long, id="long"),
+    ],
 )
 @pytest.mark.parametrize("name", SERVERS)
-def test_no_request_fails_or_is_doubled(name, clients, deploys, tmp_path):
+def test_no_request_fails_or_is_doubled(name, clients, deploys, call_time, tmp_path):
+    """Longer calls cost less CPU time, and still keep the singleton busy all the time."""
     (tmp_path / "served.py").write_text(APP)
     log, traffic = tmp_path / "log", Clients(free_port())
-    command = [sys.executable, "-m", *SERVERS[name].format(traffic.port).split()]
+    command = SERVERS[name].format(traffic.port).split()
 
     def started():
         return log.read_text().count("Application startup complete")
@@ -101,27 +98,19 @@ def test_no_request_fails_or_is_doubled(name, clients, deploys, tmp_path):
     def deploy():
         old, before = eventually(lambda: traffic.holder, 60.0), started()
         server.send_signal(signal.SIGHUP)
-        eventually(lambda: started() == before + 2 and not is_running(old), 120.0)
+        eventually(lambda: started() == before + 2 and not runs(old), 120.0)
         eventually(lambda: traffic.holder != old, 60.0)
 
-    with (
-        log.open("w") as out,
-        subprocess.Popen(
-            command, env=alone(tmp_path), cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=out
-        ) as server,
-    ):
-        try:
-            eventually(lambda: started() == 2, 120.0)
-            with ThreadPoolExecutor(clients) as pool:
-                running = [pool.submit(traffic.run) for _ in range(clients)]
-                try:
-                    for _ in range(deploys):
-                        deploy()
-                finally:
-                    traffic.stopped.set()
-            assert [one.result() for one in running] == [None] * clients
-        finally:
-            server.terminate()
+    with serving(command, tmp_path, CALL_TIME=call_time) as server:
+        eventually(lambda: started() == 2, 120.0)
+        with ThreadPoolExecutor(clients) as pool:
+            running = [pool.submit(traffic.run) for _ in range(clients)]
+            try:
+                for _ in range(deploys):
+                    deploy()
+            finally:
+                traffic.stopped.set()
+        assert [one.result() for one in running] == [None] * clients
     failed = [answer for answer in traffic.answers.values() if answer[0] != 200]
     assert failed == [], log.read_text()
     assert sorted(map(int, (tmp_path / "notes").read_text().split())) == sorted(traffic.answers)

@@ -2,14 +2,13 @@
 
 import asyncio
 import signal
-import subprocess
-import sys
+from contextlib import ExitStack
 
 import pytest
 
 from otpy import asgi
 from otpy.testing import eventually
-from tests.helpers.web_servers import GUNICORN, UVICORN, alone
+from tests.helpers.web_servers import GUNICORN, PATIENT_UVICORN, UVICORN, serving
 
 HYPERCORN = ("hypercorn", "served:app", "-b", "127.0.0.1:0")
 APP = """
@@ -95,26 +94,23 @@ threading.Event().wait()
 @pytest.fixture
 def serve(tmp_path):
     """Start a server; return it, and a function that reads the notes of its application."""
-    started = []
 
     def start(command, more=""):
+        if command[0] == "hypercorn":
+            pytest.importorskip("hypercorn")
         (tmp_path / "served.py").write_text(f"{APP}\natexit.register(note, 'atexit')\n{more}")
         (tmp_path / "notes").touch()
-        with (tmp_path / "log").open("w") as log:
-            where = {"env": alone(tmp_path), "cwd": tmp_path, "stdout": log, "stderr": log}
-            started.append(subprocess.Popen([sys.executable, "-m", *command], **where))
-        return started[-1], lambda: (tmp_path / "notes").read_text().splitlines()
+        server = stack.enter_context(serving(command, tmp_path))
+        return server, lambda: (tmp_path / "notes").read_text().splitlines()
 
-    yield start
-    for server in started:
-        server.terminate()
-        server.wait()
+    with ExitStack() as stack:
+        yield start
 
 
 @pytest.mark.parametrize(
     ("command", "more", "last"),
     [
-        pytest.param(UVICORN, "", ["inner ends", "atexit"], id="uvicorn"),
+        pytest.param(UVICORN, "", ["inner ends", "atexit"], id="uvicorn", marks=pytest.mark.always),
         pytest.param(UVICORN, FASTAPI, ["inner ends", "atexit"], id="own lifespan"),
         pytest.param((*HYPERCORN, "-w", "0"), "", ["inner ends", "atexit"], id="hypercorn"),
         pytest.param(("served",), BESIDE, ["inner ends", "atexit"], id="beside other tasks"),
@@ -132,7 +128,7 @@ def test_a_single_process_stops_and_exits_with_1(serve, command, more, last, tmp
 
 @pytest.mark.parametrize(
     "command",
-    [(*UVICORN, "--workers", "2"), (*GUNICORN, "-w", "2"), (*HYPERCORN, "-w", "2")],
+    [(*PATIENT_UVICORN, "--workers", "2"), (*GUNICORN, "-w", "2"), (*HYPERCORN, "-w", "2")],
     ids=lambda command: command[0],
 )
 def test_a_worker_is_replaced_and_the_other_one_goes_on(serve, command):

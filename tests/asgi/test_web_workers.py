@@ -4,8 +4,7 @@ import os
 import re
 import signal
 import socket
-import subprocess
-import sys
+from contextlib import ExitStack
 
 import pytest
 
@@ -13,10 +12,11 @@ from otpy import BadArgument, NodeNameTaken, asgi, start_node
 from otpy.testing import eventually
 from tests.helpers.name_server import NameServer, reply
 from tests.helpers.ports import free_port
-from tests.helpers.web_servers import GUNICORN, UVICORN, alone
+from tests.helpers.web_servers import GUNICORN, PATIENT_UVICORN, UVICORN, serving
 
 COOKIE = "the cookie of the web workers"
 HOSTS = ("127.0.0.81", "127.0.0.82")
+TWO_WORKERS = (*PATIENT_UVICORN, "--workers", "2")
 APP = """
 import os
 from otpy import Dns, GenServer, Global, Ok, Static, asgi, gen_server, node, process
@@ -55,48 +55,30 @@ app = asgi.Lifespan(empty, [(Job, None)], strategy="one_for_one", node=here)
 
 
 @pytest.fixture(params=[pytest.param("a list", marks=pytest.mark.long), "DNS"])
-def servers(request, tmp_path):
-    (tmp_path / "served.py").write_text(APP)
-    port = str(free_port())
-    started = []
-    more = {}
+def serve(request, tmp_path):
+    variables = {"HOSTS": " ".join(HOSTS), "NODES_PORT": free_port(), "NOTES": tmp_path / "notes"}
 
     def start(host):
         own = tmp_path / host  # the files of the host's only user
-        own.mkdir(exist_ok=True)
-        environment = alone(
-            own,
-            HOST=host,
-            HOSTS=" ".join(HOSTS),
-            NODES_PORT=port,
-            NOTES=str(tmp_path / "notes"),
-            **more,
-        )
-        command = [sys.executable, "-m", "uvicorn", "served:app", "--workers", "2", "--port", "0"]
-        with (own / "log").open("a") as log:
-            server = subprocess.Popen(
-                command, env=environment, cwd=tmp_path, stdout=log, stderr=log, text=True
-            )
-        started.append(server)
+        own.mkdir()
+        (own / "served.py").write_text(APP)
+        server = stack.enter_context(serving(TWO_WORKERS, own, HOST=host, **variables))
         up = (own / "log").read_text
         eventually(lambda: up().count("Application startup complete") >= 2, 60.0)
         return server
 
-    with NameServer(lambda query: reply(query, HOSTS)) as name_server:
+    with NameServer(lambda query: reply(query, HOSTS)) as name_server, ExitStack() as stack:
         if request.param == "DNS":
-            more["NAME_SERVER"] = str(name_server.port)
+            variables["NAME_SERVER"] = name_server.port
         yield start
-        for server in started:
-            server.terminate()
-            server.wait()
 
 
-def test_workers_of_two_hosts_run_one_job_and_hand_it_over(servers, tmp_path):
+def test_workers_of_two_hosts_run_one_job_and_hand_it_over(serve, tmp_path):
     def notes():
         return (tmp_path / "notes").read_text().split("\n")[:-1]
 
-    first = servers(HOSTS[0])
-    servers(HOSTS[1])
+    first = serve(HOSTS[0])
+    serve(HOSTS[1])
     (begun,) = notes()
     assert re.fullmatch(rf"begins web(-\d+)?@{HOSTS[0]}", begun)
     first.send_signal(signal.SIGTERM)
@@ -140,29 +122,16 @@ def test_the_stop_of_the_whole_server_does_not_begin_the_job_again(tmp_path):
     notes = tmp_path / "notes"
     notes.touch()
     log = tmp_path / "log"
-    command = [sys.executable, "-m", *UVICORN, "--workers", "2"]
-    with (
-        log.open("w") as out,
-        subprocess.Popen(
-            command, env=alone(tmp_path), cwd=tmp_path, stdout=out, stderr=out
-        ) as server,
-    ):
-        requests = []
 
-        def ask():
-            port = int(re.findall(r"running on http://127.0.0.1:(\d+)", log.read_text())[0])
-            requests.append(socket.create_connection(("127.0.0.1", port)))
-            requests[-1].sendall(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n")
-            return (tmp_path / "busy").exists()
+    def ask():
+        port = int(re.findall(r"running on http://127.0.0.1:(\d+)", log.read_text())[0])
+        request = requests.enter_context(socket.create_connection(("127.0.0.1", port)))
+        request.sendall(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n")
+        return (tmp_path / "busy").exists()
 
-        try:
-            eventually(lambda: log.read_text().count("startup complete") >= 2, 60.0)
-            eventually(ask, 30.0)
-        finally:
-            server.terminate()
-            server.wait(30)
-            for request in requests:
-                request.close()
+    with ExitStack() as requests, serving(TWO_WORKERS, tmp_path):
+        eventually(lambda: log.read_text().count("startup complete") >= 2, 60.0)
+        eventually(ask, 30.0)
     assert [line.split()[0] for line in notes.read_text().splitlines()] == ["begins", "ends"]
 
 
@@ -179,22 +148,14 @@ def test_a_restart_of_all_workers_hands_the_job_over(command, restart, tmp_path)
     (tmp_path / "served.py").write_text(APP.partition("port =")[0] + SIMPLE)
     notes = tmp_path / "notes"
     notes.touch()
-    with subprocess.Popen(
-        [sys.executable, "-m", *command],
-        env=alone(tmp_path),
-        cwd=tmp_path,
-        stderr=subprocess.DEVNULL,
-    ) as server:
-        try:
-            eventually(lambda: notes.read_text().count("begins") == 1, 60.0)
-            if restart == "touch":
-                (tmp_path / "served.py").touch()
-            else:
-                server.send_signal(signal.SIGHUP)
-            # A worker that is about to end may take over for a moment.
-            eventually(lambda: notes.read_text().count("begins") >= 2, 60.0)
-        finally:
-            server.terminate()
+    with serving(command, tmp_path) as server:
+        eventually(lambda: notes.read_text().count("begins") == 1, 60.0)
+        if restart == "touch":
+            (tmp_path / "served.py").touch()
+        else:
+            server.send_signal(signal.SIGHUP)
+        # A worker that is about to end may take over for a moment.
+        eventually(lambda: notes.read_text().count("begins") >= 2, 60.0)
     alternate(notes.read_text().splitlines())
 
 
@@ -203,18 +164,10 @@ def test_a_job_goes_on_until_a_new_worker_has_imported_the_application(tmp_path)
     (tmp_path / "served.py").write_text(IMPORTED + APP.partition("port =")[0] + SIMPLE)
     notes = tmp_path / "notes"
     notes.touch()
-    with subprocess.Popen(
-        [sys.executable, "-m", *GUNICORN, "-w", "1"],
-        env=alone(tmp_path),
-        cwd=tmp_path,
-        stderr=subprocess.DEVNULL,
-    ) as server:
-        try:
-            eventually(lambda: "begins" in notes.read_text(), 60.0)
-            server.send_signal(signal.SIGHUP)
-            eventually(lambda: notes.read_text().count("begins") == 2, 60.0)
-        finally:
-            server.terminate()
+    with serving((*GUNICORN, "-w", "1"), tmp_path) as server:
+        eventually(lambda: "begins" in notes.read_text(), 60.0)
+        server.send_signal(signal.SIGHUP)
+        eventually(lambda: notes.read_text().count("begins") == 2, 60.0)
     told = [line.split()[0] for line in notes.read_text().splitlines()]
     assert told.index("imported") < told.index("ends")
 

@@ -19,14 +19,17 @@ ISOLATED = "class Apart(Worker, isolated=True): pass"
 
 @pytest.fixture
 def script(tmp_path):
-    """Start a script with this code under its guard. It has the names of ``shop.py``."""
+    """Start a script with this code under its guard. It has the names of ``shop.py``.
+
+    A test that is about neither imports nor the exit saves time with ``fresh=False``.
+    """
     with ExitStack() as stack:
 
-        def start(code, top="", file="report.py", **variables):
+        def start(code, top="", file="report.py", fresh=True, **variables):
             main = indent(dedent(code), "    ")
             source = f"import otpy\nfrom shop import *\n{top}\nif __name__ == '__main__':\n{main}"
             (tmp_path / file).write_text(source)
-            program = Running(tmp_path, entry=(file,), fresh=True, **variables)
+            program = Running(tmp_path, entry=(file,), fresh=fresh, **variables)
             stack.callback(program.close)
             return program
 
@@ -37,7 +40,7 @@ def script(tmp_path):
     ("tree", "number"),
     [
         ("children", signal.SIGINT),
-        ("Tree", signal.SIGTERM),
+        pytest.param("Tree", signal.SIGTERM, marks=pytest.mark.always),
         ("App", signal.SIGHUP),
         ("make", signal.SIGTERM),
         ("'shop:one'", signal.SIGTERM),
@@ -68,12 +71,11 @@ def test_each_kind_of_tree_runs_in_the_scripts_process_until_a_signal(script, tr
     ],
 )
 def test_the_exit_code_and_the_last_line_are_the_commands(script, call, code, last_line):
-    program = script(call)
+    program = script(call, fresh=False)
     assert program.end() == code, program.text
     assert last_line in program.lines[-1]
 
 
-@pytest.mark.always
 def test_keywords_win_over_variables_and_take_python_values(tmp_path):
     variables = {"OTPY_SHUTDOWN": "1", "OTPY_DRAIN": "2", "OTPY_NAME": "a"}
     given = {
@@ -90,7 +92,6 @@ def test_keywords_win_over_variables_and_take_python_values(tmp_path):
     assert (expected.shutdown, expected.drain, expected.name) == (60, 2, "a")
 
 
-@pytest.mark.always
 def test_each_option_is_a_keyword_and_discovery_takes_texts_or_objects():
     defaults = {option.attribute: option.default for option in OPTIONS}
     assert parse_keywords("app", defaults, {}) == parse(["app"], {})
@@ -101,7 +102,7 @@ def test_each_option_is_a_keyword_and_discovery_takes_texts_or_objects():
 
 @pytest.mark.parametrize("second", [signal.SIGINT, signal.SIGQUIT])
 def test_a_second_signal_ends_the_program_at_once(script, second):
-    program = script("otpy.run(unstoppable, shutdown=60)")
+    program = script("otpy.run(unstoppable, shutdown=60)", fresh=False)
     program.until(" runs ")
     program.tell(signal.SIGTERM)
     program.until("stays")
@@ -131,7 +132,7 @@ def test_a_caller_that_goes_on_has_its_signals_back_and_no_deadline(script):
 
 
 def test_a_forked_process_has_signals_of_its_own(script):
-    program = script("otpy.run(forking)")
+    program = script("otpy.run(forking)", fresh=False)
     program.until(f"child ended with {-signal.SIGTERM}", " runs ")
     assert program.end(signal.SIGINT) == 0
 
@@ -191,7 +192,8 @@ def test_systemd_learns_that_the_service_is_ready_and_that_it_stops(script):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind("")
         systemd.settimeout(60)
-        program = script("otpy.run(one)", NOTIFY_SOCKET=f"@{systemd.getsockname()[1:].decode()}")
+        address = f"@{systemd.getsockname()[1:].decode()}"
+        program = script("otpy.run(one)", fresh=False, NOTIFY_SOCKET=address)
         assert systemd.recv(1000).startswith(b"READY=1")
         assert program.end(signal.SIGTERM) == 0
         while not systemd.recv(1000).startswith(b"STOPPING=1"):

@@ -1,16 +1,15 @@
 """What each host does in each step of a stop, with real programs that get SIGTERM."""
 
-import os
 import re
 import signal
 import socket
 import subprocess
-import sys
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
 from tests.helpers.web_servers import alone
 
 COMMANDS = {
@@ -32,6 +31,7 @@ STEPS = {  # the variables of the program
     "name what is late": {"TREE": "late", "OTPY_SHUTDOWN": "2"},
     "stop the node": {"TREE": "orphan"},
 }
+READY = "> ready\n"
 ALL = " ".join(COMMANDS)
 IN_ORDER = ["Second stops", "First stops"]
 INIT = "killed 'starting' (hosted.Starting), which was still starting"
@@ -103,27 +103,17 @@ def stop(host, variables, folder):
         if variables["TREE"] not in ("starting", "migrating"):
             client.connect(server.getsockname())
             client.sendall(b"GET / HTTP/1.0\r\n\r\n")
-        with subprocess.Popen(
-            [sys.executable, *COMMANDS[host].format(fd=server.fileno()).split()],
+        with Terminal(
+            [PYTHON, *COMMANDS[host].format(fd=server.fileno()).split()],
             cwd=Path(__file__).parent,
             env=alone(folder, OTPY_SHUTDOWN="60") | variables,
-            stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            text=True,
             pass_fds=[server.fileno()],
             start_new_session=True,
         ) as program:
-            try:
-                lines = []
-                for line in program.stdout:
-                    if line == "> ready\n":
-                        program.terminate()
-                    else:
-                        lines.append(line)
-                return lines, program.wait()
-            finally:
-                with suppress(ProcessLookupError):
-                    os.killpg(program.pid, signal.SIGKILL)
+            program.prints(READY).process.terminate()
+            code = program.wait()
+            return program.text.replace(READY, "").splitlines(keepends=True), code
 
 
 @pytest.mark.parametrize(

@@ -1,11 +1,6 @@
-"""Fetching and checking metrics."""
+"""Fetching metrics."""
 
-import shutil
 import urllib.request
-
-import pytest
-
-needs_promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool")
 
 
 def get(address, **headers):

@@ -39,8 +39,8 @@ from otpy.metrics import _collector as collector
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.testing import eventually
+from tests.helpers import needs
 from tests.helpers.nodes import COOKIE
-from tests.metrics.scraping import needs_promtool
 
 
 class Orders(GenServer):
@@ -137,11 +137,12 @@ def test_met_02_the_table_of_events_names_these_metrics():
         assert metrics.METRICS[name].labels == tuple(labels.split(",") if labels else ()), text
 
 
-@needs_promtool
 def test_met_02_promtool_finds_nothing(node, start_supervised):
     start_supervised((Orders, None))
     page = generate_latest(metrics.registry(node))
-    check = subprocess.run(["promtool", "check", "metrics"], input=page, capture_output=True)
+    check = subprocess.run(
+        [needs.program("promtool"), "check", "metrics"], input=page, capture_output=True
+    )
     assert (check.returncode, check.stdout, check.stderr) == (0, b"", b"")
 
 
@@ -280,13 +281,15 @@ def tree():
     process.sleep(float("inf"))
 
 
-@needs_promtool
 def test_met_05_the_rules_say_nobody_leads_two_lead_and_a_problem_lasts(tmp_path):
     shutil.copy(metrics.ALERTS, tmp_path / "alerts.yml")
     its_candidates = "`otpy names` shows its candidates, and which nodes do not see each other."
     (tmp_path / "test.yml").write_text(RULES.replace("{its_candidates}", its_candidates))
     check = subprocess.run(
-        ["promtool", "test", "rules", "test.yml"], cwd=tmp_path, capture_output=True, text=True
+        [needs.program("promtool"), "test", "rules", "test.yml"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
     )
     assert check.returncode == 0, check.stdout + check.stderr
 

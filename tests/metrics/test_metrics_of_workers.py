@@ -1,15 +1,15 @@
 """The worker that gets a scrape answers for all workers of its server, and for no other node."""
 
 import re
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from otpy.testing import eventually
-from tests.helpers.web_servers import GUNICORN, UVICORN, alone
+from tests.helpers.logs import without_watchdog
+from tests.helpers.waiting import until
+from tests.helpers.web_servers import GUNICORN, PATIENT_UVICORN, serving
 from tests.metrics.scraping import get
 
 APP = """
@@ -41,16 +41,18 @@ def series(address, name):
 
 
 @pytest.mark.parametrize(
-    "command", [(*UVICORN, "--workers", "3"), (*GUNICORN, "-w", "3")], ids=lambda words: words[0]
+    "command",
+    [
+        (*PATIENT_UVICORN, "--workers", "3"),
+        pytest.param((*GUNICORN, "-w", "3"), marks=pytest.mark.always),
+    ],
+    ids=lambda words: words[0],
 )
 def test_each_scrape_has_all_workers_of_the_server(command, tmp_path):
     (tmp_path / "served.py").write_text(APP)
 
     def start(name, *words):
-        with (tmp_path / name).open("w") as log:
-            where = {"env": alone(tmp_path), "cwd": tmp_path, "stdout": log, "stderr": log}
-            server = stack.enter_context(subprocess.Popen([sys.executable, "-m", *words], **where))
-        stack.callback(server.terminate)
+        stack.enter_context(serving(words, tmp_path, log=name))
         return (tmp_path / name).read_text
 
     with ExitStack() as stack:
@@ -64,10 +66,10 @@ def test_each_scrape_has_all_workers_of_the_server(command, tmp_path):
         def leaders(page):
             return sorted(one.value for one in series(address + page, "otpy_leader"))
 
-        eventually(lambda: leaders("/app") == [0, 0, 1], 60.0)
+        until(lambda: leaders("/app") == [0, 0, 1])
         assert [leaders(page) for page in ("/app", "/client") * 3] == [[0, 0, 1]] * 6
         shops = series(f"{address}/app", "shop_open")
         assert len({one.labels["worker"] for one in shops}) == 3
         assert {one.labels["exported_worker"] for one in shops} == {"ann"}
         assert [one.labels for one in series(f"{address}/own", "otpy_ready")] == [{}]
-        assert not re.search("WARNING|ERROR", other_log())
+        assert not re.search("WARNING|ERROR", without_watchdog(other_log()))

@@ -403,6 +403,7 @@ def test_tel_01_the_events_of_a_slow_peer(cluster, far):
     far.send_signal(signal.SIGCONT)
 
 
+@pytest.mark.always
 @emits("broadcast_missed")
 def test_tel_01_the_event_of_a_node_that_misses_broadcasts(cluster, far):
     seen = Seen(cluster.nodes["a"])

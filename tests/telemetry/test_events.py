@@ -4,8 +4,8 @@ import json
 import re
 import sys
 import threading
-import tracemalloc
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 
@@ -26,8 +26,8 @@ from otpy import (
 from otpy.runtime import events, handlers
 from otpy.runtime.events import Events
 from otpy.terms.plain import class_name, plain, reason_text
-from otpy.terms.texts import shown
 from otpy.testing import eventually
+from tests.helpers import programs
 
 
 class Loud:
@@ -248,13 +248,17 @@ def test_tel_06_large_events_are_kept_in_about_a_megabyte(made):
 
 
 def test_tel_06_a_list_of_long_texts_is_not_written_out():
-    large = ["x" * 10_000] * 10_000
-    tracemalloc.start()
-    try:
+    """It runs in a program of its own, because ``tracemalloc`` counts all threads."""
+    program = """
+        import tracemalloc
+        from otpy.terms.texts import shown
+
+        large = ["x" * 10_000] * 10_000
+        tracemalloc.start()
         assert len(shown(large, 500)) < 1_000
         assert tracemalloc.get_traced_memory()[1] < 1_000_000
-    finally:
-        tracemalloc.stop()
+    """
+    programs.run([programs.PYTHON, "-c", dedent(program)])
 
 
 def test_tel_06_who_waits_for_an_event_gets_it_at_once(made):

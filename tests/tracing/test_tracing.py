@@ -263,6 +263,7 @@ def test_the_decision_not_to_sample_goes_to_another_node(cluster):
     assert c.call(a, traced.ask_unsampled, b) == ((7, False), (7, False))
 
 
+@pytest.mark.always
 def test_trace_05_a_trace_goes_on_on_another_node(cluster):
     c = cluster(2)
     a, b = c.nodes
