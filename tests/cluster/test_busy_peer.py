@@ -13,6 +13,7 @@ from tests.cluster.flooding import (
     FAR,
     SINK,
     Program,
+    far,
     flood,
     freeze,
 )
@@ -21,7 +22,7 @@ from tests.helpers.stopping import stop
 
 pytestmark = pytest.mark.usefixtures("both_ways")
 
-__all__ = ["cluster"]
+__all__ = ["cluster", "far"]
 
 
 def test_a_sender_waits_while_the_peer_is_frozen_and_nothing_is_lost(
