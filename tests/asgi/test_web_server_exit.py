@@ -8,7 +8,7 @@ import pytest
 
 from otpy import asgi
 from otpy.testing import eventually
-from tests.helpers.web_servers import GUNICORN, PATIENT_UVICORN, UVICORN, serving
+from tests.helpers.web_servers import GUNICORN, UVICORN, serving
 
 HYPERCORN = ("hypercorn", "served:app", "-b", "127.0.0.1:0")
 APP = """
@@ -128,7 +128,7 @@ def test_a_single_process_stops_and_exits_with_1(serve, command, more, last, tmp
 
 @pytest.mark.parametrize(
     "command",
-    [(*PATIENT_UVICORN, "--workers", "2"), (*GUNICORN, "-w", "2"), (*HYPERCORN, "-w", "2")],
+    [(*UVICORN, "--workers", "2"), (*GUNICORN, "-w", "2"), (*HYPERCORN, "-w", "2")],
     ids=lambda command: command[0],
 )
 def test_a_worker_is_replaced_and_the_other_one_goes_on(serve, command):

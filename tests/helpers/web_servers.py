@@ -8,7 +8,8 @@ from tests.helpers.paths import ROOT
 
 UVICORN = ("uvicorn", "served:app", "--port", "0")
 GUNICORN = ("gunicorn", "served:app", "-k", "uvicorn_worker.UvicornWorker", "-b", "127.0.0.1:0")
-# By default uvicorn kills a worker that is silent for five seconds, as on a busy machine.
+# By default uvicorn kills a worker that is silent for five seconds, as on a busy machine. Do not
+# use this if a worker ends by itself, because uvicorn may wait that long before it replaces it.
 PATIENT_UVICORN = (*UVICORN, f"--timeout-worker-healthcheck={programs.TIMEOUT}")
 
 
