@@ -16,7 +16,7 @@ from otpy import start_node
 from otpy.beam import Beam
 from otpy.beam._options import BeamTimings
 from otpy.testing import eventually
-from tests.helpers import costs, needs, programs
+from tests.helpers import cpu_time, needs, programs
 from tests.helpers.ports import free_port
 from tests.helpers.programs import own_home
 
@@ -57,7 +57,7 @@ def compiled_modules():
     """Return a folder with the modules of ``node.ex``, so that no node has to compile them."""
     folder = tempfile.mkdtemp()
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    with costs.not_charged():
+    with cpu_time.not_charged():
         programs.run([needs.program("elixirc"), "-o", folder, SOURCE])
     return folder
 

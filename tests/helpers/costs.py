@@ -6,16 +6,14 @@ are costly, or if it needs a server.
 """
 
 import re
-import time
 from collections import Counter, defaultdict
-from contextlib import contextmanager
 from statistics import fmean
 from typing import NamedTuple
 
 import pytest
 
 from tests.helpers import needs
-from tests.helpers.os_processes import cpu_seconds_with_descendants
+from tests.helpers.cpu_time import not_charged, spent
 
 FILE = "tests/costs.txt"
 HEADING = "# CPU seconds of one case. Renew them with --measure: see docs/tests.md.\n"
@@ -26,8 +24,6 @@ DATABASES = {
     *("consul", "etcd", "kubernetes", "mariadb", "mysql", "pgbouncer", "postgres", "postgresql"),
     *("redis", "sqlite", "valkey"),
 }
-
-_uncharged = Counter()
 
 
 class Cost(NamedTuple):
@@ -57,21 +53,6 @@ def write(root, costs):
         for name, cost in sorted(costs.items())
     )
     (root / FILE).write_text(HEADING + "".join(lines), "utf-8")
-
-
-def spent():
-    """Return the CPU time and the elapsed time for which tests have been charged so far."""
-    return Counter(cpu=cpu_seconds_with_descendants(), elapsed=time.monotonic()) - _uncharged
-
-
-@contextmanager
-def not_charged():
-    """Do not charge the start of something shared to the test that happens to need it first."""
-    before = spent()
-    try:
-        yield
-    finally:
-        _uncharged.update(spent() - before)
 
 
 class Meter:

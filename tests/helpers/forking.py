@@ -3,8 +3,8 @@
 A new interpreter spends most of a test's CPU time on importing otpy and deriving the cookie's key.
 A forked program skips both, and is still an OS process that can be signalled and ends as usual.
 
-Use ``subprocess`` instead to test the start itself, what a program imports, or different hash
-seeds.
+Tests get one by giving ``preload=`` to ``programs.py``. Leave that out to test the start itself,
+what a program imports, or different hash seeds.
 """
 
 import json
@@ -19,6 +19,8 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from pathlib import Path
 
+from tests.helpers.cpu_time import not_charged
+
 SERVER = Path(__file__).with_name("forking_server.py")
 # The modules that every node imports when it starts.
 NODE = ("otpy.cluster.start", "otpy.distribution.zeromq")
@@ -32,13 +34,16 @@ def server_for(preload, variables):
     ours, theirs = socket.socketpair()
     others = {name: text for name, text in os.environ.items() if not name.startswith(READ_AT_START)}
     with theirs:
-        return ours, subprocess.Popen(
+        server = subprocess.Popen(
             [sys.executable, "-P", SERVER, str(theirs.fileno()), *preload],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env=others | dict(variables),
             pass_fds=[theirs.fileno()],
         )
+    with not_charged():
+        assert ours.recv(1), "the forking server has not started; see stderr"
+    return ours, server
 
 
 class Forked:
@@ -151,11 +156,3 @@ class Forked:
         for pipe in filter(None, (self.stdin, self.stdout, self.stderr)):
             pipe.close()
         self.wait()
-
-
-def run(words, preload=NODE, *, timeout=None, **options):
-    """Run a forked program to its end, like ``subprocess.run`` with ``capture_output``."""
-    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    program = Forked(words, preload, **pipes | options)
-    output, errors = program.communicate(timeout)
-    return subprocess.CompletedProcess(words, program.returncode, output, errors)

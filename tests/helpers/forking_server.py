@@ -20,6 +20,7 @@ import types
 
 def serve(control):
     """Fork for each request, until the tests end. Only a forked program returns, with its words."""
+    control.sendall(b"!")  # the imports are done
     while descriptors := socket.recv_fds(control, 1, 4)[1]:
         control.sendall(b"!")
         *streams, status = descriptors

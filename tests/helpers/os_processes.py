@@ -1,9 +1,7 @@
 """What tests ask about OS processes. Linux answers through ``/proc``, and macOS through ``ps``."""
 
-import os
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -59,22 +57,3 @@ def runs(pid):
 
 def children_of(pid):
     return [one.pid for one in all_processes() if one.parent == pid]
-
-
-def cpu_seconds_with_descendants():
-    """Return the CPU time of this process and all that it has started. Only Linux has all of it."""
-    times = os.times()
-    ended = times.children_user + times.children_system
-    return time.process_time() + ended + cpu_seconds_below(os.getpid())
-
-
-def cpu_seconds_below(pid):
-    seconds = 0.0
-    with suppress(OSError):  # a process or thread may end at any step
-        for thread in os.listdir(f"/proc/{pid}/task"):
-            with suppress(OSError):
-                for child in Path(f"/proc/{pid}/task/{thread}/children").read_text().split():
-                    fields = Path(f"/proc/{child}/stat").read_bytes().rpartition(b")")[2].split()
-                    ticks = sum(map(int, fields[11:15]))  # its own, and its ended children's
-                    seconds += ticks / os.sysconf("SC_CLK_TCK") + cpu_seconds_below(child)
-    return seconds

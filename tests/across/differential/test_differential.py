@@ -1,7 +1,7 @@
 """Random supervision trees and crash sequences: otpy does what Erlang/OTP does.
 
 ``OTPY_DIFFERENTIAL_CASES`` plays more than 50 seeds, ``OTPY_DIFFERENTIAL_FIRST`` other ones. See
-docs/contributing.md.
+docs/tests.md.
 """
 
 import json

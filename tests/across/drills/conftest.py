@@ -2,24 +2,16 @@
 
 import subprocess
 from contextlib import closing
-from importlib.util import find_spec
 from types import SimpleNamespace
 
 import pytest
 
-from otpy.testing._fork_server import ForkServer
 from tests.helpers import programs
+from tests.helpers.loaded_nodes import otpy_fork_server
 from tests.helpers.programs import PYTHON
 from tests.tools.looking import LOOK
 
-# The drills start hundreds of nodes, which would spend most of their time on these imports.
-PRELOAD = ("otpy.cron", "otpy.election", "otpy.horde", "otpy.ra", "psycopg", "pymysql", "redis")
-
-
-@pytest.fixture(scope="session")
-def otpy_fork_server():
-    with closing(ForkServer(preload=list(filter(find_spec, PRELOAD)))) as server:
-        yield server
+__all__ = ["otpy_fork_server"]
 
 
 @pytest.fixture(autouse=True)

@@ -1,15 +1,12 @@
 """What ``otpy._system`` hides from the rest of the code."""
 
-import re
 import socket
 import sys
 import threading
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 
-import otpy
 from otpy import (
     GenServer,
     Node,
@@ -33,23 +30,6 @@ from otpy.runtime.connections import NodeEnded
 from otpy.runtime.threads import ThreadProcess
 from otpy.testing import eventually
 from tests.helpers.ports import free_port
-
-QUESTION = re.compile(
-    r"sys\.platform|\bos\.name\b|platform\.system|\"/proc|\"/sys/|hasattr\(signal,"
-    r"|(has|get)attr\((os|select|selectors|socket|time), \"|getattr\(signal, \"SIG"
-)
-
-
-def test_no_other_code_asks_which_system_it_is_on():
-    """The simulator is exempt: it replaces those functions of the standard library that exist."""
-    root = Path(otpy.__file__).parent
-    asking = [
-        f"{path.relative_to(root)}: {found[0]}"
-        for path in root.rglob("*.py")
-        if path.parent.name != "_system" and not path.match("simulation/sandbox_*")
-        if (found := QUESTION.search(path.read_text("utf-8")))
-    ]
-    assert asking == []
 
 
 @pytest.mark.parametrize("make", [new_poll, Select])

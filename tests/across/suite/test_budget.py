@@ -63,7 +63,7 @@ def test_mail(broker): ...
 """
 WORKING = """
 import pytest
-from tests.helpers import costs, needs, programs
+from tests.helpers import cpu_time, needs, programs
 
 def compute(seconds):
     code = f"import time\\nwhile time.process_time() < {seconds}: pass"
@@ -79,7 +79,7 @@ def test_first(shared): ...
 def test_second(shared): ...
 def test_failing(): assert False
 def test_on_demand():
-    with costs.not_charged():
+    with cpu_time.not_charged():
         compute(0.3)
 """
 

@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
-from tests.helpers import costs
+from tests.helpers.cpu_time import not_charged
 from tests.helpers.servers import module_of
 
 
@@ -19,7 +19,7 @@ def started_on_demand(tmp_path_factory):
         def server(kind):
             module = module_of(kind)
             if kind not in running:
-                with costs.not_charged():
+                with not_charged():
                     made = module.Server(tmp_path_factory.mktemp(kind))
                 running[kind] = stack.enter_context(closing(made))
             return running[kind]
