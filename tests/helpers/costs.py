@@ -17,7 +17,7 @@ from tests.helpers.cpu_time import not_charged, spent
 
 FILE = "tests/costs.txt"
 HEADING = "# CPU seconds of one case. Renew them with --measure: see docs/tests.md.\n"
-CHEAP = 0.1  # CPU seconds of all cases of a test, below which it is not listed
+CHEAP = 0.05  # CPU seconds of all cases of a test, below which it is not listed
 WAITING = 0.1  # a case counts for at least this share of its elapsed time, as it holds a worker
 NOISE = 1.5  # a line changes only by more than this factor, which keeps the file's diffs short
 DATABASES = {

@@ -297,6 +297,7 @@ def test_trace_05_a_frame_has_a_traceparent_only_if_there_is_one(node, request_)
     assert len(plain) == 4  # the tag and the three fields of the released version
 
 
+@pytest.mark.full_run
 def test_trace_05_a_node_of_the_released_version_answers(start_members):
     released, current = start_members()(a=FIRST, b="current")
     released.ask("start_echo", "echo")

@@ -1,5 +1,6 @@
-"""Each case of a text search reads another file, so no budget may leave one out."""
+"""If a text search has several cases, each reads another file, so no budget may leave one out."""
 
 
 def pytest_itemcollected(item):
-    item.add_marker("always")
+    if hasattr(item, "callspec"):
+        item.add_marker("always")

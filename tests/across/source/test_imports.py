@@ -3,7 +3,11 @@
 import re
 import sys
 
+import pytest
+
 from tests.helpers.paths import ROOT
+
+pytestmark = pytest.mark.always
 
 TEST_FILE = r"(?:test_\w+|conftest)"
 IMPORT = re.compile(rf"^ *(?:from|import) (tests(?:\.\w+)*\.{TEST_FILE})\b", re.MULTILINE)

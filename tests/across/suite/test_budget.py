@@ -131,10 +131,12 @@ def test_a_run_says_what_it_has_left_out(run):
     )
 
 
-def test_the_workers_of_xdist_pass_on_the_summary(run, monkeypatch):
+def test_the_workers_of_xdist_pass_on_the_summary(run, pytester, monkeypatch):
     monkeypatch.delenv("PYTEST_ADDOPTS")
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-    result = run("--budget=15", "-p", "xdist.plugin", "-n1")
+    result = pytester.runpytest_subprocess(
+        "-ptests.helpers.budget", "--budget=15", "-pxdist.plugin", "-n1"
+    )
     result.stdout.fnmatch_lines("Left out: 14 cases that do not fit*")
 
 
