@@ -14,7 +14,10 @@ _uncharged = Counter()
 
 def spent():
     """Return the CPU time and the elapsed time for which tests have been charged so far."""
-    return Counter(cpu=cpu_seconds_with_descendants(), elapsed=time.monotonic()) - _uncharged
+    began = time.thread_time()
+    so_far = Counter(cpu=cpu_seconds_with_descendants(), elapsed=time.monotonic()) - _uncharged
+    _uncharged["cpu"] += time.thread_time() - began  # reading /proc costs more than a small test
+    return so_far
 
 
 @contextmanager

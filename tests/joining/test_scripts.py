@@ -6,8 +6,9 @@ import pytest
 
 from otpy import asgi, global_, start_node
 from otpy.testing import eventually
+from tests.across.released.members import home_of
 from tests.helpers.programs import PYTHON
-from tests.helpers.releases import SIXTH, unpack_for_tests
+from tests.helpers.releases import SIXTH
 from tests.helpers.terminal import Terminal
 from tests.joining.databases import LOOPBACK, WAIT
 
@@ -79,7 +80,7 @@ def test_a_script_takes_part_only_once_it_has_become_a_service(db, options, monk
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
-    return unpack_for_tests(tmp_path_factory.mktemp("release"), "otpy", commit=SIXTH)
+    return home_of(SIXTH, tmp_path_factory)
 
 
 @pytest.mark.parametrize("upgraded", ["old", "new", pytest.param("shell", marks=pytest.mark.long)])

@@ -7,9 +7,10 @@ from contextlib import closing
 import pytest
 
 from tests.across.docs.output import command_of, shows
+from tests.across.released.members import home_of
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON
-from tests.helpers.releases import FIFTH, unpack_for_tests
+from tests.helpers.releases import FIFTH
 from tests.helpers.waiting import until
 from tests.tools.looking import LOOK, Shop
 
@@ -207,7 +208,7 @@ def test_another_node_goes_on_if_the_first_is_killed(unopened):
 def test_a_node_with_older_code_is_named(unopened, tmp_path_factory, is_of_05):
     shop = unopened
     if is_of_05:
-        release = unpack_for_tests(tmp_path_factory.mktemp("release"), "otpy", commit=FIFTH)
+        release = home_of(FIFTH, tmp_path_factory)
         shop.open(OLDER_CODE="1", fresh=True, PYTHONPATH=str(release))
         assert "needs otpy 0.6, so upgrade a@127.0.0.1" in shop.look(*REFRESH, code=2)
     else:

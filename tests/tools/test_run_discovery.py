@@ -9,9 +9,10 @@ import pytest
 from otpy import BadArgument, start_node
 from otpy.testing import eventually
 from otpy.tools.run.options import node_arguments, parse
+from tests.across.released.members import home_of
 from tests.helpers.logs import without_watchdog
 from tests.helpers.ports import free_port
-from tests.helpers.releases import FIFTH, unpack_for_tests
+from tests.helpers.releases import FIFTH
 from tests.helpers.waiting import until
 from tests.tools.running import Running
 
@@ -36,7 +37,7 @@ children = [Job]
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     """The options with which a program runs on otpy 0.5."""
-    folder = unpack_for_tests(tmp_path_factory.mktemp("old"), "otpy", commit=FIFTH)
+    folder = home_of(FIFTH, tmp_path_factory)
     return {"fresh": True, "PYTHONPATH": str(folder)}
 
 

@@ -28,6 +28,7 @@ NO_POOLER = None if PGBOUNCER else "there is no PgBouncer (Debian: apt-get insta
 IS_ROOT = os.name == "posix" and os.geteuid() == 0
 USER = {"user": "postgres", "group": "postgres"} if IS_ROOT else {}  # it refuses root
 SETTINGS = {
+    "dynamic_shared_memory_type": "mmap",  # a killed server would leave files in /dev/shm
     "fsync": "off",
     "listen_addresses": "127.0.0.1",
     "max_connections": "120",  # a benchmark has 100 workers
