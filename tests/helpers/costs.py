@@ -110,7 +110,9 @@ class Writer:
     def pytest_sessionfinish(self):
         costs = {name: cost for name, cost in read(self.root).items() if self.exists(name)}
         for name, reports in self.reports.items():
-            cases = [Cost(*report.cost) for report in reports]
+            # No budget chooses the large cases, so they must not raise the cost of the small ones.
+            small = [report for report in reports if "full_run" not in report.keywords]
+            cases = [Cost(*report.cost) for report in small or reports]
             seconds = fmean(case.seconds for case in cases)
             needs_server = all(case.needs_server for case in cases)
             old = costs.pop(name, None)
