@@ -119,6 +119,14 @@ def is_search(item):
     return item.path.parent.name == "pure" or item.path.name.startswith("test_simulated_")
 
 
+@pytest.fixture(autouse=True)
+def _no_garbage_in_the_log(request):
+    """Collect the tasks that earlier tests have left, because asyncio logs an error for each."""
+    if "caplog" in request.fixturenames:
+        gc.collect()
+        gc.freeze()  # so that the next collection has only new objects to look at
+
+
 @pytest.fixture
 def pytester(pytester, monkeypatch):
     """Pytest's own, but its runs leave out plugins that take longer to load than the run."""

@@ -1,7 +1,10 @@
 """Counts and logs do not depend on other threads, or on the speed of the machine."""
 
+import asyncio
+import gc
 import threading
 import time
+from contextlib import closing
 
 import pytest
 
@@ -60,3 +63,15 @@ def test_a_warning_of_the_watchdog_is_cut_out_of_a_log(node, caplog):
     log = eventually(lambda: caplog.text)
     is_reported.set()
     assert without_watchdog(f"before\n{log}after\n") == "before\nafter\n"
+
+
+@pytest.fixture(scope="module")
+def earlier_garbage():
+    with closing(asyncio.new_event_loop()) as loop:
+        forgotten = loop.create_future()
+    forgotten.set_exception(ValueError(forgotten))  # a cycle, which only a collection frees
+
+
+def test_the_garbage_of_an_earlier_test_does_not_write_to_the_log(earlier_garbage, caplog):
+    gc.collect()
+    assert caplog.text == ""
