@@ -10,6 +10,9 @@ is None. The constructor passes that to ``needs.server``, so a test need not loo
 - ``least_ttl`` is the shortest ttl that this server accepts, in seconds;
 - ``silent`` is the longest time in ttls after which the server replaces a silent holder;
 - ``delete_key(name)`` frees the key as an operator would, without the holder's help.
+
+The SQL databases also have ``sql(statement)``, which returns rows. PostgreSQL gives its URL with
+``url(database=...)``, and MariaDB with ``url_of(user, database)``.
 """
 
 import importlib
