@@ -81,7 +81,7 @@ def pytest_runtest_setup(item):
     change = log.removeFilter if item.get_closest_marker("holds_a_scheduler") else log.addFilter
     change(is_no_warning_of_a_held_scheduler)
     if "OTPY_LONG" not in os.environ and item.get_closest_marker("long"):
-        pytest.skip("it takes long: tox -e search")
+        pytest.skip("it takes long, so it runs only with OTPY_LONG=1")
     if sys.platform != "linux" and item.get_closest_marker("linux"):
         pytest.skip("it needs Linux")
 

@@ -6,7 +6,6 @@ it. The choice depends only on the selected tests and that file, so each run mak
 """
 
 import os
-import re
 from collections import Counter, defaultdict
 from pathlib import Path
 from zlib import crc32
@@ -18,20 +17,23 @@ from tests.helpers import costs, needs
 UNLISTED = 0.012  # CPU seconds for which a case counts if its test is not listed
 OVERHEAD = 0.005  # CPU seconds that pytest adds to a measured case
 
-OVER_BUDGET = "do not fit into the budget"
-NEED_SERVER = "need a server"
-LONG = "are only for tox -e search"
-FULL_RUN = "are only for the full run"
+OVER_BUDGET = "over the budget"
+NEED_SERVER = "in need of a server"
+LONG = "marked long (OTPY_LONG=1 pytest PATH runs them)"
+FULL_RUN = "marked full_run"
 
 
 def varied(cases):
     """Order the cases of one test, so that each value of each parameter comes up early."""
-    seen, novel, others = set(), [], []
-    for case in sorted(cases, key=lambda case: crc32(case.name.encode())):
-        values = set(re.split(r"[\[\]-]", case.name))
-        (others if values <= seen else novel).append(case)
-        seen |= values
-    return novel + others
+    shuffled = sorted(cases, key=lambda case: crc32(case.name.encode()))
+    rest = {case: set(enumerate(case.name.rstrip("]").split("-"))) for case in shuffled}
+    seen, ordered = set(), []
+    for new_values in (3, 2, 1, 0):
+        for case in list(rest):
+            if len(rest[case] - seen) >= new_values:
+                seen |= rest.pop(case)
+                ordered.append(case)
+    return ordered
 
 
 class Budget:
@@ -106,11 +108,14 @@ class Budget:
         for why, count in sorted(Counter(left_out.values()).items()):
             cases = [item.nodeid for item in left_out if left_out[item] == why]
             whole = len(set(map(costs.name_of, cases)) - tried)
-            self.summary.append(f"Left out: {count} cases that {why} ({whole} whole tests).")
+            untried = f" (tests with no case left: {whole})" if whole else ""
+            self.summary.append(f"Cases left out, {why}: {count}{untried}")
             if self.options.verbose > 0:
                 self.summary += [f"    {case}" for case in sorted(cases)]
         if set(left_out.values()) - {LONG}:
-            self.summary.append("-v lists them. To run without a budget: tox -e full -- PATH")
+            self.summary.append(
+                "-v lists them. pytest PATH and tox -e full -- PATH have no budget."
+            )
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node):
@@ -120,7 +125,8 @@ class Budget:
     @pytest.hookimpl(wrapper=True, tryfirst=True)  # so that it writes after the other summaries
     def pytest_terminal_summary(self, terminalreporter):
         yield
-        terminalreporter.section("budget")
+        if self.summary:
+            terminalreporter.section("budget")
         for line in self.summary:
             terminalreporter.line(line)
 

@@ -16,7 +16,7 @@ from tests.helpers import needs
 from tests.helpers.cpu_time import not_charged, spent
 
 FILE = "tests/costs.txt"
-HEADING = "# CPU seconds of one case. Renew them with --measure: see docs/tests.md.\n"
+HEADING = "# CPU seconds of one case, and whether it needs a server. See docs/tests.md.\n"
 CHEAP = 0.05  # CPU seconds of all cases of a test, below which it is not listed
 WAITING = 0.1  # a case counts for at least this share of its elapsed time, as it holds a worker
 NOISE = 1.5  # a line changes only by more than this factor, which keeps the file's diffs short
@@ -40,10 +40,17 @@ def name_of(nodeid):
 
 def read(root):
     costs = {}
-    for line in (root / FILE).read_text("utf-8").splitlines():
-        if not line.startswith("#"):
+    for number, line in enumerate((root / FILE).read_text("utf-8").splitlines(), 1):
+        if not line.strip() or line.startswith("#"):
+            continue
+        try:
             name, seconds, *remarks = line.split()
             costs[name] = Cost(float(seconds), "server" in remarks)
+        except ValueError:
+            raise pytest.UsageError(
+                f"{FILE}:{number}: expected a test and its seconds, not {line!r}. "
+                "In a merge conflict you can keep either side."
+            ) from None
     return costs
 
 
@@ -100,7 +107,7 @@ class Writer:
     """The plugin that renews the lines of the tests that pass, and drops those of deleted tests."""
 
     def __init__(self, root):
-        self.root = root
+        self.root, self.old = root, read(root)
         self.reports = defaultdict(list)
 
     def pytest_runtest_logreport(self, report):
@@ -108,7 +115,7 @@ class Writer:
             self.reports[name_of(report.nodeid)].append(report)
 
     def pytest_sessionfinish(self):
-        costs = {name: cost for name, cost in read(self.root).items() if self.exists(name)}
+        costs = {name: cost for name, cost in self.old.items() if self.exists(name)}
         for name, reports in self.reports.items():
             # No budget chooses the large cases, so they must not raise the cost of the small ones.
             small = [report for report in reports if "full_run" not in report.keywords]
@@ -121,6 +128,9 @@ class Writer:
             elif needs_server or seconds * reports[0].cases >= CHEAP:
                 costs[name] = Cost(seconds, needs_server)
         write(self.root, costs)
+
+    def pytest_terminal_summary(self, terminalreporter):
+        terminalreporter.line(f"{FILE} is renewed for the tests that have passed.")
 
     def exists(self, name):
         file, test, *_ = name.partition("[")[0].split("::")

@@ -113,8 +113,8 @@ def test_an_unlisted_test_and_a_marked_one_run_whatever_the_budget(run):
 
 
 def test_the_budget_goes_to_cheap_tests_and_to_each_value_of_their_parameters(run):
-    result = run("--budget=15")
-    assert counts(result) == IN_ANY_RUN | {"cheap": 4}
+    result = run("--budget=14")
+    assert counts(result) == IN_ANY_RUN | {"cheap": 3}
     for value in ("small", "large", "red", "green", "blue"):
         assert any(value in case for case in passed(result))
 
@@ -123,8 +123,8 @@ def test_a_run_says_what_it_has_left_out(run):
     run("--budget=15", "--without-servers", "-v").stdout.fnmatch_lines_random(
         [
             "The chosen cases cost about 14 of 15 CPU seconds.",
-            "Left out: 11 cases that do not fit into the budget (3 whole tests).",
-            "Left out: 3 cases that need a server (1 whole tests).",
+            "Cases left out, over the budget: 11 (tests with no case left: 3)",
+            "Cases left out, in need of a server: 3 (tests with no case left: 1)",
             "    test_shop.py::test_planted",
             "    test_shop.py::test_soak",
         ]
@@ -137,7 +137,7 @@ def test_the_workers_of_xdist_pass_on_the_summary(run, pytester, monkeypatch):
     result = pytester.runpytest_subprocess(
         "-ptests.helpers.budget", "--budget=15", "-pxdist.plugin", "-n1"
     )
-    result.stdout.fnmatch_lines("Left out: 14 cases that do not fit*")
+    result.stdout.fnmatch_lines("Cases left out, over the budget: 14 *")
 
 
 def test_the_budget_is_spent_only_on_selected_tests(run):
@@ -169,6 +169,14 @@ def test_a_later_run_repeats_only_what_was_skipped(run, pytester):
 def test_a_missing_server_fails_a_test_only_in_ci(run, pytester, monkeypatch, ci, words, outcome):
     monkeypatch.setenv("CI", ci)
     run(pytester.makepyfile(ASKING), *words).assert_outcomes(**{outcome: 1})
+
+
+@pytest.mark.parametrize("option", ["--budget=15", "--measure"])
+def test_a_merge_conflict_in_the_costs_is_named_before_any_test_runs(run, pytester, option):
+    (pytester.path / costs.FILE).write_text(f"\n<<<<<<< HEAD\n{COSTS}")
+    result = run(option)
+    result.stderr.fnmatch_lines("*tests/costs.txt:2: *keep either side.")
+    assert result.outlines == []
 
 
 @pytest.mark.linux
