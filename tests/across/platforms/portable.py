@@ -26,7 +26,8 @@ def pytest_ignore_collect(collection_path, config):
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
     name, _, parameters = item.nodeid.partition("[")
-    if FORKING.intersection(item.fixturenames) or "isolated" in parameters or is_listed(name):
+    is_isolated = "isolated" in parameters.lower()
+    if FORKING.intersection(item.fixturenames) or is_isolated or is_listed(name):
         pytest.skip("it needs Linux or macOS")
 
 

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import time
 
-from tests.helpers import programs
+from tests.helpers import needs, programs
 from tests.helpers.stopping import stop_group
 from tests.helpers.waiting import PAUSE
 
@@ -27,6 +27,7 @@ class Daemon:
     """
 
     def __init__(self, command, log, answers, *, start=True, **options):
+        needs.server(None if os.name == "posix" else "a server needs a POSIX shell")
         self.command, self.log, self.answers, self.options = command, log, answers, options
         self.process = None
         if start:
