@@ -2,7 +2,8 @@
 
 import logging
 import os
-import signal
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -12,6 +13,16 @@ import pytest
 from examples.invoice_numbers.invoice_numbers import LOG, children, number, numbering
 from otpy import CallExit, Pid, election, erpc, process, supervisor
 from otpy.testing import Cluster
+
+# If the leader froze while renewing its term, it would keep SQLite's file locked, and nobody could
+# succeed it. So another program holds that lock while it sends the signal.
+FREEZER = """
+import os, signal, sqlite3
+if path := os.environ["DATABASE_URL"].partition("sqlite:///")[2]:
+    connection = sqlite3.connect(path, timeout=30)
+    connection.execute("BEGIN EXCLUSIVE")
+os.kill(os.getppid(), signal.SIGSTOP)
+"""
 
 
 @pytest.fixture
@@ -33,7 +44,7 @@ def leader() -> str | None:
 def freeze(record: logging.LogRecord) -> bool:
     """Stop this program, which has just read the last number."""
     LOG.removeFilter(freeze)
-    os.kill(os.getpid(), signal.SIGSTOP)
+    subprocess.run([sys.executable, "-c", FREEZER], check=True)
     return True
 
 
