@@ -4,10 +4,10 @@ import pytest
 
 from otpy.distribution.codec import decode
 from otpy.horde._storage.row_body import unpacked
+from otpy.testing import eventually
 from tests.across.drills import listed_orders
 from tests.across.drills.key_databases import DATABASES, database
 from tests.across.drills.listed_orders import PATIENT, TABLE, query
-from tests.helpers.waiting import until
 
 KILLS = ["a", ["a", "b", "c"], "b"]  # after the second one, no node can have repaired a row
 # One statement reads both tables at the same instant, also while the nodes write.
@@ -38,7 +38,7 @@ class Tables:
     def compare_during(self, clients, count):
         """Keep comparing until the clients have made so many more requests."""
         goal = len(clients.requests) + count
-        until(lambda: self.compare() and len(clients.requests) >= goal, PATIENT)
+        eventually(lambda: self.compare() and len(clients.requests) >= goal, PATIENT)
 
     def are_paid(self):
         return all(sorted(one["placed"]) == sorted(one["paid"]) for one in self.compare().values())
@@ -71,7 +71,7 @@ def test_rows_agree_with_replies_and_states(drill, tmp_path, kind, rounds, scale
         d.settle()
         buyers.stop()
         leavers.stop()
-        until(tables.are_paid, PATIENT)
+        eventually(tables.are_paid, PATIENT)
         states = tables.compare()
 
         placed, deleted = (
