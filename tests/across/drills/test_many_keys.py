@@ -9,6 +9,7 @@ import psycopg
 import pytest
 
 from otpy.distribution.codec import decode
+from otpy.horde._storage.proof_rows import PROOF
 from tests.across.drills.many_keys import PATIENT, TABLE
 from tests.across.drills.programs import answer, otpy_run
 from tests.helpers.servers import postgres
@@ -32,7 +33,8 @@ def table_of(kind):
 def stored(server, kind):
     if table_of(kind) == "counters":
         return [value for (value,) in server.sql("SELECT value FROM counters")]
-    return [decode(state) for (state,) in server.sql("SELECT state FROM otpy_keys")]
+    rows = server.sql("SELECT state FROM otpy_keys WHERE key_text <> %s", PROOF)
+    return [decode(state) for (state,) in rows]
 
 
 def running(server, kind, folder, interval=0):

@@ -15,6 +15,7 @@ import pytest
 
 from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._key_values import identity
+from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sql import Postgres
 from otpy.horde._storage.table import Table
 from tests.across.drills.many_keys import PATIENT, Green
@@ -138,7 +139,9 @@ def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(
         counters.replace_oldest(signal.SIGKILL)
         phases.append(counters.work("killed"))
         answers, doubtful, wrong = counters.ask("stop")
-        rows = server.sql("SELECT CAST(key_text AS int), state FROM otpy_keys")
+        rows = server.sql(
+            "SELECT CAST(key_text AS int), state FROM otpy_keys WHERE key_text <> %s", PROOF
+        )
         logged = counters.logged()
 
     assert (len(rows), wrong) == (keys, [])

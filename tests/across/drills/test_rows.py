@@ -3,6 +3,7 @@
 import pytest
 
 from otpy.distribution.codec import decode
+from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.row_body import unpacked
 from otpy.testing import eventually
 from tests.across.drills import listed_orders
@@ -10,8 +11,10 @@ from tests.across.drills.key_databases import DATABASES, database
 from tests.across.drills.listed_orders import PATIENT, TABLE, query
 
 KILLS = ["a", ["a", "b", "c"], "b"]  # after the second one, no node can have repaired a row
-# One statement reads both tables at the same instant, also while the nodes write.
-BOTH = """SELECT key_text, state, NULL, NULL FROM otpy_keys WHERE horde = 'orders'
+# One statement reads both tables at the same instant, also while the nodes write. It leaves
+# out the temporary rows with which nodes prove that they share the database.
+BOTH = f"""SELECT key_text, state, NULL, NULL FROM otpy_keys
+WHERE horde = 'orders' AND key_text <> '{PROOF}'
 UNION ALL SELECT name, NULL, placed, paid FROM orders"""
 
 
