@@ -8,6 +8,7 @@ import importlib
 import os
 import sys
 import threading
+import warnings
 from types import ModuleType
 from typing import Any
 
@@ -48,6 +49,8 @@ def real_threads_take_turns(module: ModuleType) -> None:
 
 def a_forked_child_has_its_locks(module: ModuleType) -> None:
     """What modules told ``os`` to do at a fork can be done."""
+    # Python asks the kernel for the number of threads, which may still count one that was joined.
+    warnings.filterwarnings("ignore", ".* is multi-threaded", DeprecationWarning)
     child = os.fork()
     if child == 0:
         real_threads_take_turns(module)
