@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 
 from otpy import BadArgument, Down, counters, phash2, process, self_pid
-from tests.behaviours.racing import side_by_side
+from tests.helpers.racing import side_by_side
 from tests.helpers.simulations import small_and_full
 
 pytestmark = pytest.mark.usefixtures("node")

@@ -29,8 +29,8 @@ from otpy import (
 from otpy.ets import ANY, Table, Var
 from otpy.ets._server import Owners
 from otpy.testing import eventually
-from tests.behaviours.racing import side_by_side
 from tests.helpers.free_threads import needs_prompt_destructors
+from tests.helpers.racing import side_by_side
 
 pytestmark = pytest.mark.usefixtures("node")
 KINDS = pytest.mark.parametrize("green", [False, True], ids=["thread", "green"])
