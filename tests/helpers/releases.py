@@ -1,6 +1,8 @@
 """The released versions, taken out of git."""
 
+import os
 import subprocess
+import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import cache
@@ -8,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import otpy
 from tests.helpers import needs
 from tests.helpers.paths import ROOT
 
@@ -16,6 +19,7 @@ FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = RELEASES  # 0.1 to 0.6
 LATEST = RELEASES[-1]
 COMPATIBLE = (FOURTH, FIFTH, SIXTH)  # their running nodes share every subsystem with this version
 OUTDATED = (SECOND, THIRD)  # they have Raft, hordes and stages, in which this version refuses them
+CURRENT = Path(otpy.__file__).parents[1]  # the folder that has the otpy under test
 
 
 class NoHistory(Exception):
@@ -50,6 +54,26 @@ def unpack_for_tests(folder: Path, *paths: str, commit: str = LATEST) -> Path:
     """As ``unpack``; without the history a test is skipped, and fails under CI."""
     with needing_history():
         return unpack(folder, *paths, commit=commit)
+
+
+def home_of(version: str, folders: pytest.TempPathFactory) -> Path:
+    """The folder that has the ``otpy`` of a release, or of "current".
+
+    All workers of a run share it, so that Python compiles each module of a release only once.
+    """
+    if version == "current":
+        return CURRENT
+    own = folders.getbasetemp()
+    is_worker = own.name == f"popen-{os.environ.get('PYTEST_XDIST_WORKER')}"
+    home = (own.parent if is_worker else own) / version
+    if not home.exists():
+        unpacked = unpack_for_tests(Path(tempfile.mkdtemp(dir=own)), "otpy", commit=version)
+        try:
+            unpacked.rename(home)  # atomic, so no worker sees a part of the files
+        except OSError:
+            if not home.exists():  # otherwise another worker was faster
+                raise
+    return home
 
 
 def long_unless_latest(*values: str):

@@ -6,9 +6,8 @@ import pytest
 
 from otpy import asgi, global_, start_node
 from otpy.testing import eventually
-from tests.across.released.members import home_of
 from tests.helpers.programs import PYTHON
-from tests.helpers.releases import SIXTH
+from tests.helpers.releases import SIXTH, home_of
 from tests.helpers.terminal import Terminal
 from tests.joining.databases import LOOPBACK, WAIT
 

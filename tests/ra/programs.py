@@ -8,9 +8,9 @@ import zlib
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.members import home_of
 from tests.helpers import forking
 from tests.helpers.programs import PYTHON, start
+from tests.helpers.releases import home_of
 
 NODES = [f"{name}@127.0.0.1" for name in "abc"]
 NODE = """

@@ -7,10 +7,9 @@ from contextlib import closing
 import pytest
 
 from tests.across.docs.output import command_of, shows
-from tests.across.released.members import home_of
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON
-from tests.helpers.releases import FIFTH
+from tests.helpers.releases import FIFTH, home_of
 from tests.helpers.waiting import until
 from tests.tools.looking import LOOK, Shop
 

@@ -9,10 +9,9 @@ import pytest
 from otpy import BadArgument, start_node
 from otpy.testing import eventually
 from otpy.tools.run.options import node_arguments, parse
-from tests.across.released.members import home_of
 from tests.helpers.logs import without_watchdog
 from tests.helpers.ports import free_port
-from tests.helpers.releases import FIFTH
+from tests.helpers.releases import FIFTH, home_of
 from tests.helpers.waiting import until
 from tests.tools.running import Running
 

@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
@@ -11,17 +10,15 @@ from typing import Any
 
 import pytest
 
-import otpy
 from tests.helpers import programs
 from tests.helpers.forking import NODE
 from tests.helpers.logs import without_watchdog
 from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON
-from tests.helpers.releases import unpack_for_tests
+from tests.helpers.releases import CURRENT, home_of
 
 Version = str  # "current", or the commit of a release
 HERE = Path(__file__).parent
-CURRENT = Path(otpy.__file__).parents[1]
 COOKIE = "the cookie of both versions"
 SHOWN = 4000  # characters of a node's log that a failure shows
 PRELOAD = (*NODE, "mixed_node")
@@ -128,26 +125,6 @@ def ask_all(members: list[Member], function: str, *args: Any) -> list[Any]:
     for member in members:
         member.tell(function, *args)
     return [member.answer() for member in members]
-
-
-def home_of(version: Version, folders: pytest.TempPathFactory) -> Path:
-    """The folder that has the ``otpy`` of a version.
-
-    All workers of a run share it, so that Python compiles each module of a release only once.
-    """
-    if version == "current":
-        return CURRENT
-    own = folders.getbasetemp()
-    is_worker = own.name == f"popen-{os.environ.get('PYTEST_XDIST_WORKER')}"
-    home = (own.parent if is_worker else own) / version
-    if not home.exists():
-        unpacked = unpack_for_tests(Path(tempfile.mkdtemp(dir=own)), "otpy", commit=version)
-        try:
-            unpacked.rename(home)  # atomic, so no worker sees a part of the files
-        except OSError:
-            if not home.exists():  # otherwise another worker was faster
-                raise
-    return home
 
 
 @pytest.fixture(scope="module")

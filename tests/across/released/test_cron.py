@@ -9,9 +9,9 @@ import pytest
 from otpy import cron, process
 from otpy.cron import Cron
 from otpy.testing import eventually
-from tests.across.released.members import home_of, running_with
+from tests.across.released.members import running_with
 from tests.cron.ledgers import ledger, postgres, redis  # noqa: F401 - fixtures
-from tests.helpers.releases import SECOND, THIRD, each_release_since
+from tests.helpers.releases import SECOND, THIRD, each_release_since, home_of
 
 RARELY, DAILY = "0 0 29 2 *", "0 9 * * *"
 WAIT = 30.0  # seconds; a busy machine needs them

@@ -6,9 +6,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.members import home_of, running_with
+from tests.across.released.members import running_with
 from tests.election.fixtures import STORES
-from tests.helpers.releases import COMPATIBLE, SECOND, THIRD, long_unless_latest
+from tests.helpers.releases import COMPATIBLE, SECOND, THIRD, home_of, long_unless_latest
 
 # It stops gracefully at the end of its input.
 CANDIDATE = """

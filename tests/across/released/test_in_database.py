@@ -4,9 +4,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.across.released.members import home_of, running_with
+from tests.across.released.members import running_with
 from tests.election.fixtures import url_of
-from tests.helpers.releases import SIXTH
+from tests.helpers.releases import SIXTH, home_of
 
 # It prints who leads at its start, and then its own token. It stops at the end of its input.
 CANDIDATE = """

@@ -5,8 +5,8 @@ from contextlib import ExitStack
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.members import environment_for, home_of, running_with
-from tests.helpers.releases import SIXTH, each_release_since
+from tests.across.released.members import environment_for, running_with
+from tests.helpers.releases import SIXTH, each_release_since, home_of
 
 PATIENT = 60.0  # seconds
 SERVICE = """

@@ -9,10 +9,11 @@ import sys
 import pytest
 
 from otpy.terms.released_names import MERGED, PRESENT
-from tests.across.released.members import CURRENT, HERE
+from tests.across.released.members import HERE
 from tests.across.released.pickles import contents, sample
 from tests.helpers.paths import ROOT
 from tests.helpers.releases import (
+    CURRENT,
     RELEASES,
     THIRD,
     is_recorded,

@@ -7,8 +7,7 @@ from contextlib import closing
 import pytest
 
 from otpy.testing import eventually
-from tests.across.released.members import home_of
-from tests.helpers.releases import FIFTH, SIXTH, each_release_since
+from tests.helpers.releases import FIFTH, SIXTH, each_release_since, home_of
 from tests.tools.mailing import Mailing
 
 

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.across.released.members import CURRENT, HERE, environment_for, home_of
+from tests.across.released.members import HERE, environment_for
 from tests.across.released.signatures import RECORD, RECORDS, Parameters, read
-from tests.helpers.releases import LATEST, long_unless_latest
+from tests.helpers.releases import CURRENT, LATEST, home_of, long_unless_latest
 
 NEW_MODULE = """
 from collections import namedtuple

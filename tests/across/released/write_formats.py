@@ -23,7 +23,8 @@ from otpy import start_node
 from otpy.discovery import Static
 from otpy.distribution.cookie import default_cookie
 from otpy.testing import eventually
-from tests.across.released.members import COOKIE, CURRENT, HERE, Member, ask_all
+from tests.across.released.members import COOKIE, HERE, Member, ask_all
+from tests.helpers.releases import CURRENT
 from tests.helpers.servers import consul, etcd, kubernetes, mariadb, postgres, redis
 
 NAME = "warmer"  # of the elections
