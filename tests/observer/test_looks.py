@@ -20,6 +20,7 @@ from otpy.observer.poller import ClusterPoller
 from otpy.observer.problems import list_problems
 from otpy.runtime._watch.vitals import Record
 from otpy.testing import eventually
+from tests.helpers.time_limits import within
 from tests.observer import shop
 
 EVERY = poller_module.POLL_INTERVAL
@@ -175,10 +176,9 @@ def test_obs_07_ctrl_c_ends_it_though_pages_are_open(observe, two):
     streams = [one.stream(page) for page in ("cluster", "events", "processes")]
     for stream in streams:
         next(stream)
-    began = time.monotonic()
-    one.process.send_signal(signal.SIGINT)
-    assert one.process.wait(30) == 0
-    assert time.monotonic() - began < 5  # 0.4 s on an idle machine; uvicorn alone waits for ever
+    with within(5):  # 0.4 s on an idle machine; uvicorn alone waits for ever
+        one.process.send_signal(signal.SIGINT)
+        assert one.process.wait(30) == 0
     assert "Traceback" not in one.ends()
 
 
@@ -189,10 +189,9 @@ def test_obs_07_it_ends_while_a_node_does_not_answer(observe, own):
     own.pause("b")
     stream = one.stream("processes", node="b@127.0.0.1")
     next(stream)
-    began = time.monotonic()
-    one.process.send_signal(signal.SIGINT)
-    assert one.process.wait(30) == 0
-    assert time.monotonic() - began < 5
+    with within(5):
+        one.process.send_signal(signal.SIGINT)
+        assert one.process.wait(30) == 0
     own.resume("b")
 
 
