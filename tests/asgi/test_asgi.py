@@ -43,6 +43,17 @@ def test_the_tree_runs_for_the_block_and_its_async_processes_on_the_loop() -> No
     on_loop(body)
 
 
+@pytest.mark.parametrize("is_set", [True, False])
+def test_a_tree_without_a_node_warns_if_a_cluster_is_configured(is_set, monkeypatch, caplog):
+    async def body():
+        async with asgi.running([]):
+            assert ("this tree is in no cluster" in caplog.text) is is_set
+
+    if is_set:
+        monkeypatch.setenv("OTPY_CLUSTER", "postgresql://127.0.0.1/shop")
+    on_loop(body)
+
+
 def test_a_tree_that_does_not_start_raises_and_leaves_nothing() -> None:
     async def body() -> None:
         with pytest.raises(StartError, match="in the start of child"):

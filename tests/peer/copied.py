@@ -166,6 +166,13 @@ def log_things():
     log.warning("%(count)d bids", {"count": 3})
 
 
+def log_a_chain():
+    try:
+        raise ValueError("no bid") from KeyError("ann")
+    except ValueError:
+        logging.getLogger("shop").exception("refused")
+
+
 def log_with_structlog():
     import structlog
 

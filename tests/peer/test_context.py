@@ -68,6 +68,13 @@ def test_a_record_keeps_its_data_and_its_exception(caplog):
     assert lines == ["bid()", "raise TooLow(1, best=2)"]
 
 
+def test_a_logged_exception_reads_as_it_would_without_isolation(caplog):
+    copied.log_a_chain()
+    isolated(copied.log_a_chain)
+    here, there = (caplog.handler.format(one) for one in caplog.records if one.name == "shop")
+    assert there == here
+
+
 def test_the_record_of_a_crash_ends_with_the_users_frame(caplog):
     with pytest.raises(CallExit) as failed:
         ask(gen_server.start(Server, None), copied.bid)

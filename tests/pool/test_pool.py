@@ -123,8 +123,9 @@ def test_a_call_that_is_given_up_while_the_workers_start_is_never_handled(tmp_pa
         _, worker = process.receive(tuple, timeout=60)
         pid, request = process.whereis("ocr"), (process.send, self_pid(), "handled")
         with start_node("b@127.0.0.1", **options):
-            with pytest.raises(RemoteError, match="timeout"):
-                erpc.call(caller, gen_server.call, pid, request, 0.1, timeout=60)
+            for _ in range(2):  # dropping the first call must not forget about the second
+                with pytest.raises(RemoteError, match="timeout"):
+                    erpc.call(caller, gen_server.call, pid, request, 0.1, timeout=60)
             process.send(worker, "go")
             assert ask(pid, self_pid) == worker
         assert process.info(self_pid(), "messages") == {"messages": []}
