@@ -210,3 +210,15 @@ def test_forgotten_deletes_and_dropped_replicas_leave_nothing():
     assert (a.entries, a.vector, a.floor, a.deletes) == ({}, {}, {}, {})
     assert tell(b, a) == []
     assert a.vector == {}
+
+
+def test_a_key_that_only_loses_a_version_counts_as_changed():
+    a, b = ReplicatedMap(A), ReplicatedMap(B)
+    a.put("key", "of a")
+    b.put("key", "of b")
+    tell(a, b)
+    a.delete("key")
+    tell(b, a)
+    a.forget(dict(a.vector))  # while b is absent, so b never gets the delete itself
+    assert tell(a, b) == ["key"]
+    assert values(b, "key") == ["of b"]
