@@ -86,6 +86,9 @@ def test_the_tests_of_the_tutorial(laptop):
 
 def test_the_commands_show_the_carts_of_the_tutorial(laptop):
     laptop.save("docs/tutorial/7-durable.md")
+    # Under Wine on a busy machine, the commands take so long that the idle cart would stop.
+    carts = (laptop.folder / "carts.py").read_text("utf-8")
+    laptop.write("carts.py", carts.replace("idle_timeout=60", "idle_timeout=3600"))
     laptop.otpy("run carts:children --name a").prints("runs carts")
     assert laptop.python("add.py", "lamp").ends() == "['lamp']\n"
     for command, text in {
