@@ -52,7 +52,7 @@ def recorded(root, files, folder, jobs):
 
 def record(root, files, jobs):
     hook = Path(shutil.copy(Path(__file__).with_name("lines.py"), root / "sitecustomize.py"))
-    arguments = ["-ptests.mutation.record_plugin", "-pxdist.plugin", f"-n{min(jobs, len(files))}"]
+    arguments = [f"-p{__package__}.record_plugin", "-pxdist.plugin", f"-n{min(jobs, len(files))}"]
     arguments += ["--dist=worksteal", "--tb=line", "-rfE", "-k", f"not ({PLANTING})", *files]
     with scratch() as folder:
         variables = {"MUTATION_ROOT": str(root), "MUTATION_RECORDS": folder}

@@ -54,7 +54,7 @@ def is_confirmed(root, copy, test, how):
 def first_failure(root, tests, patience=1):
     """Return the first test that does not pass, with "failed", "hung" or "crashed"; or None."""
     named = {test.name: test for test in tests}
-    arguments = ["-ptests.mutation.trial_plugin", *dict.fromkeys(test.file for test in tests)]
+    arguments = [f"-p{__package__}.trial_plugin", *dict.fromkeys(test.file for test in tests)]
     reading, writing = os.pipe()
     with open(reading, "rb", buffering=0) as pipe, tempfile.NamedTemporaryFile("w") as names:
         print(json.dumps(list(named)), file=names, flush=True)
