@@ -30,6 +30,7 @@ from tests.across.conformance.registries import (
     unique,
 )
 from tests.across.conformance.runner import Runner
+from tests.across.conformance.servers import links_of
 from tests.across.conformance.waiting import gone, nothing_more
 
 PARTITIONS = (1, 3)
@@ -206,11 +207,11 @@ def test_reg_09_the_first_registration_links_and_the_last_unlinks(run: Runner) -
             assert owner in links()
             registry.unregister(name, "one")
             assert owner in links()
+            # The owner has another scheduler, which handles each signal a little later.
+            eventually(lambda owner=owner: self_pid() in links_of(owner))
             registry.unregister(name, "two")
             assert owner not in links()
-            linked = process.info(owner, "links")
-            assert linked is not None
-            assert self_pid() not in linked["links"]
+            eventually(lambda owner=owner: self_pid() not in links_of(owner))
             registry.register(name, "one", 1)  # and again, at once
             assert owner in links()
             registry.unregister_match(name, "one", 2)
