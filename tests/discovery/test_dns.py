@@ -3,6 +3,7 @@
 import itertools
 import logging
 import sys
+import threading
 from typing import Any
 
 import dns.message
@@ -224,12 +225,19 @@ def test_a_resolver_that_fails_costs_no_session_and_is_told_of_once(
 
 
 def test_a_look_up_that_hangs_holds_up_neither_messages_nor_the_end_of_a_node(join: Join) -> None:
-    with NameServer(lambda query: None) as server:
+    hangs = True
+    with NameServer(lambda query: None if hangs else no_such_name(query)) as server:
         b = join("b@127.0.0.1", discovery=[])
+        earlier = set(threading.enumerate())
         known = Static([(b.name, "127.0.0.1", b.router.port)])
-        a = join("a@127.0.0.1", discovery=[known, service(server, timeout=0.8)])
+        a = join("a@127.0.0.1", discovery=[known, service(server, timeout=120)])
         eventually(lambda: server.asked)
+        (looking,) = (one for one in {*threading.enumerate()} - earlier if "discover" in one.name)
         a.router.join(b.name, f"tcp://127.0.0.1:{b.router.port}")
-        eventually(lambda: meshed(a, b), 0.7)
+        eventually(lambda: meshed(a, b))
         a.send(b.pid(), "through")
         assert eventually(b.got) == ["through"]
+        a.router.stop()
+        assert looking.is_alive()
+        hangs = False
+        looking.join()
