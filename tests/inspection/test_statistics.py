@@ -68,7 +68,9 @@ def test_obs_09_a_node_keeps_an_hour_of_figures():
         pid = process.spawn(process.sleep, float("inf"), green=True)
         for _ in range(300):
             process.send(pid, "message")
-        found = eventually(lambda: len((had := history(node))["rows"]) == 5 and had)
+        assert process.info(pid, "message_queue_len") == {"message_queue_len": 300}
+        arrived = time.time()
+        found = eventually(lambda: len((had := history(node, since=arrived))["rows"]) == 5 and had)
         assert len(found["keys"]) == 12
         row = dict(zip(found["keys"], found["rows"][-1], strict=True))
         assert (row["queued"], row["longest_queue"], row["processes"]) == (300, 300, 2)
