@@ -6,5 +6,5 @@
 | ``table.py``   | the table ``otpy_nodes``, in PostgreSQL and MySQL           |
 | ``roster.py``  | what the rows mean: whom to admit, to dial and to report    |
 | ``listing.py`` | keeps the node's row, admits keys and reports problems      |
-| ``meeting.py`` | has a start wait for the nodes that are listed              |
+| ``meeting.py`` | makes a starting node wait for the listed nodes             |
 """

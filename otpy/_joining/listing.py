@@ -1,13 +1,13 @@
-"""The discovery of a node that lists itself in a database, and the keys that the node admits.
+"""Discovers nodes through a database table, and decides which public keys may connect.
 
-Rules. The secret key never leaves the node's memory. The table only adds connections: no session
-ends because of what it says, or because it cannot be read.
+Rules. The secret key never leaves the node's memory. The table only adds connections: a session
+never ends because of the table's contents, or because the table cannot be read.
 
-A new node commits its row, and reads the others in a later transaction. So of two nodes that start
-together at least one sees the other, and that one waits for the connection.
+A new node commits its row, and reads the other rows in a later transaction. So if two nodes start
+together, at least one of them sees the other and waits for the connection.
 
-The starting thread uses the table first, and then the listing's own thread. Each read replaces the
-roster as a whole, so the I/O thread needs no lock.
+The thread that starts the node uses the table first, and then hands it to the listing's own thread.
+Each read replaces the roster as a whole, so the I/O thread needs no lock.
 """
 
 import threading
@@ -38,17 +38,21 @@ from otpy.terms.texts import text_of
 
 Answer = Callable[[str | None], None]
 LOG = logger("otpy.discovery")
-READ_PAUSE = 0.1  # seconds at least between two reads, however many unknown keys arrive
-QUESTION_INTERVAL = 0.5  # seconds before each question to the peers about an unknown key
-QUESTIONS = 3  # their number; the refusal must come before the handshake's timeout
-SCHEMAS_EVERY = 20  # writes of the row between two searches for tables in other schemas
-CLOSE_TIME = 3.0  # seconds at most that a stop waits for the deletion of the row
-MAX_NAMED = 3  # nodes that a message names
+READ_PAUSE = 0.1  # minimum seconds between two reads, however many unknown keys arrive
+QUESTION_INTERVAL = 0.5  # seconds to wait before each question to the peers about an unknown key
+# How many times the peers are asked about an unknown key before it is refused. The refusal must
+# come before the handshake times out.
+QUESTIONS = 3
+# Other schemas are searched for a second ``otpy_nodes`` once per this many writes of the row.
+SCHEMAS_EVERY = 20
+CLOSE_TIME = 3.0  # maximum seconds that a stopping node waits for its row to be deleted
+MAX_NAMED = 3  # maximum number of nodes that one message lists by name
 UNKNOWN_KEY = "its key is not in the table otpy_nodes of this cluster"
 NO_ANSWER, ONE_WAY = "no answer", "it answers, but cannot connect back"
 ON_LOOPBACK = "no answer; other hosts cannot reach a loopback address"
 KEPT_AWAY = "one keeps away from the other, as when one cannot reach a third node"
-OF_NETWORK = (NO_ANSWER, ONE_WAY, ON_LOOPBACK, KEPT_AWAY)  # the causes that the remedies are for
+# The causes that point to a network problem. Only these get ``REMEDIES`` added to the report.
+OF_NETWORK = (NO_ANSWER, ONE_WAY, ON_LOOPBACK, KEPT_AWAY)
 REMEDIES = (
     "Open these ports between the hosts in both directions, or correct an address with OTPY_HOST. "
     "Behind NAT, name the node app@OUTER_ADDRESS and give it the host 0.0.0.0 and a mapped port. "
@@ -67,7 +71,7 @@ def _other_tables_text(schemas: list[str]) -> str:
 
 
 class TableListing:
-    """The ``Listing`` of one node. Its start waits for the database until the time ``until``."""
+    """The ``Listing`` of one node. ``until`` is the startup deadline for reaching the database."""
 
     mesh: Mesh
 
@@ -77,18 +81,19 @@ class TableListing:
         self._until = until
         signing = None if cookie is None else signing_key(cookie)
         self._proof = partial(proof_of, cluster=table.cluster, signing_key=signing)
-        self._unknown: dict[str, list[Answer]] = {}  # the handshakes that wait, by their key
+        # For each unknown public key, the callbacks of the handshakes that wait for a decision.
+        self._unknown: dict[str, list[Answer]] = {}
         self.is_starting = True
         self._writes = 0
-        self._other_schemas: list[str] = []  # those that have a table otpy_nodes too
-        self._wanted = threading.Event()  # set for a read before the next write
+        self._other_schemas: list[str] = []  # other schemas that also have a table otpy_nodes
+        self._wanted = threading.Event()  # set to make the thread read the table early
         self._ending = threading.Event()
         self.thread = threading.Thread(target=self._keep_row, name="otpy-listing", daemon=True)
 
     # The ``Finding`` protocol.
 
     def open(self, here: Entry, incarnation: Creation, wire: Transport, on_found: OnFound) -> None:
-        """Note the node's address. ``meet`` publishes it, when the node is ready for peers."""
+        """Record the node's address, which ``meet`` publishes once the node is ready for peers."""
         unsigned = Row(**asdict(here), key=self.key)
         self._me = replace(unsigned, proof=self._proof(unsigned))
         self._on_found = on_found
@@ -109,17 +114,18 @@ class TableListing:
         """Do nothing, because the table has the real names."""
 
     def leave(self) -> None:
-        """Keep the row: a node that drains still holds names, so a new one must wait for it."""
+        """Keep the row, because a draining node still holds names that a new node must learn."""
 
     def close(self) -> None:
-        """Remove the row and close the connection, without waiting for a database that fails."""
+        """Remove the row and close the connection. Do not wait if the database is failing."""
         self._ending.set()
         self._wanted.set()
         if self.thread.ident is None:
             self.table.close()
             return
         if not self._problem("cluster_table").is_open:
-            # Not now, because the node's processes would run on after its goodbye.
+            # Wait for the deletion only after the node has stopped. Waiting here would keep the
+            # node's processes running after it has said goodbye to its peers.
             self.mesh.node.after_stop(self._await_deletion)
         for kind in ("cluster_table", "cluster_apart"):
             self._problem(kind).clear(f"{self._me.name} has left its cluster")
@@ -127,11 +133,12 @@ class TableListing:
     def _await_deletion(self, _reason: object) -> None:
         self.thread.join(min(CLOSE_TIME, self.mesh.node.deadline.time_left() / 2))
 
-    # The start.
+    # Starting the node.
 
     def meet(self, seconds: float) -> None:
-        """Publish the node, and wait for the others that are listed. Raises ``NodeError``."""
-        # No row has this key yet. A role that may not delete fails now, and not at its stop.
+        """Publish this node's row, and wait for the other listed nodes. Raises ``NodeError``."""
+        # This deletes nothing, because no row has the key yet. It checks the DELETE privilege, so
+        # that a role without it fails when the node starts rather than when it stops.
         patiently(partial(self.table.delete, self.key), self._until)
         if not self.mesh.inspects:
             self.table.warn_if_exposed()
@@ -142,14 +149,15 @@ class TableListing:
         start_thread(self.thread)
         self.mesh.wire.soon(self._on_read)
         if not self.mesh.hidden and (strangers := self.roster.strangers()):
-            LOG.warning("%s", self._apart_text(strangers))  # now, because no wait could help
+            # Warn at once, because these nodes' keys are refused and waiting would not help.
+            LOG.warning("%s", self._apart_text(strangers))
         missing = [] if meeting is None else meeting.wait(seconds)
         late = [row for row in self.roster.peers.values() if row.name in missing and not row.script]
         if late and not self.mesh.hidden:
             LOG.warning("the start goes on after %g s: %s", seconds, self._apart_text(late))
         self.is_starting = False
 
-    # The row, on the listing's thread.
+    # Renewing the row and reading the table, on the listing's thread.
 
     def _keep_row(self) -> None:
         due = time.monotonic() + self.mesh.timings.row_interval
@@ -202,7 +210,10 @@ class TableListing:
             self.table.purge()
 
     def _check_schemas(self) -> None:
-        """Warn once of each other table. Do not refuse it, because it may be another program's."""
+        """Warn once about each ``otpy_nodes`` table in another schema.
+
+        Such a table is not an error, because it may belong to another program.
+        """
         new = [one for one in self.table.other_schemas() if one not in self._other_schemas]
         self._other_schemas += new
         if new and not self.mesh.inspects:
@@ -213,18 +224,19 @@ class TableListing:
         self.roster = Roster(self._me, rows, self._proof, time.monotonic())
         return rows
 
-    # Keys, on the I/O thread.
+    # Checking public keys, on the I/O thread.
 
     def admits(self, key: str) -> bool:
-        """Return whether the table has a key, or an admitted node has named it."""
+        """Return whether a key is in the table, or an admitted node has told this node about it."""
         if key in self.roster.keys:
             return True
         return any(one.address.endswith(f"#{key}") for one in self.mesh.connections.values())
 
     def check_key(self, key: str, answer: Answer) -> None:
-        """Admit a known key. For another one, ask the table and then the peers before a refusal.
+        """Admit a known key. Before refusing an unknown key, reread the table and ask the peers.
 
-        Without the peers, one node that cannot read the table would shut every new one out.
+        The peers are asked because a node that cannot read the table would otherwise refuse every
+        new node.
         """
         if self.admits(key):
             answer(None)
@@ -241,7 +253,8 @@ class TableListing:
         if questions == 0:
             self._decide(key, UNKNOWN_KEY)
             return
-        self._wanted.set()  # the first read may have found its connection closed
+        # Read the table again, because the first read may have failed on a closed connection.
+        self._wanted.set()
         self.mesh.membership.ask_about(key)
         self.mesh.wire.later(QUESTION_INTERVAL, partial(self._ask, key, answers, questions - 1))
 
@@ -273,7 +286,10 @@ class TableListing:
             problem.clear(f"{self._me.name} misses no node of its cluster any more")
 
     def _dial_running(self) -> None:
-        """Dial the fresh rows. The youngest go first, because a killed node's row only ages."""
+        """Dial the nodes that have fresh rows.
+
+        The most recently written rows go first, because an older row may belong to a killed node.
+        """
         rows = self.roster.running()
         self.mesh.drop_unknown_from_queue()
         self._on_found([*rows])
@@ -330,7 +346,7 @@ class TableListing:
         return NO_ANSWER
 
     def why_alone(self) -> str:
-        """Return why a command has reached no node."""
+        """Explain why a command such as ``otpy ls`` could not connect to any node."""
         if rows := self._unconnected():
             return (
                 f"no connection to {self._named(rows)}. The nodes must also be able to connect to "

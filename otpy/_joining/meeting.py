@@ -1,7 +1,7 @@
-"""The wait of a starting node for the nodes that were listed before it.
+"""Makes a starting node wait until it is connected to the nodes that were listed before it.
 
-The table may hold hundreds of rows of killed nodes, and each attempt to connect takes four files.
-So the start does not dial all rows at once.
+The table may hold hundreds of rows of killed nodes, and each attempt to connect takes four file
+descriptors. So the start does not dial all rows at once.
 
 | node                            | is dialed                       | is awaited                |
 |---------------------------------|---------------------------------|---------------------------|
@@ -13,7 +13,7 @@ So the start does not dial all rows at once.
 A node that connects, or whose port is closed, frees its place for the next row. Some rows may
 remain untried, and their nodes may be alive, as after an outage of the database. The start then
 waits for a peer that has finished its own start, because that peer names all others. Without such a
-peer, it waits until every node that can use the table has had time to renew its row.
+peer, the start waits until every node that can use the table has had time to renew its row.
 
 Everything but ``wait`` runs on the I/O thread. That thread measures time by counting its polls, so
 a node does not take its own stall for a peer's silence.
@@ -30,18 +30,25 @@ from otpy.distribution.connection import Connection
 from otpy.distribution.handshake import STARTS
 from otpy.distribution.mesh import Mesh
 
-MAX_STALE = 16  # stale rows that a start dials at a time
-MAX_SCRIPTS = 8  # the same for the fresh rows of scripts
-ACCEPT_TIME = 0.3  # seconds that a start gives the host of a script or a stale row to accept TCP
-STALE_TIME = 2.0  # the same for a stale row while no node is connected, as after an outage
-NAMING_TIME = 0.3  # seconds that a start gives a new peer to name the other nodes
+MAX_STALE = 16  # maximum number of nodes with stale rows that a starting node dials at a time
+MAX_SCRIPTS = 8  # maximum number of scripts with fresh rows that it dials at a time
+# Seconds to wait for a script, or a node with a stale row, to accept the TCP connection.
+ACCEPT_TIME = 0.3
+# Seconds to wait for a node with a stale row while no node is connected, as after a database
+# outage.
+STALE_TIME = 2.0
+NAMING_TIME = 0.3  # seconds to wait for a new peer to send its list of the other nodes
 POLL_INTERVAL = 0.01  # seconds between two checks of the connections
 READ_INTERVAL = 0.5  # seconds between two reads of the table
-RENEWAL_TIME = TIMEOUT + READ_INTERVAL  # seconds after an outage until a live node's row is read
+# Seconds after a database outage by which a live node's row should have been renewed and read.
+RENEWAL_TIME = TIMEOUT + READ_INTERVAL
 
 
 class Meeting:
-    """One start. ``roster`` returns the latest read of the table, and ``read`` asks for another."""
+    """Tracks the nodes that a starting node still waits for.
+
+    ``roster`` returns the result of the latest read of the table. ``read`` requests a new read.
+    """
 
     def __init__(self, mesh: Mesh, roster: Callable[[], Roster], read: Callable[[], None]) -> None:
         self._mesh = mesh
@@ -52,11 +59,13 @@ class Meeting:
         self._pending = {name for name in first.listed if self._may_connect(name)}
         self._scripts = [row for row in first.running() if row.script]
         self._stale = first.stale()
-        self._tried_at: dict[str, float] = {}  # for the nodes that are dialed without the queue
+        # The nodes that bypass the handshake queue, with the time at which each was first tried.
+        self._tried_at: dict[str, float] = {}
         self._missing = [row.name for row in first.running() if row.name in self._pending]
         self._waited = 0.0
         self._read_at = 0.0
-        self._joined_at = inf  # when a peer that has finished its start was first connected
+        # The time at which this node first connected to a peer that had finished starting.
+        self._joined_at = inf
         self._over = threading.Event()
         mesh.wire.soon(self._poll)
 
@@ -130,7 +139,8 @@ class Meeting:
         row = self._roster().peers.get(connection.name)
         is_script = row is not None and row.script
         is_fresh = row is not None and row.is_fresh
-        # A node that refuses the key runs, and may not have the database back yet.
+        # Keep waiting for a node that refuses this node's key. That node is running, and may not
+        # have reconnected to the database yet.
         if not is_script and (is_fresh or KEY_REFUSED in connection.complaints):
             return True
         waited = self._waited - self._tried_at.get(connection.name, 0.0)

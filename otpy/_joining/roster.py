@@ -1,11 +1,12 @@
-"""What the rows of the table mean to one node: whom to admit, to dial and to report.
+"""Decides from the table's rows which nodes to admit, to dial and to report as unreachable.
 
-Rules. A node admits the key of every row that has its cookie's signature, or that has none if the
-node has no cookie. A killed node leaves its row behind, and its successor may have the same name or
-address. So among such rows only the one that was written last is dialed.
+Rules. A node admits the key of every row that is signed with the node's cookie. A node without a
+cookie admits the keys of unsigned rows. A killed node leaves its row behind, and its successor may
+have the same name or address. So among such rows only the one that was written last is dialed.
 
-A service is *apart* if it keeps writing its row and is not connected. Each has its own timer, or a
-series of starts would add up. Time passes only with reads, since rows say nothing in between.
+A service is *apart* if it keeps writing its row but is not connected. Each service has its own
+timer, so that the short delays of several starting nodes do not add up. A timer advances only when
+the table is read, because the service may have ended since the last read.
 """
 
 import hmac
@@ -16,19 +17,23 @@ from collections.abc import Callable, Iterable
 from otpy.distribution._machines.dialing import MAX_NODES, Entry, tcp, wrong
 
 FORMAT = 1
-FRESH_TIME = 10.0  # seconds after its last write for which a row is dialed
-KEPT_TIME = 600.0  # seconds after its last write at which a row is deleted
+FRESH_TIME = 10.0  # a node is dialed for this many seconds after it last wrote its row
+KEPT_TIME = 600.0  # a row is deleted this many seconds after its last write
 KEY = re.compile(r"[0-9a-f]{64}")
 
 
 class Row(Entry, frozen=True):
-    """A listed node. ``Entry`` cannot have these fields, because older releases read its files."""
+    """A node's row in the table.
+
+    The extra fields cannot go into ``Entry``, because entries are also written to files that older
+    releases read.
+    """
 
     key: str = ""
     script: bool = False
     proof: str = ""
     format: int = FORMAT
-    age: float = 0.0  # seconds since its last write, when it was read
+    age: float = 0.0  # seconds between the last write of the row and this read
 
     @property
     def address(self) -> str:
@@ -42,12 +47,12 @@ class Row(Entry, frozen=True):
 
     @property
     def is_fresh(self) -> bool:
-        """True if its node has written it lately."""
+        """True if the row had been written less than ``FRESH_TIME`` seconds before it was read."""
         return self.age < FRESH_TIME
 
 
 def proof_of(row: Row, cluster: str, signing_key: bytes | None) -> str:
-    """Return the signature of a row by the cookie; an empty str without a cookie."""
+    """Return a row's signature, made with the cookie's key, or "" if there is no cookie."""
     if signing_key is None:
         return ""
     signed = "\0".join([cluster, row.name, row.address])
@@ -55,15 +60,15 @@ def proof_of(row: Row, cluster: str, signing_key: bytes | None) -> str:
 
 
 class Roster:
-    """The other nodes, as one read of the table at the time ``read_at`` has shown them."""
+    """The other nodes, according to the rows that were read at the time ``read_at``."""
 
     def __init__(
         self, me: Row, rows: Iterable[Row], proof: Callable[[Row], str], read_at: float
     ) -> None:
         self.read_at = read_at
-        self.keys: set[str] = set()  # those that are admitted
+        self.keys: set[str] = set()  # the public keys that may connect
         self.peers: dict[str, Row] = {}  # the rows that may be dialed, by name
-        self.services: list[Row] = []  # all that run, whether they may be dialed or not
+        self.services: list[Row] = []  # all running services, even those that may not be dialed
         self.obstacles: dict[str, str] = {}  # why a row may not be dialed, by its key
         places = {me.place}
         by_age = sorted(rows, key=lambda row: row.age)
@@ -92,7 +97,7 @@ class Roster:
             else:
                 self.peers[row.name] = row
                 places.add(row.place)
-        # The names of the visible nodes, with those for whose rows the roster has no room.
+        # The names of the visible nodes, including those beyond the first ``MAX_NODES`` rows.
         self.listed = {
             row.name for row in (*self.peers.values(), *by_age[MAX_NODES:]) if not row.hidden
         }
@@ -102,15 +107,15 @@ class Roster:
         return [row for row in self.services if row.key not in self.keys]
 
     def running(self) -> list[Row]:
-        """Return the rows to dial, with services and young rows first."""
+        """Return the rows to dial: services before scripts, and then the latest writes first."""
         rows = [row for row in self.peers.values() if row.is_fresh and not row.hidden]
         return sorted(rows, key=lambda row: row.script)
 
     def stale(self) -> list[Row]:
-        """Return the stale rows in the order in which a start tries them.
+        """Return the stale rows in the order in which a starting node dials them.
 
-        Services and young rows come first. The hosts take turns, because one lost host may have
-        left most of the rows.
+        Services and recently written rows come first. The order alternates between hosts, because a
+        single dead host may have left most of the rows.
         """
         rows = [row for row in self.peers.values() if not (row.is_fresh or row.hidden)]
         counts = Counter[tuple[str, bool]]()
@@ -121,18 +126,18 @@ class Roster:
         return sorted(rows, key=lambda row: (row.script, turns[row.name]))
 
     def scripts(self) -> set[str]:
-        """Return the names of the visible nodes that are no services."""
+        """Return the names of the visible nodes that are scripts rather than services."""
         return {row.name for row in self.peers.values() if row.script and not row.hidden}
 
 
 class Apart:
-    """The times since which services have been apart. They are reported after ``grace`` s."""
+    """Tracks how long each service has been unconnected, to report it after ``grace`` seconds."""
 
     def __init__(self, grace: float) -> None:
         self.grace = grace
         self.since: dict[str, float] = {}
 
     def overdue(self, unconnected: list[Row], read_at: float, now: float) -> list[Row]:
-        """Take the services that are not connected now, and return those to report."""
+        """Update the timers, and return the services whose grace period has run out."""
         self.since = {row.key: self.since.get(row.key, now) for row in unconnected}
         return [row for row in unconnected if read_at - self.since[row.key] >= self.grace]

@@ -1,4 +1,4 @@
-"""The forms of ``cluster=``, and the name and the options that a node gets from them."""
+"""Parses the ``cluster=`` setting, and derives a node's name and options from it."""
 
 import hashlib
 import ipaddress
@@ -36,12 +36,16 @@ Kind = Literal["none", "sqlite", "postgres", "mysql"]
 TABLES = {"postgres": PostgresTable, "mysql": MySQLTable}
 SETTING = "OTPY_CLUSTER or cluster="
 LOOPBACK = "127.0.0.1"
-# Addresses that are reserved for documentation, so only the default route leads there.
+# These addresses are used to find this host's address on the default route. They are reserved for
+# documentation, so no more specific route should match them.
 ELSEWHERE = ("198.51.100.1", "2001:db8::1")
 
 
 def database_of(cluster: object) -> Any:
-    """Return the setting as a str, or as the function that gives one, if it can be either."""
+    """Convert a URL object or a database alias to a URL, or to a function that returns one.
+
+    Any other value that is not a str, such as a function, is returned unchanged.
+    """
     given = address.plain_url(cluster)
     if not isinstance(given, str):
         return given
@@ -50,7 +54,7 @@ def database_of(cluster: object) -> Any:
 
 
 def kind_of(url: object) -> Kind:
-    """Return what a URL names. Raises ``BadArgument``."""
+    """Return the kind of database that a URL refers to. Raises ``BadArgument``."""
     text = address.unquoted(url) if isinstance(url, str) else ""
     if is_none(text):
         return "none"
@@ -68,13 +72,16 @@ def kind_of(url: object) -> Kind:
 
 
 def has_table(cluster: object) -> bool:
-    """Return whether the setting names a server. A function is not called, and counts as one."""
+    """Return whether the setting refers to a PostgreSQL or MySQL database.
+
+    If the setting is a function, the result is True and the function is not called.
+    """
     database = database_of(cluster)
     return address.is_function(database) or kind_of(database) in TABLES
 
 
 def check_setting(options: MeshOptions) -> None:
-    """Raise ``BadArgument`` for what is wrong without asking the database."""
+    """Validate the setting without connecting to the database. Raises ``BadArgument``."""
     name: object = options.cluster_name
     if not isinstance(name, str) or not trimmed(name).isprintable() or "://" in name:
         raise BadArgument(
@@ -86,7 +93,7 @@ def check_setting(options: MeshOptions) -> None:
         raise BadArgument(f"{SETTING} replaces {other}; remove one of the two")
     database = database_of(options.cluster)
     if not address.is_function(database) and (table := TABLES.get(kind_of(database))):
-        with suppress(StoreRefused):  # the start reports a missing driver
+        with suppress(StoreRefused):  # a missing driver is reported later, by ``applied``
             table(database, name, False)  # this parses the URL, and does not connect
 
 
@@ -94,7 +101,7 @@ def check_setting(options: MeshOptions) -> None:
 def applied(
     name: str, options: Options, seconds: float
 ) -> Generator[tuple[str, Options], None, None]:
-    """Do the work of ``distribution.start.joining``."""
+    """Yield the node's name and options. This implements ``distribution.start.joining``."""
     check_setting(options)
     _check_rest(name, options)
     until = time.monotonic() + seconds
@@ -106,7 +113,7 @@ def applied(
         return
     try:
         table = TABLES[kind](database, cluster, not options.inspects)
-    except StoreRefused as error:  # its driver is missing
+    except StoreRefused as error:  # the database driver is not installed
         raise NoDatabase(f"{SETTING} cannot be used: {error}") from None
     listing = TableListing(table, options.cookie, until)
     try:
@@ -138,7 +145,7 @@ def _present_kind(database: object) -> Kind:
 
 
 def unique_name(short: str) -> str:
-    """Return a name that no other node has, although containers share their process ids."""
+    """Return a unique node name. It has a random part, because process ids repeat in containers."""
     return f"{short}-{secrets.token_hex(3)}-{os.getpid()}"
 
 
@@ -161,12 +168,12 @@ def _own_address(table: NodeTable, until: float) -> str:
             return str(parsed)
     for elsewhere in ELSEWHERE:
         with suppress(OSError):
-            return source_address(elsewhere)  # this sends nothing
+            return source_address(elsewhere)  # this looks up the route and sends no packet
     return LOOPBACK
 
 
 def _on_this_machine(options: Options, cluster: str) -> Options:
-    """Return the options of a node that meets only those of this machine with its cluster name."""
+    """Return options that limit discovery to this machine's nodes with the same cluster name."""
     if not cluster or options.discovery is not None:
         return options
     suffix = f"-{hashlib.sha256(cluster.encode()).hexdigest()[:12]}"
@@ -176,7 +183,7 @@ def _on_this_machine(options: Options, cluster: str) -> Options:
 
 
 class _NamedDirectory:
-    """A strategy like ``LocalDirectory()``, in the folders beside the usual ones."""
+    """A strategy like ``LocalDirectory()``, with ``suffix`` appended to the folders' names."""
 
     def __init__(self, suffix: str) -> None:
         self.suffix = suffix

@@ -1,8 +1,8 @@
 """The table ``otpy_nodes``, in format 1. It holds no secret.
 
 Each request is one transaction without session state, so it works behind a pooler. Only the
-database's clock is read. A later format may add columns with defaults. It raises ``format`` only in
-rows that this release must not use.
+database's clock is read. A later format may add columns with defaults. A later release increases
+``format`` only in rows that this release must not use.
 """
 
 import time
@@ -23,7 +23,7 @@ from otpy.terms.errors import StoreError, StoreRefused
 
 T = TypeVar("T")
 LOG = logger("otpy.discovery")
-TIMEOUT = 5.0  # seconds for a request
+TIMEOUT = 5.0  # seconds that one request to the database may take
 RETRY_PAUSE = 0.5  # seconds between a starting node's attempts to use the database
 
 CREATE: LiteralString = """CREATE TABLE IF NOT EXISTS otpy_nodes (
@@ -37,7 +37,8 @@ WRITE: LiteralString = """INSERT INTO otpy_nodes
 (%(key)s, %(cluster)s, %(name)s, %(host)s, %(port)s, %(hidden)s, %(script)s, %(proof)s, 1, {now})
 {or_update} cluster = %(cluster)s, name = %(name)s, host = %(host)s, port = %(port)s,
 hidden = %(hidden)s, script = %(script)s, proof = %(proof)s, format = 1, seen_at = {now}"""
-# A row from the future is as stale as one from the past: the database's clock was set back.
+# The age is an absolute value, so that a row dated in the future can be stale too. Such rows
+# appear when the database's clock is set back.
 READ: LiteralString = """SELECT name, host, port, hidden, public_key, script, proof, format,
 ABS({age}) FROM otpy_nodes WHERE cluster = %(cluster)s"""
 DELETE: LiteralString = "DELETE FROM otpy_nodes WHERE public_key = %(key)s"
@@ -51,7 +52,7 @@ GRANT = "GRANT SELECT, INSERT, UPDATE, DELETE ON otpy_nodes TO your_role;"
 
 
 def patiently(work: Callable[[], T], until: float) -> T:
-    """Repeat a step of a start while the database is unavailable. Raises ``NodeError``."""
+    """Call ``work``, and retry while the database is unavailable. Raises ``NodeError``."""
     is_logged, stop_asked = False, STOP_ASKED.get() or Event()
     while True:
         try:
@@ -78,8 +79,8 @@ def patiently(work: Callable[[], T], until: float) -> T:
 class NodeTable(ABC):
     """A connection to the table, for one thread at a time. The methods raise ``StoreError``.
 
-    Without ``creates`` a missing table counts as empty. A command must not create it, because the
-    table would then belong to the role of whoever has run the command.
+    If ``creates`` is false, a missing table counts as empty. A command such as ``otpy ls`` must not
+    create the table, because the table would then belong to the role that ran the command.
     """
 
     SCHEMA: LiteralString
@@ -114,7 +115,7 @@ class NodeTable(ABC):
         self._ask(PURGE.format(age=self.AGE), seconds=KEPT_TIME)
 
     def local_address(self) -> str | None:
-        """Return this host's address in the connection; None for a Unix socket."""
+        """Return the local IP address of the database connection, or None for a Unix socket."""
         with without_node(self._state):
             self.dialer.connected(time.monotonic() + TIMEOUT)
         return self.dialer.local_address
@@ -123,9 +124,9 @@ class NodeTable(ABC):
         """Warn if the roles of a public API have rights on the table."""
 
     def other_schemas(self) -> list[str]:
-        """Return the other schemas of the database that have such a table, as far as is known.
+        """Return the other schemas that are known to have a table ``otpy_nodes``.
 
-        MySQL has none, because a schema is a database there, and the URL names it.
+        The list is empty for MySQL, where a schema is a database and the URL selects it.
         """
         return []
 
@@ -146,12 +147,12 @@ class NodeTable(ABC):
             return self._create_for(sql, values) if self.creates else []
 
     def _create_for(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
-        """Create the table, and run the statement that has missed it."""
+        """Create the missing table, and retry the statement."""
         failure = None
         try:
             self._run(self.SCHEMA, {})
         except StoreError as error:
-            failure = error  # another node may have been faster
+            failure = error  # another node may have created the table first
         try:
             return self._run(sql, values)
         except StoreError as error:
@@ -185,7 +186,8 @@ class PostgresTable(NodeTable):
     NOW = "now()"
     AGE = "EXTRACT(epoch FROM now() - seen_at)"
     OR_UPDATE = "ON CONFLICT (public_key) DO UPDATE SET"
-    # A row that a crash loses is written again within seconds, so no commit waits for the disk.
+    # Commits need not wait for the disk, because a row that is lost in a database crash is written
+    # again within seconds.
     BEGIN: LiteralString = "SET LOCAL statement_timeout = '4s'; SET LOCAL synchronous_commit = off;"
 
     def __init__(self, url: object, cluster: str, creates: bool) -> None:

@@ -24,7 +24,8 @@ from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown_address, text_of, type_name
 
 A = TypeVar("A")
-# Seconds until a function that hangs is called again. The wait doubles each time, up to a minute.
+# Seconds to wait before calling the user's address function again while an earlier call hangs. The
+# wait doubles each time, up to a minute.
 WAITS = Doubling(5.0, 60.0)
 SOURCE = "the function that gives the store's address"
 

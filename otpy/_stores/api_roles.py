@@ -1,7 +1,8 @@
-"""Keeps otpy's tables in PostgreSQL from the roles of Supabase's public API.
+"""Protects otpy's tables in PostgreSQL from the roles of Supabase's public API.
 
-Default privileges may give those roles all rights on each new table. otpy revokes them when it
-creates a table. About an existing table it only warns, because a program may rely on these rights.
+Default privileges may give those roles all rights on each new table. otpy revokes these rights when
+it creates a table. For an existing table otpy only logs a warning, because a program may rely on
+these rights.
 
 A "table" may also be a sequence here, and its name is a constant of otpy. The SQL has no percent
 signs, braces, question marks or colons, which the stores take for placeholders.
@@ -27,13 +28,15 @@ class _Warned(dict[tuple[str, str], object]):
 
 
 def revoking(*tables: str) -> LiteralString:
-    """Return the statement that revokes the roles' rights on tables that its transaction created.
+    """Return SQL that revokes the API roles' rights on tables created in the same transaction.
 
-    It leaves older tables alone, so it may follow ``CREATE TABLE IF NOT EXISTS``. A role keeps its
-    rights on a table that it owns.
+    The statement leaves older tables alone, so it may follow ``CREATE TABLE IF NOT EXISTS``. A role
+    keeps its rights on a table that it owns.
     """
-    # A table is new if the row that ties it to its schema is. The lock rules out a row of another
-    # transaction, and one so old that its age has wrapped around.
+    # A table counts as new if the ``pg_depend`` row that links it to its schema is no older than
+    # this transaction. That test also matches a row from a later transaction, and a row so old that
+    # its age has wrapped around. To exclude both, the statement checks that this session holds the
+    # table's exclusive lock.
     return f"""DO $revoke$ DECLARE one record; BEGIN
     FOR one IN SELECT DISTINCT CAST(oid AS regclass) AS name, CAST(grantee AS regrole) AS role
         FROM pg_class, aclexplode(relacl)
@@ -53,8 +56,9 @@ END $revoke$"""
 def owners_script(create: str, *tables: str) -> LiteralString:
     """Return ``create`` and the revocation as one statement, for an owner to run.
 
-    psql would commit each of several statements, and a ``COMMIT`` in the script would end the
-    transaction of a migration tool.
+    It must be a single statement, because psql would commit several statements separately. An
+    explicit transaction would not work either, because its ``COMMIT`` would end the transaction of
+    a migration tool.
     """
     statements = create.strip().removesuffix(";")
     script: Any = f"DO $create$ BEGIN\n{statements};\n{revoking(*tables)};\nEND $create$"
@@ -62,9 +66,10 @@ def owners_script(create: str, *tables: str) -> LiteralString:
 
 
 def warn_if_exposed(ask: Callable[[LiteralString], Sequence[Sequence[Any]]], *tables: str) -> None:
-    """Warn of each table on which the roles have rights: once on a node, each time without one.
+    """Log a warning for each table on which the API roles have rights.
 
-    An error of ``ask`` is ignored, so it should use a transaction of its own.
+    A node warns only once about each table. Outside a node, every call warns. Errors from ``ask``
+    are ignored, so ``ask`` should use a transaction of its own.
     """
     query: LiteralString = f"""
     SELECT current_database(), concat(CAST(relnamespace AS regnamespace), '.', relname),
@@ -79,13 +84,14 @@ def warn_if_exposed(ask: Callable[[LiteralString], Sequence[Sequence[Any]]], *ta
         return
     me = current_or_none()
     warned = _Warned() if me is None else me.node.own(_Warned)
-    mine = object()  # two threads may ask at once
+    # A unique marker for ``setdefault``, so that only one of two concurrent threads warns.
+    mine = object()
     for database, table, roles in exposed:
         if warned.setdefault((database, table), mine) is mine:
             LOG.warning(EXPOSED, table, database, roles, table, roles)
 
 
 def _oids(tables: Sequence[str]) -> LiteralString:
-    # In these quotes cron can put any schema before a name.
+    # Use dollar quoting, because cron may prefix a table with a schema name that contains quotes.
     oids: Any = ", ".join(f"to_regclass($name$ {table} $name$)" for table in tables)
     return cast("LiteralString", oids)

@@ -63,7 +63,7 @@ def _for_libpq(conninfo: str) -> str:
 def _parse(conninfo: str) -> Conninfo:
     try:
         given: Params = conninfo_to_dict(conninfo)
-    except UnicodeError:  # its text would show a part of the password
+    except UnicodeError:  # hide this error, because its message would show part of the password
         raise BadArgument("a part is not valid UTF-8; write a % in a password as %25") from None
     except psycopg.Error as error:
         why = str(error).strip().replace(conninfo, "...")
@@ -94,7 +94,8 @@ def _parse(conninfo: str) -> Conninfo:
         {
             **DEFAULTS,
             **given,
-            "target_session_attrs": "any",  # ``Connection.check_primary`` refuses a standby
+            # libpq need not check for a standby, because ``Connection.check_primary`` does.
+            "target_session_attrs": "any",
             **{name: item for name, found in lists.items() if (item := found[at % len(found)])},
         }
         for at in range(count)

@@ -1,4 +1,4 @@
-"""The SQL database that a URL names, for a horde's ``store=`` and for ``election.in_database``."""
+"""Parses the database URL of a horde's ``store=`` or of ``election.in_database``."""
 
 import os
 from pathlib import PurePath
@@ -31,7 +31,7 @@ def database_at(url: object, folder: str, argument: str) -> tuple[Vendor, str]:
 
 
 def refuse_sqlite(election: str, url: object) -> None:
-    """Raise ``BadArgument`` if the election of a database server has got a URL of SQLite."""
+    """Raise ``BadArgument`` if an election that needs a database server is given a SQLite URL."""
     text = unquoted(url) if isinstance(url, str) else ""
     if isinstance(url, PurePath) or text.lower().startswith(("sqlite:", "sqlite+")):
         raise BadArgument(

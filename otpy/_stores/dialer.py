@@ -70,7 +70,7 @@ class Dialer(Generic[A, C]):
 
     @property
     def local_address(self) -> str | None:
-        """This host's address in the open connection; None for a Unix socket."""
+        """The local IP address of the open connection, or None for a Unix socket."""
         end = self._socket()
         if end is None or end.family not in (socket.AF_INET, socket.AF_INET6):
             return None

@@ -32,8 +32,9 @@ from otpy._stores.owner import own_socket
 # The limit also serves Windows, where Ctrl-C does not interrupt a poll.
 LONGEST_POLL = 0.1
 DEFAULT_VERBOSITY, VERBOSE = 1, 2
-CODE = re.compile(r":  ([0-9A-Z]{5}): ")  # behind the severity, in a verbose message
-SOURCE_LINE = re.compile(r"\n[^\n]*\.c:\d+(?=\n|$)")  # where the server has raised it
+CODE = re.compile(r":  ([0-9A-Z]{5}): ")  # the SQLSTATE, after the severity in a verbose message
+# The error's location in the server's source code.
+SOURCE_LINE = re.compile(r"\n[^\n]*\.c:\d+(?=\n|$)")
 # The beginnings of SQLSTATEs: authorization, no such database, no right, two kinds of bad option.
 REFUSALS = ("28", "3D000", "42501", "22023", "42704")
 # PgBouncer has this one code for everything, and never translates its messages.
@@ -59,7 +60,7 @@ def connect(params: Params, until: float) -> pq.abc.PGconn:
             reading = state == pq.PollingStatus.READING
             event = selectors.EVENT_READ if reading else selectors.EVENT_WRITE
             with socket.socket(fileno=socket.dup(connection.socket)) as guard:
-                own_socket(guard)  # it may be another one after each step
+                own_socket(guard)  # libpq may switch to a new socket at each step
                 left = until - time.monotonic()
                 if reading and connection.ssl_in_use and left > LONGEST_POLL:
                     wait(guard.fileno(), event, LONGEST_POLL)

@@ -29,7 +29,8 @@ from otpy.terms.errors import StoreError, StoreRefused
 Row = tuple[Any, ...]
 
 LOCK_TIMEOUT = 4  # seconds for which a statement waits for a lock
-# Without the last mode, the key 0 of a ``horde.Row`` would get an automatic number instead.
+# Without NO_AUTO_VALUE_ON_ZERO, MySQL would replace the key 0 of a ``horde.Row`` with an
+# AUTO_INCREMENT value.
 MODES = "STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION,PIPES_AS_CONCAT,NO_AUTO_VALUE_ON_ZERO"
 SESSION = (
     f"SET SESSION sql_mode = '{MODES}', "
@@ -162,8 +163,8 @@ class Primary:
         return results
 
     def check(self, flags: Result) -> None:
-        """Leave the server and raise if the result of ``IS_READ_ONLY`` shows a replica."""
-        if _is_read_only(flags):  # its rows may be outdated
+        """Disconnect and raise ``StoreError`` if the result of ``IS_READ_ONLY`` shows a replica."""
+        if _is_read_only(flags):  # a replica may have returned outdated rows
             raise StoreError(self.dialer.failed("it is read-only"))
 
     def error(self, error: Exception) -> StoreError:

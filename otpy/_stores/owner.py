@@ -1,8 +1,8 @@
-"""The owner of a connection to a store, and of what is known about the store's servers.
+"""Decides who owns a connection to a store, and where the state of the store's servers is kept.
 
-Usually the current process owns the connection, and its node keeps that knowledge. The list of a
-cluster's nodes is needed before the node exists and after its last process has ended, so it uses
-``without_node``.
+Usually the current process owns the connection, and its node keeps that state. The table of a
+cluster's nodes is needed before the node exists and after the node's last process has ended, so the
+code for that table uses ``without_node``.
 """
 
 import socket
@@ -20,7 +20,10 @@ _STATE: ContextVar[dict[Any, Any] | None] = ContextVar("otpy_store_state", defau
 
 @contextmanager
 def without_node(state: dict[Any, Any]) -> Generator[None, None, None]:
-    """Use connections that the caller closes itself. ``state`` stands in for the node's."""
+    """Let a block use connections that no process owns. The caller must close them.
+
+    ``state`` holds the shared objects that the node would otherwise keep.
+    """
     token = _STATE.set(state)
     try:
         yield

@@ -15,9 +15,10 @@ CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db db
 # SQLSTATEs.
 NO_RIGHT = "42501"
 NO_TABLE = "42P01"
-NO_SCHEMA = "3F000"  # or no right to use it
+NO_SCHEMA = "3F000"  # the schema does not exist, or the role may not use it
 TERMINATED = "57P01"  # by ``pg_terminate_backend``, or by a stop of the server
-# Classes of errors that pass: of the connection, a transaction, resources, a lock, an operator.
+# The SQLSTATE prefixes of transient errors, which concern the connection, a transaction, resources,
+# a lock, an operator's intervention or the server's system.
 PASSING = ("08", "25", "40", "53", "55P03", "57", "58")
 
 READ_COMMITTED: Final = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
@@ -27,7 +28,8 @@ READ_COMMITTED: Final = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
 # server's role would not do: that answer is lost if a later statement fails, as it does when the
 # standby lacks a new table.
 BEGIN_ON_PRIMARY: Final = f"{READ_COMMITTED}; SELECT; SET TRANSACTION READ WRITE"
-READ_ONLY = ("25001", "25006")  # the SQLSTATEs of that refusal, and of a refused write
+# The SQLSTATEs with which a read-only server refuses ``BEGIN_ON_PRIMARY`` and a write.
+READ_ONLY = ("25001", "25006")
 NO_PRIMARY = "the session is read-only, so the server may be a standby"
 
 
@@ -37,12 +39,12 @@ def is_postgres_url(text: str) -> bool:
 
 
 def quoted(identifier: str) -> str:
-    """Return a name, such as that of a schema, as SQL."""
+    """Quote an identifier, such as a schema's name, for use in SQL."""
     return '"{}"'.format(identifier.replace('"', '""'))
 
 
 def sqlstate(error: BaseException) -> str | None:
-    """Return the SQLSTATE of a driver's error, or of the driver's error that has caused it."""
+    """Return the SQLSTATE of an error or of its ``__cause__``, or None if neither has one."""
     for one in (error, error.__cause__):
         if state := getattr(one, "sqlstate", None) or getattr(one, "pgcode", None):
             return str(state)

@@ -45,8 +45,9 @@ T = TypeVar("T")
 LASTING = (psycopg.ProgrammingError, psycopg.DataError, psycopg.NotSupportedError)
 IDLE = pq.TransactionStatus.IDLE
 TIMED_OUT = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
-READ_ONLY_FLAGS = (b"default_transaction_read_only", b"in_hot_standby")  # since PostgreSQL 14
-NOT_FROM_UTF8 = (b"SQL_ASCII", b"MULE_INTERNAL")  # the server converts no UTF-8 to these encodings
+# Since PostgreSQL 14, the server reports these parameters when a client connects.
+READ_ONLY_FLAGS = (b"default_transaction_read_only", b"in_hot_standby")
+NOT_FROM_UTF8 = (b"SQL_ASCII", b"MULE_INTERNAL")  # the server cannot convert UTF-8 to these
 # Python's Japanese codecs turn the yen sign into a backslash, and the overline into a tilde.
 MISTAKEN_FOR_ASCII = "\N{YEN SIGN}\N{OVERLINE}"
 
@@ -96,16 +97,16 @@ class Connection(psycopg.Connection[Row]):
 
     @property
     def could_switch_to_utf8(self) -> bool:
-        """True if the connection has another encoding, although the server can convert UTF-8."""
+        """True if the connection does not use UTF-8, although the server would support that."""
         setting = self.pgconn.parameter_status
         is_other = setting(b"client_encoding") not in (None, b"UTF8", b"utf8")
         return is_other and setting(b"server_encoding") not in NOT_FROM_UTF8
 
     def check_primary(self, until: float) -> None:
-        """Close a new connection and raise psycopg's error if the server takes no writes.
+        """Close a new connection and raise psycopg's error if the server is read-only.
 
-        A greeting that names a standby is no proof, because PgBouncer goes on repeating it after
-        that server has been promoted.
+        If the startup parameters indicate a standby, a query confirms that, because PgBouncer keeps
+        reporting the old parameters after the server has been promoted.
         """
         if all(self.pgconn.parameter_status(name) == b"off" for name in READ_ONLY_FLAGS):
             return
@@ -146,11 +147,11 @@ class Connection(psycopg.Connection[Row]):
     def ask(
         self, statements: LiteralString, values: Mapping[str, Any], until: float, *more: str
     ) -> list[list[Row]]:
-        """Run statements as one transaction and one message; return the rows of each that has some.
+        """Send statements in one message, as one transaction, and return each result set.
 
-        ``more`` are further statements that contain their values. Keeping them apart lets psycopg
-        cache its parse of the first ones. The connection is closed if they are not over at
-        ``until``.
+        ``more`` are further statements whose values are already inlined. They are passed separately
+        so that psycopg can cache its parse of ``statements``. The connection is closed if the
+        statements have not finished by ``until``.
         """
         self.until = until
         try:
@@ -169,16 +170,18 @@ class Connection(psycopg.Connection[Row]):
                 self.close()
 
     def send(self, statements: str) -> Query:
-        """Send statements in ASCII that select a few short rows, without waiting for them."""
+        """Send a query without waiting. It must be ASCII, and select only a few short rows."""
         return Query(self.pgconn, statements.encode(), self._transformer)
 
     def notices(self, until: float) -> list[str]:
         """Wait for notices; return their payloads, or an empty list at ``until``."""
         self.until = INFINITE  # the calls of psycopg here do not wait
         while True:
-            self.pgconn.consume_input()  # the end of a TLS record may wait in OpenSSL's buffer
+            # Read before polling, because the end of a TLS record may be in OpenSSL's buffer.
+            self.pgconn.consume_input()
             payloads = [notice.payload for notice in self.notifies(timeout=0)]
-            while (notice := self.pgconn.notifies()) is not None:  # it has come during ``ask``
+            # Also collect the notifications that libpq queued during ``ask``.
+            while (notice := self.pgconn.notifies()) is not None:
                 payloads.append(notice.extra.decode(self.info.encoding))
             left = until - time.monotonic()
             if payloads or left <= 0:
@@ -194,10 +197,11 @@ def _check_encoding(sql: str, encoding: str) -> None:
 
 
 class Database(Dialer[Conninfo, Connection]):
-    """A connection to a server that takes writes. Raises ``BadArgument`` for a bad URL.
+    """A connection to a writable server. Raises ``BadArgument`` for a bad URL.
 
     The connection uses UTF-8 unless the URL sets a ``client_encoding``. With ``prefers_utf8``, that
-    setting counts only if the database needs it, because other encodings lack or change characters.
+    setting is ignored if the database supports UTF-8, because other encodings lack or change some
+    characters.
     """
 
     def __init__(self, url: object, prefers_utf8: bool = False) -> None:
@@ -221,15 +225,16 @@ class Database(Dialer[Conninfo, Connection]):
         is_write: bool = False,
         more: Sequence[str] = (),
     ) -> list[list[Row]]:
-        """Run statements on a server that takes writes, as ``Connection.ask`` does.
+        """Run statements on a writable server, as ``Connection.ask`` does.
 
         Their transaction has the isolation level READ COMMITTED. With ``is_write`` the server is
         not checked first, because a standby refuses such statements by itself.
 
-        If a connection that was kept turns out to be closed or read-only, they run once more on a
-        new one, unless ``once`` is true. Raises ``StoreError`` without an answer, and the next call
-        begins with another server. Raises ``StoreRefused`` if asking again makes no sense. An error
-        of the server is their cause.
+        If a reused connection turns out to be closed or read-only, the statements are retried on a
+        new connection, unless ``once`` is true. Raises ``StoreError`` if the server does not
+        answer, and the next call then tries another server first. Raises ``StoreRefused`` if a
+        retry would fail too. If the server has reported an error, that error is the exception's
+        cause.
         """
         until = time.monotonic() + timeout
         while True:
@@ -256,10 +261,10 @@ class Database(Dialer[Conninfo, Connection]):
                     raise StoreError(why) from error
 
     def finish(self, query: Query, until: float) -> list[Row] | None:
-        """Return the rows of a query that was sent, or None if ``ask`` should repeat it.
+        """Return the rows of a sent query, or None if the caller should retry with ``ask``.
 
-        That method reconnects, or explains the error. Only a query that has run out of time is not
-        worth repeating, so it raises ``StoreError``.
+        ``ask`` then reconnects, or explains the error. A query that has timed out is not worth
+        retrying, so this method raises ``StoreError`` for it.
         """
         if (results := query.results(until)) is not None:
             return results[0]

@@ -1,7 +1,7 @@
 """A query to PostgreSQL that one thread may send and another one may finish.
 
-It uses libpq directly. psycopg's cursor cannot pause a query, and for a short one it takes longer
-than the server does.
+This module uses libpq directly, because psycopg's cursor cannot pause a query. For a short query,
+the cursor also takes more time than the server does.
 """
 
 import time
@@ -24,7 +24,7 @@ Row = tuple[Any, ...]
 
 
 class Query:
-    """One message of statements, which is sent at once. ``transformer`` converts its rows."""
+    """Statements that the constructor sends in one message. ``transformer`` converts the rows."""
 
     __slots__ = ("_pgconn", "_results", "_transformer", "error")
 
@@ -39,7 +39,7 @@ class Query:
             self.error = error
 
     def results(self, until: float) -> list[list[Row]] | None:
-        """Wait for the rows of each statement that has some. Return None if there is an ``error``.
+        """Wait for the statements' result sets. On failure, set ``error`` and return None.
 
         Also return None if the answer is incomplete at ``until``. The connection then stays
         occupied, and a further call goes on waiting.
@@ -52,11 +52,12 @@ class Query:
                 if result.status != ExecStatus.COMMAND_OK:
                     self._take(result)
         except psycopg.Error as error:
-            self.error = self.error or error  # the server may have said why it hangs up
+            # Keep the first error, because it may be the server's reason for disconnecting.
+            self.error = self.error or error
         return None
 
     def _receive(self, until: float) -> bool:
-        """Send the rest of the message, and read; return whether a result has come in time."""
+        """Finish sending the message, read input, and return whether a result arrived in time."""
         pgconn = self._pgconn
         poll = new_poll()
         while True:

@@ -151,7 +151,7 @@ class Primary(Dialer[RedisUrl, Connection]):
             raise type(error)(self.failed(error)) from error.__cause__
 
     def subscribe(self, connection: Connection, channel: str, until: float) -> bool:
-        """Subscribe to a channel. Return False, and keep the connection, if the server is full."""
+        """Subscribe to a channel. If Redis is out of memory, stay connected and return False."""
         try:
             connection.ask(until, "SUBSCRIBE", channel)
         except StoreError as error:

@@ -27,7 +27,7 @@ from otpy.terms.names import is_node_name
 from otpy.terms.texts import shown, suggestion
 from otpy.terms.values import all_in_seconds, is_mapping
 
-# Only otpy itself and its tests set these.
+# The options that only otpy itself and its tests may set.
 INTERNAL = ("base_name", "inspects", "is_apart", "is_service", "listing", "seeks_port", "timings")
 
 

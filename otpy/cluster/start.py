@@ -88,7 +88,8 @@ def _reach(mesh: Mesh, deadline: float) -> list[str]:
         except queue.Empty:
             break
         results[name] = connected
-        # A failed attempt may have revealed the name of the node at an address from DNS.
+        # Ask the discovery again after a failure. DNS gives only addresses, and the failed attempt
+        # may have revealed the real name of the node at one of them.
         found = [] if connected else mesh.discovery.first(0.0)
     return sorted(name for name, connected in results.items() if connected)
 

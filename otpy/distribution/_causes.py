@@ -1,4 +1,4 @@
-"""The text that says why a node probably cannot reach another one. Everything here may block.
+"""Explains why a node probably cannot reach another node. Everything here may block.
 
 The cause follows from the way in which the latest attempt has failed, and from the addresses that
 the two hosts have on this machine. Nothing is sent to the other node.
@@ -20,13 +20,14 @@ NO_ANSWER = (
 
 
 class Listener:
-    """This node: the entry that it announces, the host on which it listens, and what it finds."""
+    """This node's announced entry and listening host, and its aliases in the discovery."""
 
     def __init__(self, entry: Entry, host: str, found: list[Entry]) -> None:
         self.entry = entry
         self.host = host
         self.address = _resolved(host)
-        # A web worker counts the first worker of its host as its own, because DNS gives that one.
+        # Treat all entries on this host as this node's own, because a web worker finds only the
+        # name and port of its host's first worker through DNS.
         own = [entry, *(one for one in found if one.host == entry.host)]
         self._roles = {_role(one) for one in own}
         self._aliases = [one for one in found if self._is_alias(one)]
@@ -34,7 +35,8 @@ class Listener:
     def _is_alias(self, entry: Entry) -> bool:
         """Return whether an entry stands for this node, at another address of this machine.
 
-        Two loopback addresses of one IP version may well belong to two nodes.
+        A loopback address of the same IP version is not an alias, because it may belong to another
+        node.
         """
         address = _parsed(entry.host)
         if address is None or entry.host == self.entry.host or _role(entry) not in self._roles:
@@ -47,7 +49,8 @@ class Listener:
     def is_duplicate(self, entry: Entry) -> bool:
         """Return whether an entry is only a second address of this node, or of another one.
 
-        A discovery that gives this node an address of each IP version does so for every node.
+        If the discovery lists this node with both an IPv4 and an IPv6 address, it is assumed to
+        list every node that way.
         """
         if entry in self._aliases:
             return True
@@ -58,7 +61,7 @@ class Listener:
 
 
 def explain(me: Listener, peer: Entry, failure: Failure) -> str | None:
-    """Return the warning about a node; None if the entry is another host name of this node."""
+    """Return the warning about an unreachable peer, or None if ``peer`` is this node itself."""
     address = _resolved(peer.host)
     if failure == "itself" and not _is_wrongly_loopback(peer.host, address):
         return None
@@ -113,7 +116,7 @@ def _own_loopback(me: Listener) -> str | None:
 
 
 def _is_wrongly_loopback(host: str, address: Address | None) -> bool:
-    """Return whether a host name resolves to loopback, and is no usual name of this machine."""
+    """Return whether a name other than localhost or this machine's own resolves to loopback."""
     is_name = _parsed(host) is None and host not in ("localhost", socket.gethostname())
     return is_name and address is not None and address.is_loopback
 
@@ -135,19 +138,22 @@ def _parsed(host: str) -> Address | None:
 
 
 def _resolved(host: str) -> Address | None:
-    """Return the address that a node uses for a host, which is of IPv4 if there is one."""
+    """Resolve a host as a node does, preferring IPv4. Return None if the lookup fails."""
     if (address := _parsed(host)) is not None:
         return address
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except (OSError, ValueError):  # the second for a name that cannot be encoded
+    except (OSError, ValueError):  # ValueError means that the name cannot be encoded
         return None
     addresses = [ip_address(place[0]) for *_, place in found]
     return min(addresses, key=lambda address: address.version, default=None)
 
 
 def _is_local(address: Address) -> bool:
-    """Return whether an address belongs to this machine, which is then the source of its route."""
+    """Return whether an address belongs to this machine.
+
+    The route to a local address has that same address as its source.
+    """
     if address.is_loopback:
         return True
     try:

@@ -1,6 +1,6 @@
 """Unix sockets for busy links within one host, which bypass libzmq's threads and its encryption.
 
-ZeroMQ still opens, authenticates, watches and ends the session. Each direction moves by itself:
+ZeroMQ still opens, authenticates, watches and ends the session. Each direction switches separately:
 
 1. The sender of a busy link listens under a random name, and sends an ``Offer`` through ZeroMQ.
 2. The receiver connects and sends the secret of the offer. Each side checks the other's user.
@@ -34,8 +34,9 @@ from otpy.runtime.ports import Clock
 LOG = logger("otpy.mesh")
 SWITCH = b"X"
 SECRET_BYTES = 32
-MAX_CALLERS = 16  # connections to one offer that have not sent a secret yet
-GOODBYE_TIMEOUT = 0.25  # seconds that ZeroMQ gets to say why the peer has closed a socket
+MAX_CALLERS = 16  # maximum connections to an offered socket that have not sent the secret yet
+# Seconds to wait for a peer's goodbye through ZeroMQ after the peer has closed the Unix socket.
+GOODBYE_TIMEOUT = 0.25
 PEEK = int(socket.MSG_PEEK)
 NO_ROOM = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM)
 
@@ -73,7 +74,7 @@ class Link(Protocol):
 
 
 def _receive(sock: socket.socket) -> bytes | None:
-    """Return a short packet, None if there is none yet, or no bytes if the socket has failed."""
+    """Return a short packet, None if none has arrived yet, or ``b""`` if the socket has failed."""
     try:
         return sock.recv(SECRET_BYTES)
     except BlockingIOError:
@@ -83,12 +84,12 @@ def _receive(sock: socket.socket) -> bytes | None:
 
 
 class Listener:
-    """The offer of a link, until the receiver has taken it or the time for a handshake is over."""
+    """Offers a Unix socket for a link, and listens until the peer connects or the offer expires."""
 
     def __init__(self, link: Link, ends: Ends) -> None:
         self.link, self.wire = link, link.wire
         self.offer = handshake.Offer(os.urandom(16).hex(), os.urandom(SECRET_BYTES), ends)
-        self.sockets: list[socket.socket] = []  # the one that listens, and then its connections
+        self.sockets: list[socket.socket] = []  # the listening socket, then the accepted ones
         try:
             self._poll(packet_sockets.listen(self.offer.name), self._accept)
         except OSError as error:
@@ -110,7 +111,7 @@ class Listener:
         try:
             self._poll(packet_sockets.accept(listener, MAX_FRAME), self._check_secret)
         except (BlockingIOError, PermissionError):
-            pass  # a stranger must not spoil the offer
+            pass  # keep listening, so that another user's connection cannot cancel the offer
         except OSError as error:
             self._give_up(error)
         if len(self.sockets) > 1 + MAX_CALLERS:
@@ -142,7 +143,7 @@ class Listener:
 
 
 class Writer:
-    """The sending end of a socket. ``full`` is the error for a frame that it cannot take now."""
+    """The sending end of a socket. ``send`` raises ``full`` if the socket cannot take a frame."""
 
     def __init__(self, link: Link, sock: socket.socket, full: type[Exception]) -> None:
         self.link, self.wire, self.sock, self.full = link, link.wire, sock, full
@@ -151,7 +152,7 @@ class Writer:
         self._await_end()
 
     def send(self, frame: bytes) -> None:
-        """Send a whole frame or nothing, from any thread. The link's lock is held."""
+        """Send a whole frame or nothing, from any thread. The caller must hold the link's lock."""
         if self._send(self.sock.fileno(), frame, len(frame), NO_SIGPIPE) < 0:
             if ctypes.get_errno() not in NO_ROOM and self.is_open:
                 self.wire.soon(self._fail)
@@ -161,8 +162,9 @@ class Writer:
         self.wire.poll_for(self.sock.fileno(), READABLE, self._on_input)
 
     def _on_input(self) -> None:
-        """Give the link up, because the only thing that the peer does is to close its end."""
-        if _receive(self.sock) is not None:  # else the event was for an earlier socket's descriptor
+        """Give up the link. The peer never writes here, so input means that it closed its end."""
+        # If there is nothing to read, the event was for an earlier socket with the same descriptor.
+        if _receive(self.sock) is not None:
             self._fail()
 
     def await_room(self) -> None:
@@ -176,8 +178,8 @@ class Writer:
         self.link.push()
 
     def _fail(self) -> None:
-        # A peer that stops closes this socket at once, while its last frames and its goodbye may
-        # still be on their way through ZeroMQ.
+        # Wait before giving up the link. A stopping peer closes this socket at once, while its last
+        # frames and its goodbye may still be on their way through ZeroMQ.
         if self.is_open:
             self.close()
             self.wire.later(GOODBYE_TIMEOUT, self._lose)
@@ -196,21 +198,24 @@ class Writer:
 
 
 class Readers:
-    """The receiving ends of all sockets of a node. They take turns, frame by frame."""
+    """The receiving ends of a node's Unix sockets, which are read in turn, one frame at a time."""
 
     def __init__(self, wire: Wire) -> None:
         self.wire = wire
         self.sockets: dict[bytes, socket.socket] = {}  # by the id of the link
-        self.switched: dict[int, bytes] = {}  # the ids of the links that are read, by descriptor
-        self.ready: dict[int, bytes] = {}  # those of them that may have a frame, in their order
-        self.buffer: Any = ctypes.create_string_buffer(0)  # most nodes never need it
+        # The ids of the links that have switched, by descriptor.
+        self.switched: dict[int, bytes] = {}
+        # The switched links that may have a frame waiting, in the order in which to read them.
+        self.ready: dict[int, bytes] = {}
+        # The buffer is allocated at the first switch, because most nodes never need it.
+        self.buffer: Any = ctypes.create_string_buffer(0)
 
     def take_offer(self, rid: bytes, data: bytes) -> None:
         """Connect to the socket that a link offers, unless there is a proxy in between."""
         offer = handshake.read(data, handshake.Offer)
         if isinstance(offer, str) or not packet_sockets.ARE_SUPPORTED:
             return
-        self.close(rid)  # an earlier offer has expired
+        self.close(rid)  # a new offer means that any earlier offer of this link has expired
         if Ends(offer.ends.remote, offer.ends.local) in self.wire.refusals.connections.values():
             try:
                 self.sockets[rid] = packet_sockets.connect(offer.name, offer.secret)
@@ -218,7 +223,7 @@ class Readers:
                 LOG.debug("a link from %s stays on ZeroMQ: %s", offer.ends.local[0], error)
 
     def switch(self, rid: bytes) -> None:
-        """Read the socket of a link, because its last frame has arrived through ZeroMQ."""
+        """Start reading a link's Unix socket, now that its last ZeroMQ frame has arrived."""
         if (sock := self.sockets.get(rid)) is not None:
             if len(self.buffer) == 0:
                 self.buffer = ctypes.create_string_buffer(MAX_FRAME + 1)
@@ -226,7 +231,7 @@ class Readers:
             self.wire.events.register(sock.fileno(), READABLE)
 
     def read(self, events: Iterable[tuple[int, int]]) -> bool:
-        """Deliver frames for about ``READ_TURN_TIME``. Return whether none is left."""
+        """Deliver frames for about ``READ_TURN_TIME``. Return True if all have been delivered."""
         wire, ready, buffer = self.wire, self.ready, self.buffer
         for fd, _ in events:
             if fd in self.switched:
@@ -238,7 +243,8 @@ class Readers:
             rid = ready.pop(fd)
             size = recv(fd, buffer, MAX_FRAME + 1, 0)
             if 0 < size <= MAX_FRAME:
-                # Look for more now, because the frame may wake a thread that needs the interpreter.
+                # Check for another frame before delivering this one, because the delivery may wake
+                # a thread that needs the GIL.
                 if recv(fd, buffer, 0, PEEK) == 0:
                     ready[fd] = rid
                 wire.serving.catch_up()
@@ -246,7 +252,7 @@ class Readers:
                 if ready and wire.clock.now() > until:
                     return False
             elif size >= 0 or ctypes.get_errno() != errno.EAGAIN:
-                self.close(rid)  # the sender notices that, and ends the session
+                self.close(rid)  # the sender notices the closed socket, and ends the session
         return True
 
     def read_rest(self, rid: bytes) -> None:
@@ -254,7 +260,8 @@ class Readers:
         sock = self.sockets.get(rid)
         if sock is not None and sock.fileno() in self.switched:
             with suppress(OSError):
-                sock.shutdown(socket.SHUT_RD)  # otherwise a fast sender could keep this loop going
+                # Refuse new frames, so that a fast sender cannot keep the loop below running.
+                sock.shutdown(socket.SHUT_RD)
             is_empty = False
             while rid in self.sockets and not is_empty:
                 is_empty = self.read([(sock.fileno(), READABLE)])

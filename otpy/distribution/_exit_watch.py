@@ -23,7 +23,7 @@ class KernelExitWatch:
     def __init__(self, wire: Wire) -> None:
         self.wire = wire
         self.identity = own_identity()
-        self.files: dict[str, int] = {}  # by the name of the node
+        self.files: dict[str, int] = {}  # the descriptor of each watched OS process, by node name
 
     def watch(self, node: str, identity: str, on_exit: Callable[[], None]) -> None:
         self.forget(node)
@@ -33,7 +33,7 @@ class KernelExitWatch:
             self.wire.poll_for(file, READABLE, partial(self._on_event, node, on_exit))
 
     def _on_event(self, node: str, on_exit: Callable[[], None]) -> None:
-        # Ask again, because the event may have been for an earlier file with the same descriptor.
+        # Poll again, because the event may have been for an earlier file with the same descriptor.
         events = events_of(self.files[node])
         if events:
             self.forget(node)

@@ -7,9 +7,10 @@ A closed connection or a refused port proves nothing, because a firewall causes 
    of the node, so a late frame cannot concern a successor with the same name.
 3. Each node that learns of the exit first reads the rest of its session with the ended node, and
    then reports ``NodeExited``.
-4. Nothing is reported beside a node of otpy 0.6, which would go on waiting for the ended node.
+4. No exit is reported while a node of otpy 0.6 is connected, because that node would go on waiting
+   for the ended node.
 
-The news may be lost, so whoever uses it also needs a timeout. Everything runs on the I/O thread.
+A report may be lost, so code that uses it also needs a timeout. Everything runs on the I/O thread.
 """
 
 from functools import partial
@@ -22,14 +23,15 @@ from otpy.terms.pid import Creation
 if TYPE_CHECKING:
     from otpy.distribution.mesh import Mesh
 
-# A forked child keeps the sockets of its ended parent open, so such a session is ended once it is
-# silent. The silence is counted in steps, so that a pause of this node does not count.
-SILENCE_STEP = 0.05  # seconds
+# A session can outlive the peer's OS process, because a forked child keeps the peer's sockets open.
+# Such a session is closed after ``SILENT_STEPS`` checks in a row find no new frame. Counting checks
+# instead of time keeps a stall of this node from being mistaken for silence.
+SILENCE_STEP = 0.05  # seconds between two checks
 SILENT_STEPS = 6
 
 
 class Exits:
-    """What one node does about the exits of its peers."""
+    """Detects the exits of a node's peers, tells the other peers, and reports the exits locally."""
 
     def __init__(self, mesh: "Mesh") -> None:
         self.mesh = mesh
@@ -41,7 +43,7 @@ class Exits:
             self.kernel.watch(hello.name, hello.os_process, partial(self.announce, hello.creation))
 
     def announce(self, ended: Creation) -> None:
-        """Handle an exit that this node has seen by itself."""
+        """Handle an exit that the local kernel has reported, and notify the other peers."""
         for peer in list(self.mesh.connected.values()):
             if handshake.EXITS in peer.understood and peer.in_creation != ended:
                 peer.control(handshake.exited(ended))

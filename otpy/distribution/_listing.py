@@ -1,4 +1,4 @@
-"""What the core knows of ``cluster=``: its variables, and the interface of ``otpy/_joining``.
+"""The environment variables for ``cluster=``, and the interface that ``otpy/_joining`` implements.
 
 With that option each node has a key pair of its own. Its public key is part of its address,
 ``tcp://host:port#key``, so every frame that names a node carries the key, too.
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from otpy.distribution.mesh import Mesh
 
 CLUSTER_VARIABLE, NAME_VARIABLE, HOST_VARIABLE = "OTPY_CLUSTER", "OTPY_CLUSTER_NAME", "OTPY_HOST"
-# A host sets this event to end the wait of its start for the database.
+# The code that starts a node can set this event to cancel the node's wait for the database.
 STOP_ASKED: ContextVar[Event | None] = ContextVar("otpy_stop_asked", default=None)
 KEY_REFUSED = (
     "that node does not know this one's key; it uses another database, or cannot read its table "
@@ -40,27 +40,30 @@ class Listing(Finding, Protocol):
     is_starting: bool  # true until ``meet`` returns
 
     def meet(self, seconds: float) -> None:
-        """Publish the node, and wait for the others that are listed. Raises ``NodeError``."""
+        """Publish this node's row, and wait for the other listed nodes. Raises ``NodeError``."""
 
     def admits(self, key: str) -> bool:
         """Return whether the node with this key may connect. Runs on the I/O thread."""
         ...
 
     def check_key(self, key: str, answer: Callable[[str | None], None]) -> None:
-        """Call ``answer`` now or soon, on the I/O thread, with None or why a key is refused."""
+        """Decide whether a key may connect, and call ``answer`` on the I/O thread, now or soon.
+
+        ``answer`` gets None if the key is admitted, and otherwise the reason for the refusal.
+        """
 
     def on_vouched(self, key: str) -> None:
         """Handle a peer's answer that it admits a key. Runs on the I/O thread."""
 
     def why_alone(self) -> str:
-        """Return why a command has reached no node."""
+        """Explain why a command such as ``otpy ls`` could not connect to any node."""
         ...
 
 
 def cluster_options(
     given: Mapping[str, Any], environment: Mapping[str, str] = os.environ
 ) -> dict[str, Any]:
-    """Return ``cluster``, ``cluster_name`` and ``host`` as given, or else from their variables.
+    """Return ``cluster``, ``cluster_name`` and ``host``, from ``given`` or the environment.
 
     Without a cluster the result is empty. Raises ``BadArgument``.
     """

@@ -5,8 +5,8 @@ when it has lasted ``net_ticktime`` and an attempt to connect has failed. It end
 connects, or has not been found for a while, so names that never return take no memory.
 
 Time does not count while one of the two nodes stays away on purpose. An outage gets no warning if
-the log already has a refusal that explains it. Above ``MAX_WARNINGS`` in a minute, the nodes are
-only named, together in one line.
+the log already has a refusal that explains it. After ``MAX_WARNINGS`` warnings in a minute, further
+nodes are only listed in one summary line.
 
 Finding the cause may block, so a thread of its own does that. The rest runs on the I/O thread.
 """
@@ -28,18 +28,20 @@ if TYPE_CHECKING:
     from otpy.distribution.mesh import Mesh
 
 LOG = logger("otpy.mesh")
-MAX_WARNINGS = 10  # warnings with a cause in each interval
+MAX_WARNINGS = 10  # maximum number of detailed warnings per ``WARNING_INTERVAL``
 WARNING_INTERVAL = 60.0  # seconds
-MAX_NAMES = 20  # nodes that the line about the others names
-KEPT_TICKS = 6  # net_ticktimes for which an outage outlasts its entry, as DNS answers may rotate
+MAX_NAMES = 20  # maximum number of nodes that the summary line lists by name
+# An outage is remembered for this many ``net_ticktime`` periods after the discovery last found the
+# node, because DNS may return different addresses in each answer.
+KEPT_TICKS = 6
 
 
 class Outage(msgspec.Struct):
-    """The outage of one node."""
+    """A period in which the discovery finds a node, but the node is not connected."""
 
     entry: Entry
-    found_at: float  # the latest poll that has found the node
-    seconds: float = 0.0  # how long the node has been found
+    found_at: float  # the time of the latest poll that found the node
+    seconds: float = 0.0  # how long the node has been found without being connected
     state: Literal["new", "examined", "deferred", "logged"] = "new"
 
 
@@ -50,7 +52,7 @@ class Outages:
         self.mesh = mesh
         self.outages: dict[str, Outage] = {}
         self.polled_at = float("-inf")
-        self.warnings = 0  # those of the present interval
+        self.warnings = 0  # the number of warnings logged in the current interval
         self.interval_ends = float("inf")
         self.is_examining = False
 
@@ -87,7 +89,8 @@ class Outages:
         names = {entry.address: entry.name for entry in entries}
         for name, outage in list(self.outages.items()):
             if outage.found_at != now and name not in mesh.connected:
-                reached = names.get(outage.entry.address, name)  # a namesake may have answered
+                # The node at this address may have answered with a name other than the guessed one.
+                reached = names.get(outage.entry.address, name)
             else:
                 reached = name
             if reached in mesh.connected:
@@ -98,7 +101,7 @@ class Outages:
                 del self.outages[name]
 
     def _unexplained_failure(self, name: str) -> Failure | None:
-        """Return how the latest attempt has failed; None if the log has the reason already."""
+        """Return how the latest attempt failed, or None if the reason has already been logged."""
         connection = self.mesh.connections.get(name)
         if connection is None or connection.complaints or name in self.mesh.turned_away:
             return None
@@ -117,12 +120,12 @@ class Outages:
             return
         name = f"otpy-outages-{self.mesh.node.name}"
         thread = threading.Thread(target=self._examine, args=(due, entries), name=name, daemon=True)
-        with suppress(NodeError):  # the next poll tries again
+        with suppress(NodeError):  # if the thread cannot start, the next poll retries
             start_thread(thread)
             self.is_examining = True
 
     def _examine(self, due: list[tuple[Outage, Failure]], entries: list[Entry]) -> None:
-        """Find the causes, on the thread for that."""
+        """Find the cause of each outage. This runs on its own thread, because it may block."""
         mesh = self.mesh
         try:
             me = Listener(Entry(mesh.node.name, mesh.announced, mesh.port), mesh.host, entries)

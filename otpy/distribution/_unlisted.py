@@ -1,8 +1,8 @@
-"""The nodes of this user on this machine that are in no local directory, for ``otpy ls``.
+"""Lets ``otpy ls`` find this user's local nodes that are not in the local directory.
 
 A node whose strategies replace ``LocalDirectory`` must not be in that directory, because the other
-local nodes would connect to it, even to a hidden entry. So it has its entry in a second directory
-beside it, which only the commands and the observer read.
+local nodes would connect to it, even to a hidden entry. Such a node writes its entry to a second
+directory instead, which only the commands and the observer read.
 """
 
 from collections.abc import Collection, Iterable
@@ -21,7 +21,7 @@ class Unlisted:
     """
 
     def open(self, here: Here) -> "OpenUnlisted":
-        """Enter a node."""
+        """Add the node's entry to the second directory."""
         return OpenUnlisted(here.entry)
 
 
@@ -32,12 +32,17 @@ class OpenUnlisted:
         self.me = me
         self.tables: list[Directory] = []
         for table in _directories(UNLISTED):
-            with suppress(OSError, NodeError):  # a node of another cluster may have the name
+            # Adding can fail, for example if a node of another cluster has the same name.
+            with suppress(OSError, NodeError):
                 table.add(me)
                 self.tables.append(table)
 
     def found(self) -> list[Entry]:
-        """Return no node. Reading restores a deleted entry, and removes those of dead nodes."""
+        """Return an empty list.
+
+        The directory is read anyway, because reading restores this node's entry if it was deleted,
+        and removes the entries of dead nodes.
+        """
         _entries(self.tables)
         return []
 
@@ -52,7 +57,7 @@ class OpenUnlisted:
 
 
 class UnlistedNodes:
-    """A strategy that finds the nodes with these names in the second directory, or else all."""
+    """A strategy that finds ``names`` in the second directory, or all nodes if none are given."""
 
     def __init__(self, names: Collection[str]) -> None:
         self.names = names
@@ -64,7 +69,10 @@ class UnlistedNodes:
 
 
 def is_listed(names: Collection[str]) -> bool:
-    """Return whether the local directory has one of these nodes, or else any that is not hidden."""
+    """Return whether the local directory lists one of ``names``.
+
+    If ``names`` is empty, any node that is not hidden counts.
+    """
     entries = _among(names, _entries(_directories("")))
     return any(names or not entry.hidden for entry in entries)
 

@@ -38,13 +38,16 @@ EXPLAINED = {
 # The first and the longest pause between attempts to connect, in seconds. Each pause is twice as
 # long as the one before, and jitter then changes it by up to a half.
 PAUSES = Doubling(0.01, 1.0)
-ACCEPT_TIME = 0.25  # seconds after which a host that is silent frees its place for a handshake
+# Seconds after which an unanswered attempt stops counting toward the limit on concurrent
+# handshakes.
+ACCEPT_TIME = 0.25
 
 
 def _failure(session: Session, reason: Any) -> Failure | None:
-    """Return what the end of a session, or of an attempt at one, says about the other node."""
+    """Classify why a session or an attempt to connect has ended; None if no ``Failure`` fits."""
     has_dialed = session.in_id is not None
-    # A node also says goodbye when it gives up a session of which only one link is open.
+    # A goodbye does not count as "declined" if only one of the two links was open, because a node
+    # also says goodbye when it gives up a half-open session.
     if reason == "bye" and session.acked == has_dialed:
         return "declined"
     if session.up or reason not in ("bye", "connection_closed", "no answer"):
@@ -82,11 +85,11 @@ class Connection:
         self.dialed = False  # true from the first attempt on
         self.retrying = False  # true while the next attempt is scheduled
         self.complaints: set[str] = set()  # the kinds of failures logged since the last session
-        self.failure: Failure | None = None  # that of the latest attempt, if it is known
+        self.failure: Failure | None = None  # why the latest attempt failed, if that is known
         self.is_absent = False  # true if the node did not listen when the latest link was lost
         self.exited: Creation | None = None  # an incarnation whose OS process has surely ended
         self.listed = False  # true if the discovery had the node when the last session began
-        self.mentioned_until = 0.0  # the end of the time for which ``mention`` has it dialed
+        self.mentioned_until = 0.0  # after ``mention``, the node is dialed until this time
         self.ended_at = self.clock.now()  # the end of the last session or attempt
 
     @property
@@ -96,7 +99,7 @@ class Connection:
 
     @property
     def is_mentioned(self) -> bool:
-        """True while the node is dialed even if the discovery does not find it."""
+        """True while ``mention`` is in effect, so the node is dialed even if not discovered."""
         return self.mentioned_until > self.clock.now()
 
     @property
@@ -106,7 +109,7 @@ class Connection:
 
     @property
     def shown_address(self) -> str:
-        """The address without the key that it has in a listing."""
+        """The address without the ``#key`` suffix that ``cluster=`` adds."""
         return self.address.partition("#")[0]
 
     def control(self, data: bytes) -> None:
@@ -180,7 +183,7 @@ class Connection:
         self.mentioned_until = max(self.mentioned_until, until)
 
     def _make_room(self, link: Link) -> None:
-        """Let other handshakes begin if the host is silent, because this one takes no CPU time."""
+        """Let another handshake begin if this host is silent, because waiting takes no CPU time."""
         if self.link is link and not link.accepted:
             if (oldest := self.mesh.handshakes.fell_silent(self.name)) is not None:
                 self.mesh.connections[oldest]._end_if_silent()
@@ -246,7 +249,8 @@ class Connection:
             return
         dest = getattr(signal, "dest", None)
         if isinstance(dest, Pid) and dest.creation == self.exited:
-            # A dial would take seconds to fail if a forked child has kept the node's port open.
+            # Do not dial a node that has exited, because the attempt would take seconds to fail if
+            # a forked child has kept the node's port open.
             self.node.delivery.unreachable(signal)
             return
         self.waiting.append((signal, buffers))
@@ -374,7 +378,8 @@ class Connection:
     def _on_other_node(self, other: Named) -> None:
         """End the attempt, because another node has answered at the address.
 
-        That is no fault if the name was only a guess, or belonged to an earlier run of a namesake.
+        This is not an error if the expected name was only a guess, or belonged to an earlier run of
+        a node with the same base name.
         """
         discovery = self.mesh.discovery
         is_namesake = self.mesh.named.is_namesake(other)
@@ -388,7 +393,7 @@ class Connection:
             self._complain(f"refused: {handshake.wrong_node(other.name, self.name)}")
 
     def reached_itself(self) -> None:
-        """End the attempt, because the address is another one of this node."""
+        """End the attempt, because the dialed address has turned out to be this node's own."""
         self.end("refused")
         self.failure = "itself"
         self._notify(False)
@@ -459,8 +464,12 @@ class Connection:
         if mesh.listing is None:
             self.listed = mesh.discovery.get(self.name) is not None
         elif not self.hidden:
-            self.address = self.link_address  # an old row may have given it an earlier key since
-            self.mention()  # a node whose row is stale may only have lost the database
+            # Restore the address that worked, because an outdated row may have replaced it with an
+            # old key during the handshake.
+            self.address = self.link_address
+            # Keep dialing the node even if its row goes stale, because the node may only have lost
+            # its connection to the database.
+            self.mention()
         mesh.turned_away.pop(self.name, None)
         level = logging.DEBUG if self.inspects else logging.INFO
         LOG.log(level, "%s: %s is up", self.node.name, self.name)

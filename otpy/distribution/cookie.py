@@ -41,11 +41,14 @@ def gossip_key(cookie: str) -> bytes:
 
 
 def signing_key(cookie: str) -> bytes:
-    """The 32 bytes of the key that signs rows of ``otpy_nodes``, the same for all spellings."""
+    """Return the 32-byte key that signs the rows of ``otpy_nodes``.
+
+    All spellings of a cookie give the same key.
+    """
     return _key(plain(cookie), _ROWS)
 
 
-@lru_cache(maxsize=16)  # it takes longer than the rest of a node's start, on purpose
+@lru_cache(maxsize=16)  # the derivation is deliberately slow, and dominates a node's start
 def _key(cookie: str, salt: bytes) -> bytes:
     return hashlib.scrypt(cookie.encode(), salt=salt, n=2**14, r=8, p=1, dklen=32)
 

@@ -106,7 +106,7 @@ def _temporary() -> Path:
 def user_directories(suffix: str = "") -> "list[Directory]":
     """The usable directories of ``user_paths``. Raises ``NoDirectory`` if there is none.
 
-    With a ``suffix`` they are those beside them whose names end with it.
+    ``suffix`` is appended to the name of each directory.
     """
     usable: list[Directory] = []
     failures: list[str] = []

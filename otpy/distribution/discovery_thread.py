@@ -40,12 +40,12 @@ class PolledStrategy:
         self.finder = finder
         self.last: list[Entry] = []
         self.complained = False
-        self._found: list[Entry] = []  # the last result with the names that the strategy gave
-        self._names: dict[str, str] = {}  # those that replace guessed ones, by address
+        self._found: list[Entry] = []  # the last result, before any guessed name was corrected
+        self._names: dict[str, str] = {}  # the real names that replace guessed names, by address
         self._changing = threading.Lock()
 
     def set_name(self, address: str, name: str | None) -> None:
-        """Do what ``Finding.set_name`` does."""
+        """Replace the name that the strategy guessed for an address; None restores the guess."""
         with self._changing:
             if name is None:
                 self._names.pop(address, None)
@@ -54,7 +54,10 @@ class PolledStrategy:
             self._keep(self._found)
 
     def _keep(self, found: list[Entry]) -> None:
-        """Store a result, and forget the names of addresses that it lacks. The lock is held."""
+        """Store a result, and forget the corrected names of addresses that are no longer in it.
+
+        The caller must hold the lock.
+        """
         self._found = found
         if not self._names:
             self.last = found
@@ -154,7 +157,8 @@ class DiscoveryThread:
                 if self._ending.is_set():
                     break
             else:
-                # The I/O thread merges the results, because it may replace a name before then.
+                # Merge the results on the I/O thread, because that thread may correct a guessed
+                # name before this job runs.
                 wire.soon(lambda: on_found(merged(asked.last for asked in self._asked)))
                 self._polled.set()
                 self._ending.wait(POLL_INTERVAL)

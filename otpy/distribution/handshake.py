@@ -46,18 +46,19 @@ from otpy.terms.handover import DRAINS, PROVES
 from otpy.terms.pid import Creation
 
 T = TypeVar("T")
-NAMED_FIELDS = "values 2"  # it reads version 2 of the encoding: ``codec/format.py``
-WHOLE_VALUES = "attributes"  # it reads attributes, exceptions and converted values
-DIGESTS = "digests"  # it reads the frames N, S and L
-DIRECT = "direct"  # it reads the frames U and X
-EXITS = "exits"  # it reads the frame E
-BROWSES = "browses"  # its hordes answer the queries of ``horde/_storage/browsing.py``
-REFRESHES = "rows"  # its hordes take the steps of ``horde/_storage/refresh.py``
-SHARDS = "shards"  # its hordes have a directory of keys: ``horde/_routing/_machines/directory.py``
+NAMED_FIELDS = "values 2"  # the node reads version 2 of the encoding: ``codec/format.py``
+WHOLE_VALUES = "attributes"  # the node reads attributes, exceptions and converted values
+DIGESTS = "digests"  # the node reads the frames N, S and L
+DIRECT = "direct"  # the node reads the frames U and X
+EXITS = "exits"  # the node reads the frame E
+BROWSES = "browses"  # the node's hordes answer the queries of ``horde/_storage/browsing.py``
+REFRESHES = "rows"  # the node's hordes can run ``refresh_rows``: ``horde/_storage/refresh.py``
+# The node's hordes have a directory of keys: ``horde/_routing/_machines/directory.py``.
+SHARDS = "shards"
 UNDERSTOOD = (
     "zones",  # times with their fold and the key or name of their zone
     NAMED_FIELDS,
-    "gaps",  # its stages give back unreadable events
+    "gaps",  # the node's stages give back the events that they cannot decode
     PROVES,
     DRAINS,
     DIGESTS,
@@ -70,9 +71,9 @@ UNDERSTOOD = (
     DIRECT,
     EXITS,
 )
-INSPECTS = "looks"  # the word of a hidden node that only inspects others, as ``otpy ls`` does
-SERVES = "serves"  # the word of a node that was started as a service, as by ``otpy run``
-STARTS = "starts"  # the word of a node that still looks for the others: ``_joining/meeting.py``
+INSPECTS = "looks"  # sent by a hidden node that only inspects others, as ``otpy ls`` does
+SERVES = "serves"  # sent by a node that was started as a service, as by ``otpy run``
+STARTS = "starts"  # sent by a node that is still looking for its peers: ``_joining/meeting.py``
 Members = list[tuple[str, str]]
 Reachable = list[str]
 Known = list[int]
@@ -103,7 +104,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
     name: str
     why: str
-    misdirected: Hello | None = None  # the hello, if it is proper but wants another node
+    misdirected: Hello | None = None  # the hello, if it is valid but addressed to another node
 
 
 class Ack(msgspec.Struct, frozen=True, array_like=True):
@@ -174,12 +175,15 @@ def read_hello(data: bytes, me: str, barred_start: int | None = None) -> Hello |
 
 
 def wrong_node(name: str, wanted: str) -> str:
-    """The reason for which the node ``name`` refuses a hello that wants another one."""
+    """Return the text with which node ``name`` refuses a hello addressed to another node."""
     return f"this is {name}, not {wanted}"
 
 
 def node_in(reason: str) -> Named | None:
-    """The node in a reason of ``wrong_node``, which is how otpy 0.5 answers in place of an I."""
+    """Extract the refusing node from a ``wrong_node`` text, or return None for any other text.
+
+    otpy 0.5 sends that text instead of an I frame.
+    """
     found = re.fullmatch(r"this is (\S+), not \S+", reason)
     return None if found is None else Named(found[1])
 
@@ -260,7 +264,11 @@ def answer(number: int, view: NodeView) -> bytes:
 
 
 class Offer(msgspec.Struct, frozen=True, array_like=True):
-    """The content of a U frame. Behind a proxy, the receiver has no connection with these ends."""
+    """The content of a U frame, which offers a Unix socket.
+
+    ``ends`` are the endpoints of the sender's TCP connection. If the receiver has no connection
+    with these endpoints, there is a proxy between the nodes.
+    """
 
     name: str
     secret: bytes

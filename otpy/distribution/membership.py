@@ -63,7 +63,7 @@ class Membership:
         self.early: dict[str, list[tuple[bytes, bytes]]] = {}  # frames that wait for a session
         self.report_due = self.questions_due = False
         self.leaving = False
-        self.was_script = False  # at the time of the latest report
+        self.was_script = False  # whether this node counted as a script in its latest report
 
     def start(self) -> None:
         """Begin to send M frames, and to check for overlapping partitions."""
@@ -215,15 +215,16 @@ class Membership:
             self.wire.later(GATHER_TIME, self._send_reachable)
 
     def set_scripts(self, names: set[str]) -> None:
-        """Take the names of the nodes that the cluster's table lists as scripts."""
+        """Record which nodes the cluster's table lists as scripts."""
         if names != self.overlaps.scripts:
             self._rejoin(self.overlaps.on_scripts(names))
 
     def _is_script(self) -> bool:
         """Return whether the peers should ignore this node's missing connections.
 
-        Without a table, a whole cluster may be made with ``start_node``, and all its nodes are then
-        equal. So such a node counts as a script only beside one that was started as a service.
+        Without a node table, all nodes of a cluster may have been started with ``start_node``, and
+        they are then equals. So such a node counts as a script only while it is connected to a node
+        that was started as a service.
         """
         if self.mesh.serves:
             return False

@@ -129,7 +129,7 @@ class Network:
                 self.at(0.0, link.broken, owner=link.transport)
 
     def show_exit(self, ended: str, witness: str) -> None:
-        """Let ``witness`` see that a node has just been killed, as if they had the same host."""
+        """Notify ``witness`` that the node ``ended`` has exited, as if both ran on one host."""
         for one in self.listening.values():
             if one.name == witness and (on_exit := one.exit_watch.watched.pop(ended, None)):
                 one.later(self.delay(), on_exit)

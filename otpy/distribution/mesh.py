@@ -93,8 +93,9 @@ class Mesh:
         self.tick = tick
         self.timings = timings
         self.hidden = hidden
-        self.inspects = inspects  # true if it only inspects others; they log it at level debug
-        self.serves = serves  # true if it was started as a service, and not by ``start_node``
+        # True if this node only inspects others. They then log its connection at debug level.
+        self.inspects = inspects
+        self.serves = serves  # true if this node was started as a service, not by ``start_node``
         self.connections: dict[str, Connection] = {}  # with all nodes that this one knows, by name
         self.connected: dict[str, Connection] = {}  # those whose session is up
         self.by_rid: dict[bytes, Connection] = {}  # by the id of the other node's link
@@ -322,7 +323,7 @@ class Mesh:
         return connection
 
     def connection_to(self, entry: Entry) -> Connection:
-        """Return the connection with a node. Only a new one gets the address of the entry."""
+        """Return the connection to a node, creating it with the entry's address if necessary."""
         return self.connections.get(entry.name) or self._connection(entry.name, entry.address)
 
     def _known(self, name: str) -> Connection | None:
@@ -393,7 +394,7 @@ class Mesh:
                 self.attempt_ended(name)
 
     def drop_unknown_from_queue(self) -> None:
-        """Cancel the queued dials of the nodes that neither the discovery nor a peer names now."""
+        """Cancel the queued dials to nodes that are no longer discovered, mentioned or awaited."""
         for name in self.handshakes.first | self.handshakes.again:
             connection = self.connections[name]
             if connection.is_mentioned or connection.is_awaited or self.discovery.get(name):
@@ -477,7 +478,10 @@ class Mesh:
             self.on_refusal(refusal.name, 1, refusal.why)
 
     def _own_attempt(self, rid: bytes, wanted: str) -> Connection | None:
-        """The connection that has opened this link, if it wants this node under another host."""
+        """Return the outgoing connection behind link ``rid``, if this node has dialed itself.
+
+        That happens when ``wanted`` is this node's name with a different host after the ``@``.
+        """
         connection = self.connections.get(wanted)
         is_own = connection and connection.link and connection.link.rid == rid
         return connection if is_own and short_name(wanted) == short_name(self.node.name) else None

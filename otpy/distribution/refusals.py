@@ -29,13 +29,14 @@ class Refusals:
         self._later = later
         self._pause = pause
         self._report = report
-        self.connections: dict[int, Ends] = {}  # the accepted ones, by descriptor
+        # The endpoints of accepted connections, by descriptor.
+        self.connections: dict[int, Ends] = {}
         self._why: str | None = None  # reason of the refusal whose connection is closed next
         self._waiting: dict[str, dict[str, int]] = {}  # refusals to log, by reason and host
         self._due = self._logged = False  # a flush is scheduled; the last flush logged something
 
     def accepted(self, descriptor: int, port: int) -> None:
-        """Store the ends of a connection to the node's port. It may be closed already."""
+        """Record the endpoints of an incoming connection, which may already have been closed."""
         ends = ends_of(descriptor)
         if ends is not None and ends.local[1] == port:
             self.connections[descriptor] = ends

@@ -39,7 +39,7 @@ from otpy.terms.texts import shown, type_name
 from otpy.terms.values import Seconds, in_seconds
 
 MAX_TICK = 3600.0  # seconds
-DATABASE_TIME = 30.0  # seconds that a start waits for the database of ``cluster=``
+DATABASE_TIME = 30.0  # seconds that a starting node waits for the database of ``cluster=``
 _Options = TypeVar("_Options", bound="MeshOptions")
 
 
@@ -69,14 +69,15 @@ class MeshOptions(msgspec.Struct, frozen=True, kw_only=True):
     refused: Iterable[str] = ()
     hidden: Annotated[bool, "share no names, locks and groups with other nodes"] = False
     inspects: bool = False
-    base_name: str | None = None  # that of a default name: see ``_machines/base_names.py``
+    # The node's default name without its process id and host: see ``_machines/base_names.py``.
+    base_name: str | None = None
     prevent_overlapping_partitions: Annotated[bool, "keep connected nodes fully connected"] = (
         PREVENT_OVERLAPPING_PARTITIONS
     )
     beam: OtherNodes | None = None
     timings: Timings = msgspec.field(default_factory=Timings)
-    is_service: bool = False  # see ``Role``
-    seeks_port: bool = False  # whether ``port`` is the first of a range
+    is_service: bool = False  # whether the node starts as a service or as a script: see ``Role``
+    seeks_port: bool = False  # whether to take the first free port from ``port`` upward
     # ``joining`` derives these two from ``cluster``.
     listing: Listing | None = None
     is_apart: bool = False
@@ -170,9 +171,10 @@ def start_mesh(
 def joining(
     name: str, options: _Options, seconds: float = DATABASE_TIME
 ) -> AbstractContextManager[tuple[str, _Options]]:
-    """Return a context that gives the name and the options which follow from ``cluster=``.
+    """Return a context manager that yields the name and options with ``cluster=`` applied.
 
-    The start waits ``seconds`` for the database. If the block raises, the connection is closed.
+    The node waits up to ``seconds`` for the database. If the block raises, the database connection
+    is closed.
     """
     if options.cluster is None:
         return nullcontext((name, options))
@@ -226,7 +228,8 @@ def open_mesh(node: Node, options: MeshOptions) -> Mesh:
             serves=options.is_service,
             prevent_overlapping_partitions=options.prevent_overlapping_partitions,
             base_name=options.base_name,
-            # Only a test cuts a network in memory, and a listing has its own report.
+            # An in-memory network needs no warnings, because only tests disconnect it. If the
+            # nodes are in a table, the listing reports unreachable nodes itself.
             logs_outages=options.network is None and options.listing is None,
             listing=options.listing,
         )
@@ -318,8 +321,9 @@ def _strategies(
 
 
 def _keys_of(cookie: str) -> tuple[bytes, list[Callable[[], bytes]]]:
-    """Return the secret key of a cookie, and the functions that derive those of its spellings."""
-    # The key takes longer than the rest of a start, but leaves the interpreter to other threads.
+    """Return a cookie's secret key, and functions that derive the keys of its other spellings."""
+    # Deriving the key takes longer than the rest of the node's start. It releases the GIL, so it
+    # runs on a thread during the import below.
     deriving = Thread(target=secret_key, args=(cookie,), name="otpy-key", daemon=True)
     start_thread(deriving)
     import_module("otpy.distribution.zeromq")  # this takes 30 ms

@@ -65,7 +65,7 @@ class Opens(Protocol):
 
 
 class GuessesNames:
-    """The base of an opened strategy that finds only addresses: see ``Finding.set_name``."""
+    """Marks a strategy that finds addresses and guesses the names: see ``Finding.set_name``."""
 
 
 class Finding(Protocol):

@@ -63,7 +63,7 @@ class Link(Protocol):
         """Allow the outbox to be sent, because the session is up."""
 
     def allow_direct(self) -> None:
-        """Let the link move to a Unix socket when it is busy, because the peer can read one."""
+        """Allow the link to switch to a Unix socket when busy. The peer must support that."""
 
     def close(self) -> None:
         """Close the connection without a goodbye."""
@@ -100,7 +100,7 @@ class DirectReaders(Protocol):
 class ExitWatch(Protocol):
     """Notices when the OS process of a peer on this host ends: see ``_exits.py``."""
 
-    identity: str  # that of this node's own OS process, or "" if nobody can watch it
+    identity: str  # identifies this node's OS process, or is "" if peers cannot watch it
 
     def watch(self, node: str, identity: str, on_exit: Callable[[], None]) -> None:
         """Watch the OS process of a node, if possible. This replaces the node's earlier watch."""
@@ -114,7 +114,7 @@ class Transport(Protocol):
 
     @property
     def exit_watch(self) -> ExitWatch:
-        """The watch over the OS processes of the peers."""
+        """The object that notices when the OS process of a peer exits."""
         ...
 
     @property
@@ -167,7 +167,7 @@ class Timings(DataClass, frozen=True, kw_only=True):
     members_interval: float = 30.0  # seconds between two reports of the connected nodes to peers
     dial_again: float = DIAL_AGAIN  # seconds between attempts to dial a node that drained
     refusal_pause: float = 2.0  # seconds between a refused connection and its log line
-    # With ``cluster=``.
+    # The remaining limits apply only with ``cluster=``.
     row_interval: float = 3.0  # seconds between two writes of the node's row
     table_grace: float = 10.0  # seconds for which the table may fail before that is reported
     # Seconds without a connection to a listed service before the node reports ``cluster_apart``. If

@@ -82,9 +82,10 @@ PIPE_FRAMES = 16  # frames that libzmq buffers on a link; no other frame can ove
 PIPE_PIECES = 4  # how many of these may be pieces of large messages
 SOCKET_BUFFER = 256 * 1024  # bytes that the kernel buffers; nothing can overtake these either
 POLL_INTERVAL = 0.05  # seconds between polls for the answers on a link that is in use
-LAST_FRAMES_TIMEOUT = 0.1  # seconds to read a lost peer's, while others send without a pause
-BUSY_FRAMES = 200  # frames of signals after which a link within one host offers a Unix socket
-OFFER_BACKOFF = 10  # an offer that fails is repeated after so many times as many frames
+# Maximum seconds to spend reading a lost peer's last frames while other peers keep sending.
+LAST_FRAMES_TIMEOUT = 0.1
+BUSY_FRAMES = 200  # a link within one host offers a Unix socket after this many data frames
+OFFER_BACKOFF = 10  # a failed offer is repeated once the frame count has grown by this factor
 MONITOR_EVENT = Struct("=Hi")  # the number of an event, and its value
 # pyzmq's own enums are slow to compute with.
 EVENTS, POLLIN = int(zmq.EVENTS), int(zmq.POLLIN)
@@ -191,7 +192,8 @@ class ZeroLink:
         self.open = True
         self.sending_loop: object = None  # the event loop that is about to send the queue
         self.lock: Any = threading.RLock()  # held while the socket is used
-        self.ends: Ends | None = None  # known once the other host has accepted the connection
+        # The TCP endpoints, which are known once the other host has accepted the connection.
+        self.ends: Ends | None = None
         self.frames = 0  # frames of signals that have been sent
         self.offer_at = inf  # the number of frames after which a Unix socket is offered
         self.listener: _direct.Listener | None = None  # the latest offer
@@ -200,7 +202,8 @@ class ZeroLink:
         self.way = wire.ways.setdefault(address, DialSettings())
         self.named = _is_name(address)
         self.found = False  # the host name has an address of the requested IP version
-        # Keys to try if that of ``way`` is refused. A known key gets a second attempt instead.
+        # The number of retries left after a refused key: one for each other spelling of the cookie,
+        # or a single retry if the address includes the peer's public key.
         self.left = 1 if self.server_key else len(wire.keys) - 1
         self._dial()
 
@@ -291,12 +294,12 @@ class ZeroLink:
         self.wire.dirty[self] = None
 
     def allow_direct(self) -> None:
-        """Let the link move to a Unix socket when it is busy, because the peer can read one."""
+        """Allow the link to switch to a Unix socket when busy. The peer must support that."""
         if packet_sockets.ARE_SUPPORTED:
             self.offer_at = BUSY_FRAMES
 
     def offer(self) -> None:
-        """Offer a Unix socket to the peer, if that may be on this host."""
+        """Offer a Unix socket to the peer, if the peer appears to be on this host."""
         self.offer_at = self.frames * OFFER_BACKOFF
         if self.listener is not None and self.listener.sockets:
             return  # the last offer still stands
@@ -304,7 +307,7 @@ class ZeroLink:
             self.listener = _direct.Listener(self, self.ends)
 
     def switch_to(self, socket: Any) -> None:
-        """Send through this Unix socket, as soon as ZeroMQ has taken the frame that says so."""
+        """Send through this Unix socket as soon as ZeroMQ has accepted the ``SWITCH`` frame."""
         self.offer_at = inf
         self.writer = _direct.Writer(self, socket, zmq.Again)
         self.control(_direct.SWITCH)
@@ -527,7 +530,8 @@ class Wire:
 
     def _open(self) -> None:
         self.context.set(zmq.MAX_SOCKETS, 4096)
-        self.zap = self._socket(zmq.ROUTER)  # an unknown key must not hold up the others
+        # A ROUTER can answer out of order, so checking an unknown key delays no other handshake.
+        self.zap = self._socket(zmq.ROUTER)
         self.zap.bind(ZAP)
         self.accept_monitor = self._socket(zmq.PAIR)
         self.accept_monitor.rcvhwm = 0
@@ -820,7 +824,8 @@ class Wire:
             if data is None:
                 break
             if link.ready:
-                self.read_router()  # a goodbye must not overtake the frames before it
+                # Deliver the peer's earlier frames first, because this reply may be a goodbye.
+                self.read_router()
             self.handler.on_reply(link, data)
         if link.controls:
             link.send_controls()
@@ -857,7 +862,8 @@ class Wire:
                 why = KEY_REFUSED
             elif link.dial_anew():
                 return
-            elif link.server_key:  # the node has ended, and another one may have its port
+            elif link.server_key:
+                # The node with this key has ended, and another node may have taken its port.
                 link.refused = self.clock.now() - link.since < REFUSAL_TIME
             else:
                 why = SHUT_OUT
@@ -877,7 +883,9 @@ class Wire:
                 self.refusals.closed(value)
             elif value != NOT_ITS_KEY:
                 self.refusals.failed(STRANGER)
-            elif self.listing is None:  # with one, the caller seeks an earlier node at this port
+            elif self.listing is None:
+                # With a node table, this error is not logged, because it only means that the
+                # dialing node expected an earlier node on this port.
                 self.refusals.failed(WRONG_COOKIE)
 
     def _lost(self, link: ZeroLink, refused: str, until: float) -> None:
@@ -899,7 +907,7 @@ class Wire:
     def _authenticate(self) -> None:
         while _brings(self.zap):
             request = self.zap.recv_multipart()
-            parts = request[2:]  # without the envelope
+            parts = request[2:]  # skip the ROUTER's routing envelope
             key = parts[6] if len(parts) > 6 and parts[5] == b"CURVE" else b""
             if self.listing is None:
                 self._answer_key(request, None if key == z85.decode(self.public) else WRONG_COOKIE)
@@ -907,7 +915,7 @@ class Wire:
                 self.listing.check_key(key.hex(), partial(self._answer_key, request))
 
     def _answer_key(self, request: list[bytes], refusal: str | None) -> None:
-        """Accept the key of a connection, or refuse it for this reason."""
+        """Answer an authentication request: accept the key if ``refusal`` is None, else refuse."""
         code, text = (b"200", b"OK") if refusal is None else (b"400", b"wrong cookie")
         host = plain_host(request[5].decode("ascii", "replace"))
         if refusal is None:
@@ -916,7 +924,8 @@ class Wire:
         else:
             self.refusals.refused(host, refusal)
         self.zap.send_multipart([*request[:4], code, text, b"", b""])
-        self.unread.append(self._authenticate)  # the send may have consumed the event of input
+        # Check for more requests, because sending may have cleared the socket's readable event.
+        self.unread.append(self._authenticate)
 
     def _end(self, ended: threading.Event) -> None:
         if not self._over:

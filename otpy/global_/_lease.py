@@ -213,7 +213,7 @@ class LeasedNames:
         return self._register(name, pid, ref)
 
     def decline(self, name: Any, pid: Pid) -> None:
-        """End the candidacy of a standby, and release the lease that it has not taken."""
+        """End a standby's candidacy, and release any lease that it has won but not yet claimed."""
         gen_server.cast(SERVER, ("decline", name, pid))
 
     def unregister_name(self, name: Any) -> None:

@@ -222,8 +222,9 @@ class Child(Side):
         return self.talk().value(what, fields, value)
 
     def with_terms(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Do what ``origins.with_terms`` does, in the parent, which has the terms."""
-        if self._is_fork or _current.current_or_none() is not None:  # or it has a node of its own
+        """Run ``origins.with_terms`` in the parent, because the leadership terms are kept there."""
+        # A fork of this child, or code that has started its own node, uses its local terms.
+        if self._is_fork or _current.current_or_none() is not None:
             return function(origins.current_terms(), *args)
         return self.ask("with_terms", (), pack((function, args)))
 

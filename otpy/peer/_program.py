@@ -400,7 +400,7 @@ class Program(Side):
                 pass
 
     def hold_up(self, work: LingeringWork) -> None:
-        """Be a part of ``work`` until the OS process has ended."""
+        """Keep ``work`` from counting as finished until this OS process has ended."""
         with self._lock:
             if self._waiters is not None:
                 work.add(self)
@@ -577,7 +577,7 @@ class Program(Side):
 
 
 def _with_terms(talk: Conversation, value: Packed) -> Result:
-    """Answer ``origins.with_terms``. All code of a child works for the terms of its owner."""
+    """Run ``origins.with_terms`` for a child, with the leadership terms of the child's owner."""
     program = talk.side
     assert isinstance(program, Program)
     function, args = program.open(talk, value)

@@ -268,7 +268,7 @@ def _with_hint(error: CallExit, scope: str) -> CallExit:
 
 
 def _missing(scope: str) -> str:
-    """Say that a scope does not run, and how to start it."""
+    """Return an error message that says that a scope is not running, and how to start it."""
     argument = "" if scope == DEFAULT else shown(scope)
     return (
         f"the scope {shown(scope)} does not run on {current().node.name}; put "

@@ -419,7 +419,7 @@ class ClusterSimulation(Simulation):
         self.history.add("fault", "", fault, seconds)
 
     def _draw_witness(self, killed: str) -> None:
-        """In half of all crashes, let another node see the exit, as if it had the same host."""
+        """In half of all crashes, notify another node of the exit, as if both ran on one host."""
         if self.nodes and self._witnesses.random() < 0.5:
             self.network.show_exit(killed, self._witnesses.choice(sorted(self.nodes)))
 

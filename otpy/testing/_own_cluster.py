@@ -38,10 +38,11 @@ def keep_apart() -> Callable[[], None]:
 
 
 def forget_cluster() -> Callable[[], None]:
-    """Replace an inherited ``OTPY_CLUSTER``; return the function that undoes that.
+    """Override an inherited ``OTPY_CLUSTER``, and return a function that restores it.
 
-    A developer's shell may have the URL of production. So may a ``.env`` file, whose loader would
-    fill in a variable that is missing. A test can still assign its own value.
+    A developer's shell or ``.env`` file may hold the URL of the production database. The variable
+    gets a placeholder, because a ``.env`` loader would fill it in if it were unset. A test can
+    still assign its own value.
     """
     names = [name for name in ("OTPY_CLUSTER", "OTPY_CLUSTER_NAME") if name in os.environ]
     inherited = {name: os.environ.pop(name) for name in names}

@@ -121,9 +121,11 @@ class Drill:
         if isinstance(releases, (str, Path)) or not all(Path(one).is_dir() for one in releases):
             raise BadArgument(f"releases={shown(releases)}; expected a list of directories")
         self._env = {name: str(value) for name, value in (env or {}).items()}
-        if isinstance(options.get("cluster"), str):  # so that it may have {store}, too
+        # Pass ``cluster`` through the environment, so that {store} is expanded in it too.
+        if isinstance(options.get("cluster"), str):
             self._env[CLUSTER_VARIABLE] = options.pop("cluster")
-        cluster_options({}, self._env)  # so that it raises here, and not in a process manager
+        # Validate the setting now, so that the error is raised here and not in a process manager.
+        cluster_options({}, self._env)
         if store is None and any("{store}" in value for value in self._env.values()):
             raise BadArgument("env has {store}, but there is no store=")
         if store is not None and options.get("network") == "netns":

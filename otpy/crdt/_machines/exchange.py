@@ -123,10 +123,10 @@ class Exchange:
             self.away[pid] = (peer.seen, now)
 
     def exited(self, creation: Creation, now: float) -> Effects:
-        """Handle the certain end of a node, whose replica would otherwise count as out of reach."""
+        """Mark the replicas of a node that has exited as ended, rather than merely unreachable."""
         peer = self.peers.get(creation.node)
         if peer is not None and peer.pid.creation == creation:
-            self.lost(peer.pid, False, now)  # its ``Down`` is still on its way
+            self.lost(peer.pid, False, now)  # the peer's ``Down`` message has not arrived yet
         may_run = {*self.away, *self.map.vector} - self.ended.keys()
         ended = sorted(one for one in may_run if one.creation == creation)
         if not ended:

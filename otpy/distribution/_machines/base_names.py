@@ -26,11 +26,11 @@ class Named(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def has_default_name(self) -> bool:
-        """True if the name is known to have a process id."""
+        """True if the name is known to be a default name, such as one that ends in a process id."""
         return self.base_name not in ("", short_name(self.name))
 
     def is_namesake(self, other: "Named") -> bool:
-        """Return whether this node accepts the name of another one that it has not expected."""
+        """Return whether this node accepts ``other`` in place of the name that it expected."""
         if other.base_name:
             is_same = other.base_name == self.base_name
             return is_same and (self.has_default_name or other.has_default_name)
@@ -39,5 +39,5 @@ class Named(msgspec.Struct, frozen=True, array_like=True):
 
 
 def short_name(name: str) -> str:
-    """Return what stands before the ``@`` in the name of a node."""
+    """Return the part of a node's name before the ``@``."""
     return name.partition("@")[0]

@@ -42,8 +42,9 @@ from otpy.terms.values import is_whole
 # | "never"  | none                                                            |
 
 AutoConnect = Literal["always", "once", "never"]
-# Why there is no session with a node: nothing has answered, the node has answered but has not
-# connected back, it has said goodbye, or the dialing node has reached itself.
+# Why there is no session with a node. "unanswered" means that nothing answered at the address, and
+# "one_way" that the node answered but did not connect back. "declined" means that the node said
+# goodbye, and "itself" that the address belongs to the dialing node.
 Failure = Literal["unanswered", "one_way", "declined", "itself"]
 MAX_NODES = 1000  # nodes accepted from discovery, because a malicious source may name any number
 MAX_PORT = 65535

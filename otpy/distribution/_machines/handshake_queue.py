@@ -12,15 +12,17 @@ again.
 A node whose first dial had to wait is *postponed* until that attempt ends. It counts as reachable,
 because otherwise the peers would take the wait for an overlapping partition.
 
-An attempt at a silent host frees its place, but still holds four files. So only the latest
-``MAX_SILENT`` of these attempts stay open.
+An attempt to reach a silent host frees its place, but still holds four file descriptors. So only
+the latest ``MAX_SILENT`` of these attempts stay open.
 """
 
 from collections.abc import Sequence
 
 import msgspec
 
-MAX_SILENT = 32  # attempts; with the usual eight places, each host has over a second to answer
+# The maximum number of open connection attempts to hosts that have not answered. With the default
+# of eight handshakes at a time, this gives each host more than a second to answer.
+MAX_SILENT = 32
 
 
 class HandshakeQueue(msgspec.Struct):
@@ -31,10 +33,11 @@ class HandshakeQueue(msgspec.Struct):
     first: dict[str, None] = {}  # waiting, and never dialed before
     again: dict[str, None] = {}  # waiting for another attempt
     postponed: dict[str, None] = {}
-    silent: dict[str, None] = {}  # open without a place, the oldest first
+    # Unanswered attempts that are still open but no longer count toward ``limit``, oldest first.
+    silent: dict[str, None] = {}
 
     def is_queued(self, name: str) -> bool:
-        """Return whether a node waits for a place."""
+        """Return whether a node is waiting in the queue to be dialed."""
         return name in self.first or name in self.again
 
     def prefer(self, names: Sequence[str]) -> None:
@@ -43,7 +46,10 @@ class HandshakeQueue(msgspec.Struct):
         self.again = {name: None for name in names if name in self.again} | self.again
 
     def fell_silent(self, name: str) -> str | None:
-        """Free the place of a silent host. Return an attempt to give up, if there are too many."""
+        """Stop counting an unanswered attempt toward ``limit``.
+
+        If there are now too many such attempts, return the node whose attempt should be cancelled.
+        """
         self.release(name)
         self.silent[name] = None
         if len(self.silent) <= MAX_SILENT:

@@ -72,11 +72,13 @@ class OverlappingPartitions(msgspec.Struct):
     excluded: dict[str, Creation] = msgspec.field(
         default_factory=dict[str, Creation]
     )  # disconnected by us
-    spared: list[Pair] = msgspec.field(default_factory=list[Pair])  # by the latest check
-    scripts: set[str] = msgspec.field(default_factory=set[str])  # whether connected or not
+    # The broken pairs that the latest check tolerated, because Raft needs the peer's session.
+    spared: list[Pair] = msgspec.field(default_factory=list[Pair])
+    # The nodes that are known to be scripts, whether they are connected or not.
+    scripts: set[str] = msgspec.field(default_factory=set[str])
 
     def reachable(self) -> list[str]:
-        """Return the connected and the excluded nodes and the scripts, to report to the peers."""
+        """Return the nodes to report as reachable: connected nodes, excluded nodes and scripts."""
         return sorted({*self.peers, *self.excluded, *self.scripts})
 
     # Events.

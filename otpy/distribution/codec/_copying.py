@@ -36,10 +36,10 @@ def copied(value: Any, module: str) -> Any:
 
 
 def copied_template(value: Any, owners: Sequence[object]) -> tuple[Any, dict[int, Any]]:
-    """Return a copy as ``copied`` does, and the objects that the copy replaces, by their ids.
+    """Return a copy as ``copied`` does, and a dict of the originals that were copied, by id.
 
-    ``owners`` are the modules and classes that name constants. The value itself is copied even if
-    it has such a name.
+    ``owners`` are the modules and classes whose attributes may be constants, which are not copied.
+    ``value`` itself is copied even if it is such an attribute.
     """
     copying = _Copying(owners, template=value)
     if (made := copying.copy_if_possible(value)) is value:

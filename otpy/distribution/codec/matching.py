@@ -86,7 +86,10 @@ class Plan:
         return f"{self.layout.kind.__module__}:{self.layout.kind.__qualname__}"
 
     def why_unknown(self, field: str) -> str:
-        """Return the error for a written field that the class lacks, with the safe remedy first."""
+        """Return the error text for a field that the value has but the class lacks.
+
+        The remedies that lose no data come first.
+        """
         lacking = [name for name in self.layout.names if name not in self.taken and name != UNSET]
         remedy = f"{_renaming(lacking, [field])} " if lacking else ""
         if any(field in vars(base) for base in self.layout.kind.__mro__):
@@ -98,7 +101,7 @@ class Plan:
         )
 
     def _why_lacking(self, field: str) -> str:
-        """Return the error for a field without a default that the value lacks."""
+        """Return the error text for a required field that the value lacks."""
         unused = [name for name, at in self._positions.items() if at not in self.taken.values()]
         renaming = f"{_renaming([field], unused)} " if unused else ""
         return (
@@ -239,7 +242,7 @@ def positions_of(layout: Layout) -> list[str]:
 
 
 def _renaming(present: list[str], former: list[str]) -> str:
-    """Return the advice to declare that one of the ``former`` fields has a ``present`` name."""
+    """Return advice on declaring that a field in ``former`` was renamed to one in ``present``."""
     new = present[0] if len(present) == 1 else "NEW_NAME"
     old = former[0] if len(former) == 1 else "OLD_NAME"
     return f'If you have renamed it, put @formerly(fields={{"{new}": "{old}"}}) above the class.'
