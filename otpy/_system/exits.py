@@ -24,7 +24,7 @@ def own_identity() -> str:
     pid = os.getpid()
     boot = kernel_file("/proc/sys/kernel/random/boot_id").strip()
     try:
-        # A ``/proc`` of another namespace would describe other processes under the same pids.
+        # If ``/proc`` belongs to another pid namespace, its pids refer to different processes.
         if not boot or os.readlink("/proc/self") != str(pid):
             return ""
         namespaces = [os.readlink(f"/proc/self/ns/{kind}") for kind in ("pid", "net")]
@@ -43,7 +43,8 @@ def open_process(identity: str, own: str) -> int | None:
             file = _open_pid(int(pid))
         case _:
             return None
-    # Compare only now that the descriptor refers to one process for good.
+    # Check the start time after opening the descriptor, because the pid could be reused between an
+    # earlier check and the opening.
     if file is not None and start_time(int(pid)) != started:
         os.close(file)
         return None
@@ -61,7 +62,7 @@ def _open_pid(pid: int) -> int | None:
 
 
 def events_of(file: int) -> int:
-    """Return the present events of a descriptor. ``READABLE`` means that its process has ended."""
+    """Poll a descriptor without waiting. ``READABLE`` means that the OS process has ended."""
     poll = new_poll()
     poll.register(file, READABLE)
     return sum(events for _, events in poll.poll(0))

@@ -9,7 +9,7 @@ from collections.abc import Callable
 # plain thread costs one more system call. Check with tests/runtime/test_plain_threads.py.
 
 CAN_FORK = hasattr(os, "fork")
-MADV_WIPEONFORK = 18  # Python has no name for it
+MADV_WIPEONFORK = 18  # Python's ``mmap`` module lacks this constant
 
 
 def require_fork(feature: str, error: Callable[[str], BaseException]) -> None:
@@ -44,7 +44,9 @@ def _pid_reader() -> Callable[[], int]:
         known[0] = os.getpid()
         return known[0]
 
-    register_at_fork(after_in_child=ask_system)  # an emulator may accept the advice and ignore it
+    # Refresh the pid in Python's fork hook too, because an emulator may accept ``MADV_WIPEONFORK``
+    # and then ignore it.
+    register_at_fork(after_in_child=ask_system)
     return lambda: known[0] or ask_system()
 
 

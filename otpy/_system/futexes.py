@@ -22,13 +22,13 @@ from otpy._system.kernel import prctl_result
 # tests/runtime/test_many_threads.py.
 
 PR_FUTEX_HASH, SET_SLOTS, GET_SLOTS = 78, 1, 2
-FEW_THREADS = 64  # the kernel's own table is good enough for so many
+FEW_THREADS = 64  # the number of threads up to which the kernel's default table is large enough
 FIRST_SLOTS = 4096  # a slot takes 64 bytes
 SLOTS_PER_THREAD = 2
 
 
 def grow_futex_table() -> None:
-    """Have the table enlarged if the threads have outgrown it, without waiting for that.
+    """Enlarge the futex table in the background, if the threads have outgrown it.
 
     Call this wherever any number of threads may be started. A node's watchdog also calls it, for
     the threads that other code starts.
@@ -39,7 +39,7 @@ def grow_futex_table() -> None:
 
 
 class _Table:
-    """What otpy has asked of the kernel for one OS process."""
+    """The sizes that otpy has requested for the futex table of one OS process."""
 
     def __init__(self) -> None:
         self._wanted = 0
@@ -50,7 +50,8 @@ class _Table:
         if needed <= self._wanted:
             return
         slots = self._wanted = max(FIRST_SLOTS, _power_of_two(needed))
-        # The kernel keeps the caller waiting for about 20 ms, which is too long for a scheduler.
+        # Resize on a separate thread, because the system call blocks for about 20 ms, which is too
+        # long for a scheduler.
         work = threading.Thread(target=self._resize, args=(slots,), name="otpy-futex", daemon=True)
         try:
             work.start()
@@ -72,9 +73,10 @@ def _table_of(_pid: int) -> _Table:
 
 
 def _is_default(slots: int) -> bool:
-    """Return whether the kernel may have chosen this size, because it does not say who has.
+    """Return whether the kernel could have chosen this table size by itself.
 
-    Any other size is the program's choice. That includes 0, which selects the system's table.
+    The kernel does not report whether the program has set the size, so this is a guess. Any other
+    size must be the program's choice. That includes 0, which selects the system-wide table.
     """
     return 16 <= slots <= max(16, _power_of_two(4 * os.sysconf("SC_NPROCESSORS_ONLN")))
 

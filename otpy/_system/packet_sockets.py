@@ -25,17 +25,20 @@ from otpy._system.sockets import NO_SIGPIPE
 # tests/distribution/test_direct_links.py.
 
 ARE_SUPPORTED = sys.platform == "linux"
-CREDENTIALS = Struct("iII")  # the process, user and group at the other end
+CREDENTIALS = Struct("iII")  # the layout of ``SO_PEERCRED``: the peer's pid, uid and gid
 PACKET_OVERHEAD = 32  # bytes of the send buffer that the kernel does not let a packet use
 
 _OPEN: set[socket.socket] = set()
-_CHANGING = threading.RLock()  # prevents a fork while an open socket is not in the set
+# A fork waits for this lock, so that the child inherits no socket that is missing from ``_OPEN``.
+_CHANGING = threading.RLock()
 
 
 def _opened(
     make: Callable[[], socket.socket], prepare: Callable[[socket.socket], None]
 ) -> socket.socket:
-    libc()  # a static build of Python cannot load it, and then could not use the socket
+    # Fail early if the C library cannot be loaded, as in a static build of Python, because the
+    # socket would be unusable.
+    libc()
     with _CHANGING:
         sock = make()
         _OPEN.add(sock)
@@ -87,7 +90,8 @@ def accept(listener: socket.socket, max_packet: int) -> socket.socket:
 
     def prepare(sock: socket.socket) -> None:
         _check_user(sock)
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, max_packet)  # the kernel doubles it
+        # Linux doubles the requested buffer size, which leaves room for ``PACKET_OVERHEAD``.
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, max_packet)
         if sock.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF) < max_packet + PACKET_OVERHEAD:
             raise OSError("the kernel's limit net.core.wmem_max is too low")
 
@@ -103,10 +107,11 @@ def close(sock: socket.socket) -> None:
 
 @cache
 def libc() -> Any:
-    """Return the C library, whose ``send`` and ``recv`` keep the interpreter's lock.
+    """Return the C library, loaded so that ``send`` and ``recv`` do not release the GIL.
 
-    The methods of a socket release it, which costs a switch interval beside a thread that computes.
-    Pass only bytes, buffers and small ints, because ``argtypes`` would slow down every call.
+    Python's socket methods release the GIL. If another thread is computing, getting it back takes a
+    whole switch interval. Pass only bytes, buffers and small ints: ``argtypes`` is not set, because
+    it would slow down every call.
     """
     return ctypes.PyDLL(None, use_errno=True)
 

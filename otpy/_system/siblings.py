@@ -35,7 +35,7 @@ def is_running(pid: int) -> bool:
 
 
 def start_time(pid: int) -> str:
-    """Return when any OS process started, in ticks since the boot; "" if that is unknown."""
+    """Return the start time of an OS process in clock ticks since boot, or "" if unknown."""
     stat = _stat(pid)
     return stat[STARTED] if stat else ""
 

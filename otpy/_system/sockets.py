@@ -26,7 +26,7 @@ def plain_host(address: str) -> str:
 
 
 def ends_of(descriptor: int) -> Ends | None:
-    """Return the ends of a library's connection, or None if the descriptor is no longer one."""
+    """Return both addresses of a descriptor's TCP connection, or None if it is not connected."""
     try:
         connection = socket.socket(fileno=descriptor)
     except OSError:
@@ -46,7 +46,7 @@ def source_address(host: str) -> str:
     """Return the address from which this machine reaches a host. Raises ``OSError``."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
-        probe.connect((host, 9))  # this sends nothing, so any port will do
+        probe.connect((host, 9))  # connecting a UDP socket sends nothing, so any port will do
         return str(probe.getsockname()[0])
 
 

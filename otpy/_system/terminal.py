@@ -38,9 +38,10 @@ def takes_escapes(stream: TextIO) -> bool:
 
 
 def stop_on_hangup(stop: Callable[[], object]) -> bool:
-    """Call ``stop`` at the first SIGHUP, if that signal would kill the program; return whether so.
+    """Install a handler that calls ``stop`` at the first SIGHUP; return whether it was installed.
 
-    It would not under ``nohup``, or if the program has a handler of its own.
+    The handler is installed only if SIGHUP would otherwise kill the program. That is not the case
+    under ``nohup``, or if the program has a handler of its own.
     """
     if HANGUP is None or threading.current_thread() is not threading.main_thread():
         return False
@@ -53,7 +54,7 @@ def stop_on_hangup(stop: Callable[[], object]) -> bool:
         if os.getpid() != owner:  # a forked child has nothing to stop
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
-        elif is_first:  # both the shell and the kernel send one
+        elif is_first:  # SIGHUP may arrive twice, from the shell and from the kernel
             is_first = False
             discard_failing_output(has_hung_up=True)
             stop()
@@ -69,14 +70,16 @@ def discard_failing_output(has_hung_up: bool) -> None:
     After a hangup this includes pipes, because a reader such as ``tee`` ends with the terminal.
     """
     for stream in (sys.__stdout__, sys.__stderr__):
-        with suppress(OSError, ValueError):  # the program has closed it
+        with suppress(OSError, ValueError):  # the program may have closed the stream
             buffer = getattr(stream, "buffer", None)
             file: Any = getattr(buffer, "raw", buffer)
             if isinstance(file, io.FileIO) and (has_hung_up or file.isatty()):
                 # The stream is changed in place, because log handlers refer to it.
                 vars(file)["write"] = partial(_write, file)
                 if has_hung_up:
-                    file.write(b"")  # for C code and new programs, which use the descriptor
+                    # If this empty write fails, ``_write`` redirects the descriptor. C code and
+                    # subprocesses need that, because they write to the descriptor directly.
+                    file.write(b"")
 
 
 def _write(file: io.FileIO, data: bytes) -> int:

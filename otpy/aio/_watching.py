@@ -17,7 +17,7 @@ R = TypeVar("R")
 
 
 class Values(AsyncIterator[R]):
-    """The values of a watch. Unlike a generator, it can go on after a wait was cancelled."""
+    """An iterator over a watch's values. Unlike a generator, it survives a cancelled wait."""
 
     def __init__(self, watcher: Watcher, node: Node) -> None:
         self._watcher: Watcher | None = watcher

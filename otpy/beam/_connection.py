@@ -44,8 +44,10 @@ SKIPPED_HEAD = 4096  # bytes of a frame over the limit that are read, to name it
 MONITOR_PAUSE = 0.001  # seconds for which a monitor is held back: see rule 3 of ``beam_link``
 BURST_TIME = 0.0005  # seconds in which signals of one scheduler leave together
 DEMONITOR_DELAY = 0.05  # seconds for which the end of a monitor waits to be sent
-MAX_COUNTED_BYTES = BUSY_LIMIT + 1  # bytes of one message that count, so that it ends no connection
-# Bytes of unsent data for a BEAM node at which its connection is ended.
+# One message counts as at most this many unsent bytes, so that a single large message cannot cause
+# the connection to be closed.
+MAX_COUNTED_BYTES = BUSY_LIMIT + 1
+# The connection to a BEAM node is closed when this many bytes are waiting to be sent.
 OVERLOAD_BYTES = 64 * BUSY_LIMIT
 
 Data = bytes | bytearray

@@ -44,9 +44,9 @@ from otpy.terms.texts import shown
 
 LOG = logger("otpy.beam")
 SERVER: Final = "beam_names"
-CHECKS_PER_TICKTIME = 8  # checks in ``net_ticktime``, at least
-# Names are given up when a BEAM node has been silent for this share of ``net_ticktime``, because
-# the BEAM node may have dropped this node by then.
+CHECKS_PER_TICKTIME = 8  # the minimum number of checks within one ``net_ticktime``
+# This node gives up its global names when a BEAM node has been silent for this fraction of
+# ``net_ticktime``, because the BEAM node may have dropped this node by then.
 SILENCE_SHARE = 0.5
 RETRY_PAUSE = 0.1  # seconds between two attempts
 ANSWER_TIMEOUT = 5.0  # seconds for a BEAM node to answer a question

@@ -20,8 +20,8 @@ LEAST_LIMIT = 128 * 1024  # bytes; a BEAM node sends longer messages in fragment
 class BeamTimings:
     """The limits of the connections with BEAM nodes that otpy's tests change."""
 
-    # Seconds that a handshake with a BEAM node may take, as on a BEAM. A message waits as long for
-    # its connection.
+    # Seconds that a handshake with a BEAM node may take; Erlang has the same limit. This also
+    # limits how long a message waits for its connection to open.
     handshake_timeout: float = 7.0
     handshakes: int = 100  # handshakes that BEAM nodes may have open at the same time
     release_timeout: float = 1.0  # seconds for a BEAM node to report its release

@@ -29,10 +29,11 @@ from otpy.terms.texts import shown
 from otpy.terms.values import is_list
 
 LOG = logger("otpy.beam")
-# Seconds between two greetings, and between two searches for new BEAM nodes that have groups.
+# Seconds between two ticks. On each tick, the server greets the BEAM nodes that have not answered
+# yet, and asks the others for further nodes.
 GREETING_INTERVAL = 1.0
-MAX_REMEMBERED_NODES = 10  # nodes that are remembered for the time after a break of all connections
-PREFIX: Final = "beam_pg:"  # it keeps the name of a scope's server apart from that of ``pg``
+MAX_REMEMBERED_NODES = 10  # BEAM nodes to remember, in case all connections break
+PREFIX: Final = "beam_pg:"  # avoids a name clash with the server of otpy's own ``pg`` scope
 # ``erlang:nodes()`` through ``rex``, which answers C nodes as well
 NODES: tuple[Any, ...] = (Atom("call"), Atom("erlang"), Atom("nodes"), [], Atom("user"))
 

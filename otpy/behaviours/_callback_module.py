@@ -127,7 +127,7 @@ def instance_of(cls: type[T]) -> T:
     except TypeError as error:
         has_run_init = error.__traceback__ is not None and error.__traceback__.tb_next is not None
         if has_run_init or getattr(cls, "__abstractmethods__", None):
-            raise  # no argument is missing
+            raise  # this TypeError was not caused by a missing argument
         raise TypeError(
             f"{error}; otpy calls {cls.__name__}() without arguments, and passes the argument of "
             "the start to init, so take it there: def init(self, arg)"
@@ -247,13 +247,16 @@ class CallbackModule(ChildClass):
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
     _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt", "stall_limit")
     _otpy_takes_name = True
-    # See ``_singleton/holders.py``. A server of otpy sets the second and third of these for the
-    # user's class that it runs.
-    _otpy_is_holder: ClassVar[bool] = False  # also between its terms
+    # The next three attributes decide how long a callback may run (``_singleton/holders.py``). When
+    # one of otpy's servers wraps a user's class, the server sets ``_otpy_runs_user_code`` and
+    # ``_otpy_stall_limit`` on behalf of that class.
+    _otpy_is_holder: ClassVar[bool] = False  # True for a ``Leader``, even while it is not leading
     _otpy_runs_user_code = False
     _otpy_stall_limit: float | None = None
-    _otpy_needs_reserve: ClassVar[bool] = False  # see ``BehaviourLoop`` in the runtime
-    _otpy_default_shutdown: ClassVar[float | None] = None  # the deadline of a stop replaces it
+    _otpy_needs_reserve: ClassVar[bool] = False  # see ``needs_reserve`` in ``process_state.py``
+    # The class's default ``shutdown`` time in seconds. If the user keeps this default, the deadline
+    # of the program's stop applies instead.
+    _otpy_default_shutdown: ClassVar[float | None] = None
 
     def __init_subclass__(
         cls,

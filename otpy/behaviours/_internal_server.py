@@ -31,7 +31,9 @@ class InternalServer(GenServer[S], NotesStop, kernel=True):
     log: ClassVar[Logger] = logger("otpy.gen_server")
     title: ClassVar[str]
     supervises: ClassVar[bool] = False
-    _otpy_reports_as: str | None = None  # the name of the supervisor on whose behalf it supervises
+    # If this server supervises a child on behalf of a horde or an election, log reports show this
+    # name as the supervisor.
+    _otpy_reports_as: str | None = None
     _otpy_pool_size: int | None = None  # the number of its children that share the cores
     is_stopping = False  # True while a supervisor stops all its children, because it ends
 

@@ -188,12 +188,15 @@ def _restarts_with_same_state(loop: "BehaviourLoop") -> bool:
 def _first_lines(
     loop: "BehaviourLoop", why: Any, error: BaseException | None, item: Any
 ) -> list[str]:
-    """Say which code has failed, and how. Log viewers group records by their first line."""
+    """Return the opening lines of a crash report, which say which code has failed and how.
+
+    The first line names the failure, because log viewers group records by their first line.
+    """
     title = f"{loop.title} {called(loop.proc)} terminating"
     cls = loop.module._otpy_callback_class()
     code = f"{class_name(cls)}.{_failed_callback(loop, cls, error, item)}"
     if raised := exception_line(why, error):
-        return [f"{code} raised {raised}; {title}"]  # the traceback follows
+        return [f"{code} raised {raised}; {title}"]  # the report adds the traceback later
     reason = f"** {shown_reason(why)}"
     if is_tuple(why) and len(why) == 2 and is_word(why[0], "bad_return_value"):
         return [f"{code} returned a bad value; {title}", reason, expected(loop, item, why[1])]
@@ -203,7 +206,7 @@ def _first_lines(
 def _failed_callback(
     loop: "BehaviourLoop", cls: type, error: BaseException | None, item: Any
 ) -> str:
-    """Return the name of the callback that has failed, which may be one that runs at the end."""
+    """Return the name of the callback that has failed, which may also be ``terminate``."""
     frames = [] if error is None else [frame for frame, _ in walk_tb(error.__traceback__)]
     own = [frame for frame in reversed(frames) if not is_frame_of_loop(frame)]
     usual = callback_for(item) or ("init" if loop.starter is not None else "terminate")
@@ -300,9 +303,10 @@ class BehaviourLoop:
         self.proc: Process = None  # type: ignore[assignment]  # set before the process starts
         self.idle_timeout: float | None = None
         self.paused_timeout: float | None = None  # ``idle_timeout`` as it was before ``suspend``
-        self.as_child: Child | None = None  # its supervisor's record of it
-        self.starting_child: Child | None = None  # the child that a supervisor starts now
-        self.holds_since: float | None = None  # when it got its cluster-wide name, or its term
+        self.as_child: Child | None = None  # the supervisor's record of this process
+        self.starting_child: Child | None = None  # the child that this supervisor is starting
+        # The time at which the process got its cluster-wide name or began its term.
+        self.holds_since: float | None = None
         self.suspended = False
         self.standby: _standby.Standby | None = None
         self.lost_lease: LostLease | None = None
@@ -343,15 +347,16 @@ class BehaviourLoop:
 
     @property
     def held(self) -> "deque[Any] | None":
-        """The items that wait for the end of a suspension or a standby."""
+        """The mailbox items that are held back while the process is suspended or is a standby."""
         return self.proc.held
 
     @property
     def stands_by(self) -> bool:
-        """True while another process does its work, for inspection."""
+        """True while this process waits to take over from another. Inspection tools show this."""
         return self.standby is not None
 
-    # The answers to the runtime, whose protocol ``BehaviourLoop`` explains them.
+    # The runtime uses the members below. They are documented in the protocol ``BehaviourLoop`` in
+    # ``runtime/process_state.py``.
 
     @property
     def initial_call(self) -> str:
@@ -364,7 +369,9 @@ class BehaviourLoop:
 
     @property
     def needs_reserve(self) -> bool:
-        kind: type = type_of(self.module)  # a stop must not run code of the user's object
+        # Read the flag from the class, because an attribute lookup on the user's object could run
+        # the user's code during a stop.
+        kind: type = type_of(self.module)
         return issubclass(kind, CallbackModule) and kind._otpy_needs_reserve
 
     @property
@@ -573,7 +580,7 @@ class BehaviourLoop:
         if not self.proc.alive:
             raise ProcessExit(self.proc.reason)
         if self.proc.ending.reason is not None and is_cancelled(error):
-            raise ProcessExit(self.proc.ending.reason)  # its supervisor cancelled the callback
+            raise ProcessExit(self.proc.ending.reason)  # the supervisor cancelled the callback
         stopped_too = isinstance(error, CallExit) and is_word(error.reason, SHUTDOWN, NOPROC)
         if self.proc.ending.reason is not None and stopped_too:
             why = shown_reason(reason_of(error))

@@ -31,7 +31,7 @@ S = TypeVar("S")
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 LOG = logger("otpy.gen_server")
-NOBODY = object()  # the caller of a method that a cast runs
+NOBODY = object()  # passed as ``from_`` when a request comes as a cast, and so has no caller
 Expected = type[Exception] | tuple[type[Exception], ...]
 
 

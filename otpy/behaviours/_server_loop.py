@@ -266,7 +266,7 @@ class Loop(BehaviourLoop):
         answer_call(self.proc, from_, True, value)
 
     def _run(self, callback: Callable[[Any, Any], Any], message: Any, item: Any) -> Any:
-        self.proc.timing = None  # as ``begin_callback``, in less time
+        self.proc.timing = None  # restart the stall timer; faster than calling ``begin_callback``
         try:
             result = callback(message, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report

@@ -1,4 +1,4 @@
-"""The end of a ``CallTimeout``'s text: what the server is doing, and what the caller can do."""
+"""The hint in a ``CallTimeout``: what the server is doing, and what the caller can do about it."""
 
 from math import inf
 
@@ -11,25 +11,31 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
 
-STACK_INTERVAL = 0.1  # seconds between two looks at a stack, whose cost grows with the threads
+# The minimum number of seconds between two reads of a server's stack. Reading a stack gets slower
+# as the number of threads grows.
+STACK_INTERVAL = 0.1
 ADVICE = "If it needs longer, pass a larger timeout= to the call"
 
 
 class StackLooks:
-    """When a node has last read a stack for this text. Thousands of calls may time out together."""
+    """The time at which the node last read a server's stack for a timeout hint.
+
+    The reads are rate-limited, because thousands of calls may time out together.
+    """
 
     latest = -inf
 
 
 def timeout_hint(me: Process, dest: Pid | At, tag: int) -> str:
-    """Return the end of the text for a call to ``dest`` that has timed out."""
+    """Return the hint to append to the error message when a call to ``dest`` has timed out."""
     node = me.node
     if not node.is_here(dest):
         return f": the server on {dest.node} has not replied; otpy inspect shows why. {ADVICE}"
     server = node.procs.get(dest) if isinstance(dest, Pid) else None
     if server is None or server.server is None:
         return f": the process has not replied. {ADVICE}"
-    if failure := getattr(server.server, "save_failure", None):  # a stored key of a horde
+    # Only a horde's server that saves its state has the attribute ``save_failure``.
+    if failure := getattr(server.server, "save_failure", None):
         return f": the server waits for a save, which keeps failing: {failure}"
     waiting = queue_length(server)
     mailbox = f", and its mailbox has {waiting} message{'s' * (waiting > 1)}" if waiting else ""

@@ -8,7 +8,7 @@ from otpy.runtime._mistakes import AT_IMPORT, LOG
 from otpy.terms.values import is_hashable, type_of
 
 STATE_LAST = ("handle_info", "handle_cast", "handle_continue")
-MAX_DECORATORS = 20  # a limit, because ``__wrapped__`` may lead in a circle
+MAX_DECORATORS = 20  # decorators to unwrap at most, because ``__wrapped__`` may form a cycle
 MAX_DEPTH = 4  # levels of a child's start call in which the state is looked for
 REUSED_ARGUMENT = (
     "This state is the child's start argument, or a part of it, so a restart gets the same object "
@@ -17,9 +17,10 @@ REUSED_ARGUMENT = (
 
 
 def warn_of_swapped_state(cls: type, behaviour: type) -> None:
-    """Warn once of the callbacks that take the state first, as a request method does.
+    """Warn about callbacks that mistakenly take the state before the message.
 
-    A callback that ``cls`` inherits from another class of ``behaviour`` has had its warning.
+    Only request methods take the state first. A callback that ``cls`` inherits from another
+    subclass of ``behaviour`` is skipped, because it was checked with that class.
     """
     checked = [base for base in cls.__bases__ if issubclass(base, behaviour)]
     swapped: list[str] = []
@@ -45,7 +46,7 @@ def _definition(cls: type, name: str) -> object:
 def _parameters(callback: object) -> tuple[str, ...]:
     """Return the names of a function's positional parameters, looking through its decorators.
 
-    Every program defines a server, so this avoids the slow import of ``inspect``.
+    This avoids ``inspect``, whose slow import would delay every program that defines a server.
     """
     for _ in range(MAX_DECORATORS):
         if type(callback) is not FunctionType:
@@ -57,9 +58,9 @@ def _parameters(callback: object) -> tuple[str, ...]:
 
 
 def _parameter_after_state(callback: object) -> str | None:
-    """Return the name of a method's second parameter, if only the first is named for the state."""
+    """Return ``x`` for a method like ``(self, state, x)``, whose parameters look swapped."""
     match _parameters(callback):
-        # In ``handle_cast(self, state, old_state)``, the request really is a state.
+        # Accept ``handle_cast(self, state, old_state)``, where the message is itself a state.
         case [_, "state", second, *_] if "state" not in second.split("_"):
             return second
         case _:
@@ -67,7 +68,7 @@ def _parameter_after_state(callback: object) -> str | None:
 
 
 def is_reused_argument(state: object, start: object) -> bool:
-    """Return whether a state is a mutable object that ``start`` of a child spec passes again."""
+    """Return whether the state is a mutable part of ``start``, which a restart would reuse."""
     return _contains(start, state, MAX_DEPTH) and _seems_mutable(state)
 
 
@@ -87,7 +88,7 @@ def _contains(whole: Any, wanted: object, depth: int) -> bool:
 
 
 def _seems_mutable(value: object) -> bool:
-    """Apply Python's convention that only an immutable object is hashed by its contents."""
+    """Guess whether a value is mutable. By convention, only immutable values hash by content."""
     if value is None or callable(value):
         return False
     return type_of(value).__hash__ is object.__hash__ or not is_hashable(value)

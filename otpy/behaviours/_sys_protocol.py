@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 # Debugging: counts, logs and traces of a process's messages.
 
-LEAVE = "$leave"  # the kind of the item that a loop sends itself to put off its shutdown
+LEAVE = "$leave"  # the kind of ``System`` message that a server sends itself to defer its shutdown
 LOG = logger("otpy.sys")
 LOGGED = ("get", "print")  # requests to ``sys.log`` for the events that it has kept
 WITH_TIMES = "get_with_times"  # a request to ``sys.statistics`` that a BEAM node makes

@@ -14,13 +14,14 @@ from otpy.terms.values import INFINITE, in_seconds, is_seconds
 
 PAUSE_SHARE = 0.1  # the first pause before a restart, as a share of the interval
 LONGEST_FIRST_PAUSE = 60.0  # seconds
-# Ticks that must return before the next crash begins a new run of failures. One would prove little,
-# because every restart begins with a tick.
+# After this many successful ticks, the next crash counts as a first failure again. A single tick
+# would prove little, because every restart begins with a tick.
 HEALTHY_TICKS = 3
-STALL_INTERVALS = 10  # intervals after which a tick is a problem
-LONGEST_STALL_TIME = 3600.0  # seconds after which any tick is one
+STALL_INTERVALS = 10  # a tick that runs for this many intervals is reported as stalled
+LONGEST_STALL_TIME = 3600.0  # seconds after which a tick is reported, whatever its interval
 MIN_KEPT_TICKS = 1_000  # entries below which ``UnfinishedTicks`` is not pruned
-# The defaults of such a class: a job that fails is tried again later, and one that runs may finish.
+# The default child options of a class with ``every=``. A failed job is retried after a pause, and a
+# shutdown lets a running job finish.
 TICKING_CHILD: Final[dict[str, Any]] = {"backoff": True, "shutdown": "infinity"}
 
 
@@ -28,7 +29,7 @@ class Tick(NamedTuple):
     """A tick that has begun."""
 
     interval: float
-    returned: int  # the earlier ticks of its process, which have all succeeded
+    returned: int  # the number of ticks that the process completed before this tick
 
     @property
     def backoff(self) -> Backoff | None:
@@ -92,7 +93,7 @@ class Ticker(OwnItem):
         self.proc = proc
         self.due = proc.node.clock.now()
         self.is_running = False  # True during a tick
-        self.returned = 0  # the number of ticks that have returned
+        self.returned = 0  # the number of ticks that have completed without an exception
         proc.put(self)
 
     def __repr__(self) -> str:

@@ -363,7 +363,8 @@ def keywords(what: str, of: str, arg: object, options: type | None) -> dict[str,
     if options is not None:
         check_keys(what, arg, options)
         return all_in_seconds(arg)
-    # A subclass gets numbers from numpy as they are, because its own keys need not be times.
+    # Leave NumPy numbers unconverted, because the options that a subclass adds need not be
+    # durations. ``max_seconds`` is known to be a duration, so it is still converted.
     numbers = {name: one for name, one in arg.items() if plain_number(one) is not one}
     numbers.pop("max_seconds", None)
     return all_in_seconds(arg) | numbers

@@ -24,7 +24,8 @@ from otpy.terms.values import UNSET, in_seconds, is_seconds, is_whole
 MIN_MEMORY = 10_000_000  # bytes; less than Python itself needs, so the unit must be wrong
 SHUTDOWN_TIMEOUT = 5.0  # seconds for a worker to stop, unless its class says otherwise
 START_TIMEOUT = 60.0  # seconds for the imports of a new OS process, and for a server's ``init``
-# The module, function and argument of each call that an isolated child in a term makes first.
+# The calls that an isolated child makes before the user's code, if the child works for a leader.
+# Each entry is (module name, function name, argument).
 REPEATED_IN_TERMS: set[tuple[str, str, str]] = set()
 
 
@@ -124,7 +125,8 @@ def isolation_of(
 def repeat_in_isolated_terms(function: Callable[[str], None], argument: str) -> None:
     """Have each isolated child that works for a leader call a function before the user's code.
 
-    A child imports only the modules that it needs, so it may miss the program's ``election.fence``.
+    The child imports only the modules that it needs, so it may never run the module in which the
+    program calls ``election.fence``.
     """
     REPEATED_IN_TERMS.add((function.__module__, function.__name__, argument))
 

@@ -136,7 +136,7 @@ class Owners:
     def __init__(self) -> None:
         self.tables: dict[Pid, dict[Table, None]] = {}
         self.named: dict[str, Table] = {}
-        self.lock = threading.RLock()  # for changes of both dicts
+        self.lock = threading.RLock()  # guards changes to ``tables`` and ``named``
 
     def owner_of(self, name: str) -> Pid | None:
         """Return the process that owns the table with this name."""
@@ -237,7 +237,7 @@ def readable(table: Any, what: str) -> Table:
 def writable(table: Any, what: str) -> Table:
     """Return a table that the current process may change. Raises ``NoTable``, ``BadArgument``."""
     me = current()  # raises if the process has ended, so that its code changes nothing
-    try:  # as ``find``, in less time for a name
+    try:  # look a name up directly, which is faster than calling ``find``
         found: Table = (
             me.node.owned[Owners].named[table] if type(table) is str else find(table, what)
         )

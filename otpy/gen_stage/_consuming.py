@@ -191,13 +191,13 @@ class ConsumingLoop(Loop):
     def _handle_events(self, upstream: Upstream, events: list[Any]) -> Any:
         self.number += 1
         count = len(events)  # the callback may change the list
-        self.proc.timing = None  # as ``begin_callback``, in less time
+        self.proc.timing = None  # restart the stall timer; faster than calling ``begin_callback``
         try:
             result = self.module.handle_events(events, upstream.subscription, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report
             self.crash(error, Handling(upstream, events, count))
         kind = type_of(result)
-        if result is None:  # the usual results, in less time than ``_returned`` needs
+        if result is None:  # a fast path for the usual results, which skips ``_returned``
             self.idle_timeout = None
         elif kind is NoReply and result.continue_ is UNSET and result.timeout is None:
             if result.state is not UNSET:

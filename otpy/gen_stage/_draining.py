@@ -77,12 +77,14 @@ class DrainingLoop(ProducingLoop):
         super()._emit(result, item)
         proc = self.proc
         if proc.ending.reason is not None and result.events and self._may_drain():
-            with proc.owned:  # from now on the stage ends by itself
+            # Replace the pending shutdown by a request to drain, so that the stage delivers these
+            # events before it exits.
+            with proc.owned:
                 proc.put_first([self._drain_item(proc.ending.reason)])
                 proc.ending = replace(proc.ending, reason=None)
 
     def _drain_item(self, reason: Any) -> System:
-        """Return the item on which the stage drains, and then ends with ``reason``."""
+        """Return a system message that makes the stage drain, and then exit with ``reason``."""
         return System(From(self.proc.pid, 0, self.proc.pid), LEAVE, reason)
 
     def _may_drain(self) -> bool:
@@ -115,7 +117,8 @@ class DrainingLoop(ProducingLoop):
         if item.kind == LEAVE:
             self.proc.release_call()
         else:
-            self.proc.defer_call(item.from_)  # the exit reason is its answer
+            # The caller gets the exit reason as its answer, once the stage has drained and ended.
+            self.proc.defer_call(item.from_)
         if self.draining is not None:
             return None
         self.draining = item

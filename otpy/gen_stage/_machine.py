@@ -29,9 +29,12 @@ from otpy.terms.hashing import partition_of
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
 
-# How many events without demand a producer, or each of its partitions, buffers by default.
+# The default number of events that a producer buffers while no consumer asks for them. With
+# partitions, the limit applies to each partition.
 BUFFER_SIZE = 10_000
-MAX_UNREAD = 10_000  # unreadable events for which their consumer gets others in their place
+# A consumer that cannot read an event is sent another event instead, as long as no more than this
+# many unreadable events are waiting.
+MAX_UNREAD = 10_000
 NO_LIMIT = float("inf")
 Send = tuple[Any, list[Any], bool]  # the subscriber's key, its events, True if each comes alone
 Keep = Literal["first", "last"]

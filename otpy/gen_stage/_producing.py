@@ -181,7 +181,7 @@ class ProducingLoop(ConsumingLoop):
 
     def _request_events(self, demand: int) -> Any:
         """Call ``handle_demand``."""
-        self.proc.timing = None  # as ``begin_callback``, in less time
+        self.proc.timing = None  # restart the stall timer; faster than calling ``begin_callback``
         try:
             result = self.module.handle_demand(demand, self.state)
         except BaseException as error:  # noqa: BLE001 - ends this process, with a report

@@ -1,4 +1,4 @@
-"""The part that a node plays among the copies of its program, as far as ``cluster=`` needs it."""
+"""A node's role for ``cluster=``: whether it is a service, and whether clustering is off."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -8,17 +8,18 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
 LOG = logger("otpy.global")
-MAX_WARNINGS = 100  # global names that get a warning, because a program may make up any number
+MAX_WARNINGS = 100  # global names to warn about at most, because a program may generate any number
 
 
 class Role:
-    """The role of a node: ``node.own(Role)``."""
+    """The role of a node. Get the node's instance with ``node.own(Role)``."""
 
     def __init__(self) -> None:
-        # The others wait for a service, and report it if it is out of reach. A script becomes one
-        # when it competes for a global name or shares state, since a missing connection then hurts.
+        # If this node is a service, other nodes wait for it, and report it when it is unreachable.
+        # A script becomes a service when it competes for a global name or shares state, because a
+        # missing connection matters from then on.
         self.is_service = False
-        self.is_apart = False  # true with ``cluster="none"``
+        self.is_apart = False  # True if the node was started with ``cluster="none"``
         self.warned: set[Any] = set()
 
 

@@ -91,7 +91,7 @@ def options_of(main: Callable[..., object]) -> Callable[[F], F]:
 def check_seconds(what: str, value: object) -> float:
     """Return the seconds of a number or ``timedelta`` of at least 0; else raise ``BadArgument``."""
     if (type(value) is float or type(value) is int) and 0 <= value <= LARGEST_FLOAT:
-        return value  # the usual case, without a further call
+        return value  # a fast path for plain numbers
     if is_seconds(value := in_seconds(value)):
         return value
     raise BadArgument(f"{what}={shown(value)}; expected seconds, a number of at least 0")
@@ -100,7 +100,7 @@ def check_seconds(what: str, value: object) -> float:
 def check_timeout(timeout: object) -> float | None:
     """Return what ``check_seconds`` does, or None for a wait without an end."""
     if (type(timeout) is float or type(timeout) is int) and 0 <= timeout <= LARGEST_FLOAT:
-        return timeout  # the usual case, without a further call
+        return timeout  # a fast path for plain numbers
     return None if timeout is None else check_seconds("timeout", timeout)
 
 

@@ -185,18 +185,20 @@ class SessionUp(NodeUp, frozen=True):
 
 
 class NodeEnded(msgspec.Struct, frozen=True):
-    """A lost node has probably ended: it said so, or its host refuses connections to its port.
+    """The message that a lost node has probably ended.
 
-    It comes after the ``NodeDown``, and may come again. No message says that a silent node ended.
+    Either the node announced its end, or its host refuses connections to its port. The message
+    follows the ``NodeDown``, and may be repeated. It is not sent for a node that is merely silent.
     """
 
     node: str
 
 
 class NodeExited(msgspec.Struct, frozen=True):
-    """A node on the same host has seen that the OS process of a lost node has ended.
+    """The message that a lost node's OS process has exited, as seen by a node on the same host.
 
-    Unlike ``NodeEnded``, this is certain. It comes after the ``NodeDown``, or never.
+    Unlike ``NodeEnded``, this is certain. If the message is sent at all, it follows the
+    ``NodeDown``.
     """
 
     creation: Creation
@@ -212,7 +214,9 @@ class Connections:
 
     def __init__(self, node: "Node") -> None:
         self.node = node
-        self.why_local: str | None = None  # set if the node stands in for one of a cluster
+        # If this node is a local fallback for a node that could not join its cluster, this text
+        # says why.
+        self.why_local: str | None = None
         self.peers: dict[str, Creation] = {}
         self.hidden: dict[str, None] = {}  # the peers with a hidden connection
         # Peers that read more slowly than we send, and processes with a large message on its way.
@@ -291,12 +295,12 @@ class Connections:
             self._notify(pid, NodeEnded(peer))
 
     def has_exited(self, creation: Creation) -> None:
-        """Notify ``exit_readers`` that the OS process of a node whose session is over has ended."""
+        """Notify ``exit_readers`` that the OS process of a disconnected node has exited."""
         for pid in list(self.exit_readers):
             self._notify(pid, NodeExited(creation))
 
     def _emit(self, event: str, inspects: bool, **data: Any) -> None:
-        """Emit an event. That of a node which only inspects is not kept."""
+        """Emit an event. Events about a peer that only inspects this node are not kept."""
         if inspects:
             self.node.events.emit_unkept(event, data)
         else:
@@ -314,7 +318,9 @@ class Connections:
 
         Each session is announced with a ``SessionUp``.
         """
-        if why := self.why_local:  # each worker would take itself for the whole cluster
+        # Refuse on a local fallback node, because each worker would otherwise act as if it were the
+        # whole cluster.
+        if why := self.why_local:
             raise NotDistributed(f"this needs a cluster, and {self.node.name} is in none: {why}")
         self.session_readers[proc.pid] = None
         self.watchers[proc.pid] = {"visible": 1}

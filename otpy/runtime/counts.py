@@ -11,7 +11,9 @@ from otpy.terms.pid import Pid
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
 
-MAX_KILLED = 10_000  # killed processes whose counts are kept, because some are never reported
+# The number of killed processes whose counts of dropped messages are kept. The limit is needed
+# because some counts are never collected by a supervisor.
+MAX_KILLED = 10_000
 
 
 class Traffic:
@@ -37,7 +39,8 @@ class Counts:
         self.restarts = 0
         self.restarted: dict[Pid, Any] = {}  # the ``Child`` of each process that was restarted
         self.traffic: dict[str, Traffic] = {}  # by the name of the other node
-        self._dropped: OrderedDict[Pid, int] = OrderedDict()  # messages, by killed process
+        # The number of unhandled messages that each killed process had in its mailbox.
+        self._dropped: OrderedDict[Pid, int] = OrderedDict()
 
     def add(self, counter: Literal["crashes", "call_timeouts", "restarts"]) -> None:
         """Add one to a counter that any thread may raise."""
@@ -46,11 +49,12 @@ class Counts:
 
     def killed(self, proc: "Process") -> None:
         """Count the messages in the mailbox of a process that is being killed."""
-        if proc.links or proc.monitored_by:  # otherwise it has no supervisor
+        # A process without links or monitors has no supervisor that could report the count.
+        if proc.links or proc.monitored_by:
             self.keep_dropped(proc.pid, count_messages(proc))
 
     def keep_dropped(self, pid: Pid, count: int) -> None:
-        """Keep the number of messages that were dropped with a process, for its supervisor."""
+        """Record how many messages a dead process left unhandled, for its supervisor's report."""
         if count:
             with self._lock:
                 self._dropped[pid] = self._dropped.get(pid, 0) + count
@@ -58,7 +62,7 @@ class Counts:
                     self._dropped.popitem(last=False)
 
     def take_dropped(self, pid: Pid) -> int:
-        """Return and forget the number of messages that were dropped with a process."""
+        """Return and forget the number of messages that a dead process left unhandled."""
         with self._lock:
             return self._dropped.pop(pid, 0)
 

@@ -78,14 +78,16 @@ def answer(me: Process, from_: From, ok: bool, value: Any) -> None:
 
 
 def answer_call(me: Process, from_: From, ok: bool, value: Any) -> None:
-    """Answer a call that ``me`` may have taken, so that its end does not answer it again."""
-    answer(me, from_, ok, value)  # first: if this raises, the end still answers the caller
+    """Answer a call and mark it as answered, so that the death of ``me`` does not fail it later."""
+    # Send the answer before clearing ``handling``. If sending raises, the caller is then still
+    # notified when this process dies.
+    answer(me, from_, ok, value)
     if me.handling == from_:
         me.handling = None
 
 
 def answer_later(me: Process, from_: From, ok: bool, value: Any) -> None:
-    """Answer a call that a server has put off, from any process, and let the server forget it."""
+    """Answer a deferred call from any process, and remove it from the server's pending calls."""
     if me.pid == from_.server:
         answer_call(me, from_, ok, value)
         if me.deferred:
@@ -97,7 +99,8 @@ def answer_later(me: Process, from_: From, ok: bool, value: Any) -> None:
     answer(me, from_, ok, value)
     cancel = CancelCallSignal(from_.pid, from_.server, from_.ref)
     if isinstance(server, GreenProcess):
-        server.submit_later(cancel)  # it frees memory, which does not hurry
+        # Do not wake the server's thread, because the signal only frees memory.
+        server.submit_later(cancel)
     else:
         me.node.delivery.send_signal(me, cancel)
 
@@ -437,7 +440,8 @@ class Delivery:
         """
         if type(signal) is ReplySignal and signal.ok:
             caller = self.node.procs.get(signal.dest)
-            if isinstance(caller, LockedProcess) and caller.direct:  # as ``answer`` does
+            # Hand the reply straight to the caller, by the same fast path as in ``answer``.
+            if isinstance(caller, LockedProcess) and caller.direct:
                 caller.submit_reply(signal.ref.number, True, signal.value)
                 return
         dead = dead_in(signal)

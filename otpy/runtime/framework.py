@@ -33,7 +33,10 @@ class Framework(Protocol):
         ...
 
     def database(self, alias: str) -> object:
-        """Return the URL of one of the framework's databases, or its function; else None."""
+        """Return the address of the framework's database ``alias``, or None if there is none.
+
+        The result may also be a function that returns a URL.
+        """
 
     def default_ledger(self) -> object:
         """Return the ledger of a ``Cron`` that names none."""
@@ -42,7 +45,7 @@ class Framework(Protocol):
         """Return the ledger to use for one that a URL names. A test must not get the real one."""
 
     def table_of_test(self, name: str) -> Any:
-        """Return the table that replaces the one at a URL during tests, or else None."""
+        """During tests, return the table to use instead of the table at a URL; otherwise None."""
 
     def beside_transaction(self, ledger: object, entry: str) -> AbstractContextManager[object]:
         """Return a context that reports the writes which a job's transaction does not cover."""
@@ -69,7 +72,7 @@ JOINED = Joined()
 
 
 def has_django_settings() -> bool:
-    """Return whether this process has a settings module, or has called ``settings.configure``."""
+    """Return whether Django has a settings module, or ``settings.configure`` has been called."""
     settings = getattr(sys.modules.get("django.conf"), "settings", None)
     return "DJANGO_SETTINGS_MODULE" in os.environ or getattr(settings, "configured", False)
 

@@ -374,9 +374,8 @@ class Limit:
             if lost == before:
                 self._lost = 0
         subject = name_text(name_of(proc)) or initial_call(proc) or "a process"
-        if (
-            proc.name is None and behaviour_of(proc).instance_name is not None
-        ):  # too many for a metric
+        if proc.name is None and behaviour_of(proc).instance_name is not None:
+            # Report under the class's name, because there are too many instances for a metric.
             subject = class_name(class_of(proc))
         problem = Problem(proc.node, LOG, MAILBOX_FULL, subject, outlives=True)
         verb = "dropped" if self.overflow == "drop_oldest" else "refused"

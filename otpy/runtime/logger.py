@@ -36,7 +36,7 @@ PLAIN = frozenset((int, float, bool, type(None), Pid, Ref))  # types of argument
 STACK_LEVEL = 3  # stack level of the caller: two frames are the logger's own
 MAX_TEXT = 100_000  # characters of a str that is logged as it is
 _FAILED = logging.NullHandler()  # its ``handleError`` reports on stderr
-IS_QUIET = "otpy_is_quiet"  # an attribute of a logger: True if it takes only warnings and errors
+IS_QUIET = "otpy_is_quiet"  # the attribute that limits a logger to warnings and errors
 LOG_THREAD = HandlerThread("otpy-log")
 
 
@@ -86,9 +86,10 @@ class Shown:
 
 @cache
 def _outliving_configs(base: Any) -> type[logging.Logger]:
-    """Return a class of loggers that ``logging.config`` does not disable, but makes quiet.
+    """Return a logger class that ``logging.config`` limits to warnings instead of disabling.
 
-    A user may set ``disabled`` too, which must be respected. Only the calling frame shows who did.
+    If the user sets ``disabled`` directly, the logger is still disabled. Only the calling frame
+    distinguishes the two cases.
     """
 
     def set_attribute(self: logging.Logger, name: str, value: Any) -> None:
@@ -102,7 +103,7 @@ def _outliving_configs(base: Any) -> type[logging.Logger]:
 
 
 def is_enabled(logger: logging.Logger, level: int) -> bool:
-    """Do as ``isEnabledFor``, but return False below ``WARNING`` if the logger is quiet."""
+    """Like ``isEnabledFor``, but return False below ``WARNING`` if ``IS_QUIET`` is set."""
     return logger.isEnabledFor(level) and (
         level >= logging.WARNING or not getattr(logger, IS_QUIET, False)
     )

@@ -20,7 +20,7 @@ from otpy.terms.values import type_of
 
 SAMPLED_MESSAGES = 1_000  # messages at each end of a mailbox, to find its commonest message
 MAX_TAG_LENGTH = 40  # characters of a string that names a kind of message
-BYPASSING = (System, *NOTICES)  # otpy's own messages, to which no limit applies
+BYPASSING = (System, *NOTICES)  # otpy's own messages, which are exempt from mailbox limits
 
 
 class Sealed:
@@ -49,7 +49,7 @@ def count_messages(proc: Process | None) -> int:
 
 
 def dropped_text(count: int) -> str:
-    """Return the words that the report of a kill adds for ``count_messages``, if any."""
+    """Return the clause about dropped messages for the report of a kill, or "" for zero."""
     return f", dropping {count} unhandled message{'' if count == 1 else 's'}" if count else ""
 
 

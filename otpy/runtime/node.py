@@ -163,7 +163,9 @@ class Node:
         self.name_services: dict[str, NameService] = {}
         self.names_of: list[Callable[[Pid], list[Any]]] = []  # give a pid's names in the cluster
         self.listings: dict[str, Listing] = {}  # the listings of named things, by kind
-        self.has_elections = False  # until then, new processes skip ``_ending/origins.py``
+        # True once an election has started on this node. Until then, new processes skip the
+        # tracking of terms in ``_ending/origins.py``.
+        self.has_elections = False
         self.router: Router | None = None
         self.owner: Owner | None = None
         self.connections = Connections(self)
@@ -191,8 +193,9 @@ class Node:
         self._loop: LoopThread | None = None
         self.outer_loop: asyncio.AbstractEventLoop | None = None
         self.lock = threading.RLock()
-        self.owned: dict[type, Any] = {}  # see ``own``
-        self.on_demand: dict[str, float] = {}  # servers that otpy started as it needed them: when
+        self.owned: dict[type, Any] = {}  # the per-node objects that ``own`` has created, by class
+        # The start time of each server that otpy has started on demand, by the server's name.
+        self.on_demand: dict[str, float] = {}
         self.stopping = Stopping(self)
         self.deadline = Deadline(self)
         self.deadlocks = Deadlocks(self)

@@ -6,7 +6,8 @@ returns them, and the node sends them when no lock is held.
 
 A death first clears ``alive``. From then on links and monitors fire, names are free and messages
 to the process are dropped, whatever its body still does.
-``_ending/phases.py`` has the exceptions, which keep a successor from starting beside that body.
+``_ending/phases.py`` describes when this is delayed, so that no successor starts while the dead
+process's code still runs.
 """
 
 from collections import deque
@@ -199,40 +200,40 @@ Internal = Signal | NodeGone | Leave | Overflowed | WorkOver
 
 
 class BehaviourLoop(Protocol):
-    """All that the runtime knows of a behaviour's loop, which needs no stack while it is idle.
+    """The runtime's interface to a behaviour's message loop, which needs no stack while idle.
 
-    Any thread may read the attributes. The defaults are the answers of a process without a loop.
+    Any thread may read the attributes. The defaults describe a process that has no loop.
     """
 
     idle_timeout: float | None = None
     module: Any = None  # the object that has the callbacks
     name: Any = None  # a ``Global`` or ``Via`` name
     parent: Pid | None = None
-    starter: From | None = None  # the caller that waits for ``init``, until it has its answer
+    starter: From | None = None  # the caller that is waiting for ``init``; None once it is answered
 
     @property
     def initial_call(self) -> str | None:
-        """The function with which the process began, as reports name it."""
+        """The name of the process's initial function, as shown in reports."""
         return None
 
     @property
     def instance_name(self) -> str | None:
-        """The text that tells it from the other unnamed processes of its class."""
+        """A label that distinguishes this process from other unnamed processes of its class."""
         return None
 
     @property
     def is_internal(self) -> bool:
-        """True if its callbacks are otpy's own, as those of a supervisor or a pool."""
+        """True if the callbacks are otpy's own code, as in a supervisor or a pool."""
         return False
 
     @property
     def answers_by_itself(self) -> bool:
-        """True if it may answer a call that it has put off although no further message comes."""
+        """True if the server may answer a deferred call without receiving another message."""
         return True
 
     @property
     def needs_reserve(self) -> bool:
-        """True if it takes its time from the deadline of a stop, to record what is left."""
+        """True if the server needs time before a stop's deadline to record its unfinished work."""
         return False
 
     def begin(self) -> Any:
@@ -248,34 +249,39 @@ class BehaviourLoop(Protocol):
         return None
 
     def holds_reply(self, from_: From, value: Any) -> bool:
-        """Return whether the loop takes over a reply that another process gives for it."""
+        """Intercept another process's reply for this server; return True if the loop sends it."""
         return False
 
     def ends_in_order(self, sender: Pid) -> bool:
-        """Return whether ``terminate`` runs on an exit signal of ``sender`` without trap_exit."""
+        """Return whether an exit signal from ``sender`` runs ``terminate`` without trap_exit."""
         return False
 
     def prepare_leave(self, signal: Leave) -> Effects:
-        """Return None for the usual shutdown, or signals to send if the loop ends by itself.
+        """Let the loop take charge of a shutdown request.
 
-        This is a part of the transition, so it may run on the supervisor's thread.
+        Return None for the usual shutdown. If the loop will end the process itself, return the
+        signals to send. This runs while the request is delivered, so it may run on the supervisor's
+        thread.
         """
         return None
 
     def prepare_exit(self, sender: Pid) -> None:
-        """Learn, on the sender's thread, of an ``Exit`` for a process that works in a term."""
+        """React to an ``Exit`` that is about to be queued for a process that works in a term.
+
+        This runs on the sender's thread.
+        """
         return
 
 
 class NoLoop(BehaviourLoop):
-    """The loop of a plain process, and of one whose body is over."""
+    """The placeholder loop of a process that is not a behaviour, or whose code has finished."""
 
 
 NO_LOOP = NoLoop()
 
 
 def behaviour_of(proc: "Process | None") -> BehaviourLoop:
-    """Return the loop of a process, also if another thread ends the process just now."""
+    """Return a process's loop or ``NO_LOOP``, even while another thread is ending the process."""
     return (proc and proc.server) or NO_LOOP
 
 
@@ -315,13 +321,13 @@ class Monitor:
         self.tag = tag
 
     def enter(self, holder: "Process", ref: Ref) -> None:
-        """Add it to the monitors of a process, whose record the caller owns."""
+        """Add this monitor to ``holder``. The calling thread must own the record of ``holder``."""
         if holder.monitors is None:
             holder.monitors = {}
         holder.monitors[ref] = self
 
     def taken_back(self, holder: Pid, ref: Ref) -> Signal:
-        """Return the signal by which ``holder`` cancels it."""
+        """Return the signal by which ``holder`` cancels this monitor."""
         return DemonitorSignal(holder, self.target, ref)
 
 
@@ -342,7 +348,7 @@ class SpawnRequest(Monitor):
         self.replies = replies
 
     def reply(self, holder: "Process", ref: Ref, ok: bool, what: Any) -> None:
-        """Give the process that has made the request its answer, if it wants one of this kind."""
+        """Send the result of the spawn to the requester, if it has asked for such results."""
         if ok in self.replies:
             holder.append(SpawnReply(ref, ok, what, self.tag))
 
@@ -432,8 +438,9 @@ class Process:
         self.part_of: LingeringWork | None = None
         self.offload_tag = 0  # the tag of the offloaded call that runs user code now
         self.trap_exit = False
-        self.term: Term | None = None  # the innermost one that it holds or is a member of
-        self.started_in: tuple[Term, ...] = ()  # further terms: see ``_ending/origins.py``
+        self.term: Term | None = None  # the innermost term that the process holds or belongs to
+        # The terms that the process works for without being a member: see ``_ending/origins.py``.
+        self.started_in: tuple[Term, ...] = ()
         self.mailbox: deque[Any] = deque()
         self.held: deque[Any] | None = None  # while it holds its messages: see ``mailbox.py``
         self.limit: Limit | None = None
@@ -449,9 +456,9 @@ class Process:
         self.cause: tuple[Any, BaseException] | None = None  # see ``behaviours/_causes.py``
         self.born = node.clock.now()
         self.handled = 0  # messages that its behaviour has handled, added up once per dispatch
-        self.counted = 0  # the value of ``handled`` at the last reading: see ``_watch/sampling.py``
+        self.counted = 0  # the value of ``handled`` when ``_watch/sampling.py`` last read it
         self.taken = 0  # counts selective receives, because each shifts positions in the mailbox
-        self.is_busy = False  # True while its behaviour works: see ``_watch/stalls.py``
+        self.is_busy = False  # True while the behaviour handles messages (``_watch/stalls.py``)
         self.timing: Timing | None = None  # the present callback's timing, if a check has seen it
         self.handling: From | None = None
         self.deferred: dict[Ref, From] | None = None
@@ -522,11 +529,14 @@ class Process:
 
     @property
     def has_body(self) -> bool:
-        """True if it has a thread or task of its own, which may run its code after its death."""
+        """True if the process has its own thread or task, which may outlive the process."""
         return self.fn is not None
 
     def runs_elsewhere(self) -> bool:
-        """Return whether another thread runs the body's code now. Called by the owner."""
+        """Return whether another thread is running this process's code right now.
+
+        The calling thread must own the process's record.
+        """
         return False
 
     # The calls that the process makes.
@@ -575,7 +585,10 @@ class Process:
         return tag
 
     def put_directly(self, target: Any, item: System) -> bool:
-        """Give a request to a process with the same ``sched``, or return False to use a signal."""
+        """Put a request straight into the mailbox of a process that has the same ``sched``.
+
+        If the result is False, the caller must send the request as a signal instead.
+        """
         if not target.alive:
             return False
         target.append(item)
@@ -619,26 +632,28 @@ class Process:
         called = self.call_to
         return called[1] if called is not None and called[0] == self.call_tag else None
 
-    # The operations of a behaviour, which calls them in its own process.
+    # Methods that a behaviour's loop calls on its own process.
 
     def begin_callback(self) -> None:
-        """Start the time of a new callback, because one item may lead to many."""
+        """Restart the stall timer for a new callback, because one message may trigger several."""
         self.timing = None
         self.is_busy = True
 
     def take_call(self, from_: From | None) -> None:
-        """Owe an answer to this caller, whose call fails if the process dies first."""
+        """Record the call that is being handled, so that it fails if this process dies."""
         self.handling = from_
 
     def release_call(self) -> None:
-        """No longer owe the answer to the present call, as after passing it on."""
+        """Forget the call that is being handled, for example after forwarding it."""
         self.handling = None
 
     def defer_call(self, from_: From) -> None:
-        """Keep the caller for a later answer; its call fails if this process ends before that."""
+        """Record a call to be answered later, so that it fails if this process dies first."""
         caller = self.node.procs.get(from_.pid)
         if caller is None or caller.awaits(from_.tag):
-            deferred = self.deferred  # a death on another thread may set it to None
+            # Read the attribute only once, because another thread may kill the process and set the
+            # attribute to None.
+            deferred = self.deferred
             if deferred is None:
                 self.deferred = deferred = {}
             deferred[from_.ref] = from_
@@ -763,7 +778,9 @@ class Process:
         self.append(item)
 
     def _on_overflowed(self, signal: Overflowed) -> Effects:
-        return self.die(signal.reason, is_kill=True)  # its supervisor may wait without a limit
+        # Treat this as a kill, so that ``orphan_grace`` limits how long the process lingers. Its
+        # supervisor might otherwise wait forever.
+        return self.die(signal.reason, is_kill=True)
 
     def _on_leave(self, signal: Leave) -> Effects:
         if self.ending is NOT_ENDING:
@@ -804,7 +821,9 @@ class Process:
 
     def _note_waiting_calls(self) -> None:
         if any(one.tag < 0 for one in self.taken_calls()):
-            with self.owned:  # the body calls this, too, while another thread may kill it
+            # Take the lock, because the process's own thread also calls this method, and another
+            # thread may be killing the process at the same time.
+            with self.owned:
                 if self.alive:
                     self.ending = Ending("answering", self.ending.reason)
 
@@ -972,7 +991,8 @@ class Process:
             return None
         self.alive = False
         self.reason = reason
-        # An isolated process seems to end by itself when its OS process is killed.
+        # Always count the messages of an isolated process, because it appears to exit by itself
+        # when its OS process is killed.
         may_be_killed = is_kill or is_by_signal or self.os_process is not None
         if may_be_killed and (self.mailbox or self.held):
             self.node.counts.killed(self)

@@ -31,7 +31,9 @@ MAX_TEXT = 2_000  # characters of a state, a message or a dictionary in a report
 MAX_HEADLINE = 200  # characters of an exception's text in the first line of a report
 MAX_PICKLED_BYTES = 65_536  # bytes of a value that is pickled with its report
 MAX_EVENT_TEXT = 500  # characters of a string in a telemetry event
-STOP_WAIT = 0.5  # seconds after an ``attached`` block in which a stop of the node belongs to it
+# Seconds to wait before warning that children have ended with an ``attached`` block. There is no
+# warning if the node stops in that time.
+STOP_WAIT = 0.5
 
 
 class Report(dict[str, Any]):
@@ -132,7 +134,7 @@ def name_of(proc: Process) -> Any:
 
 
 def key_of(proc: Process) -> str | None:
-    """Return the text of a process's key: its ``instance_name``, or that of its ``Via`` name."""
+    """Return a process's ``instance_name``, or else the key of its ``Via`` name, as text."""
     name = behaviour_of(proc).name
     text = behaviour_of(proc).instance_name
     if text is not None or type(name) is not Via:
@@ -188,7 +190,7 @@ def shown_reason(reason: Any) -> str:
 
 
 def exception_line(reason: Any, error: BaseException | None = None) -> str | None:
-    """Return the exception that has ended a process, as the last line of a traceback has it.
+    """Describe the exception that has ended a process, like the last line of a traceback.
 
     The result is one short line. It is None if the process has ended without raising anything.
     """

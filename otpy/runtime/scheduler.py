@@ -46,9 +46,11 @@ TIME_SLICE = 0.001
 # How many messages a green process may handle before the next process has its turn.
 MAX_DISPATCH_MESSAGES = 100
 POLL_EVERY = 64  # dispatches between two polls, at most; a power of two
-MAX_POSTED = 1_000  # items that a poll takes beyond those that it found, while processes are ready
+# While processes are ready to run, a poll takes at most this many items that were posted after the
+# poll began.
+MAX_POSTED = 1_000
 MAX_IDLE_GREENLETS = 64  # greenlets kept for reuse
-MAX_DEADLINES = 1_000  # kept before those of dead processes are looked for
+MAX_DEADLINES = 1_000  # entries in the heap of deadlines before stale entries are pruned
 FOREVER = float("inf")
 _SIGNAL_TYPES = frozenset(get_args(Internal))
 

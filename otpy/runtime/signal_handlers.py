@@ -54,9 +54,10 @@ def finish_first(fn: Callable[[], T]) -> T:
 
 
 def _is_usual_for_ctrl_c(handler: Any) -> bool:
-    """Return whether this is the handler of Python, ``asyncio.run`` or ``asgi.running``.
+    """Return whether Python, ``asyncio.run`` or ``asgi.running`` installed this Ctrl-C handler.
 
-    The first two may raise, and the last one calls the handler that it has replaced.
+    The handlers of Python and ``asyncio.run`` may raise an exception. The handler of
+    ``asgi.running`` calls the handler that it has replaced.
     """
     if type_of(handler) is partial:
         return getattr(handler.func, "__module__", None) == "asyncio.runners"

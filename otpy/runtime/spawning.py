@@ -176,7 +176,7 @@ def _undo(me: Process, proc: Process, reason: Any) -> None:
 def _end_unstarted(proc: Process, reason: Any) -> None:
     proc.submit(ExitSignal(proc.pid, proc.pid, reason, False))
     if isinstance(proc, ThreadProcess) and proc.thread is None:
-        proc.end(reason)  # no body will do that
+        proc.end(reason)  # the process never got the thread that would normally call ``end``
     proc.node.orphans.drop(proc.pid)
 
 

@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 # There are two locks. ``lock`` guards the record. It is a leaf: no other lock is taken under it.
 # The process holds ``send_lock`` while it sends. Whoever kills it takes ``send_lock`` before
 # announcing the death, so no send of the dead process is under way then, and nothing arrives after
-# its ``Down``. ``put_from`` keeps that order with the receiver's ``lock`` alone.
+# its ``Down``. ``put_from`` gives the same guarantee using only the receiver's ``lock``.
 #
 # A signal handler or a destructor may interrupt a thread that holds one of these locks, and wait
 # for an answer that needs the lock. So the thread releases the locks while it sleeps
@@ -72,7 +72,7 @@ class LockedProcess(Process):
         self.lock: Any = RLock()  # a signal handler may run while it is held
         self.body_over = False  # pyright: ignore[reportIncompatibleVariableOverride]
         self.send_lock: Any = RLock()
-        # The names of the locks in code that handles every kind of process.
+        # Code that handles every kind of process uses the two locks under these names.
         self.owned, self.sending = self.lock, self.send_lock
 
     def abandon(self) -> None:
@@ -168,11 +168,12 @@ class LockedProcess(Process):
 
 
 def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
-    """Put an item of the current process into a mailbox; return False if the target is dead.
+    """Put an item from the current process into a mailbox; return False if the target is dead.
 
     This is the fast path between two processes of one node that have threads or tasks of their own.
-    It needs no ``send_lock``, because it checks the sender under the target's lock. If the sender
-    is killed after that check, its ``Down`` and all that follows from it wait for the same lock.
+    It needs no ``send_lock``, because it checks that the sender is alive while holding the target's
+    lock. If the sender is killed after that check, the ``Down`` and any message that results from
+    it need the same lock, and so arrive after the item.
     """
     THREAD.at = target
     with target.lock:
@@ -298,20 +299,20 @@ class OsProcess(Protocol):
     os_pid: int
 
     def notice(self, signal: object) -> None:
-        """Learn of a signal to its process, which may kill it or limit its time."""
+        """Kill the OS process or limit its time, if a signal to its otpy process requires that."""
 
     def leave(self) -> None:
-        """Have it end gracefully, or killed when its time is over."""
+        """Ask the OS process to end gracefully, and kill it if it takes too long."""
 
     def hold_up(self, work: LingeringWork) -> None:
-        """Be a part of ``work`` until it has ended."""
+        """Make ``work`` wait until this OS process has ended."""
 
     def abort(self, kind: str, message: str) -> None:
-        """Ask it to write its traceback and end; the reason is a ``Crash`` with these fields."""
+        """Ask the OS process to write its traceback and end with a ``Crash`` of these fields."""
         ...
 
     def poll_stack(self) -> list[str]:
-        """Ask where its code is, without waiting; return the answer to the question before."""
+        """Request the OS process's stack without waiting; return the previous request's result."""
         ...
 
     def usage(self) -> tuple[int, float] | None:
@@ -342,8 +343,9 @@ class ThreadProcess(Parking):
         self.actor: ThreadActor | None = None
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None
-        self.is_dispensable = False  # True if its work is repeated, so that no stop waits for it
-        self.thread_state: int | None = None  # see ``_watch/thread_states.py``
+        self.is_dispensable = False  # True if the work will be retried, so a stop need not wait
+        # The address of CPython's state for the thread: see ``_watch/thread_states.py``.
+        self.thread_state: int | None = None
         self.os_process: OsProcess | None = None
         self.on_loop: asyncio.AbstractEventLoop | None = None  # ran when the thread became this
 
@@ -389,7 +391,9 @@ class ThreadProcess(Parking):
         error = None  # its traceback refers to this frame, and so to everything the process had
         THREAD.proc = None
         if self.node.has_elections:
-            ORIGIN.set(None)  # from Python 3.14 on, the thread's object keeps its context
+            # Drop the context's reference to this process, because from Python 3.14 on the
+            # ``Thread`` object keeps the context alive.
+            ORIGIN.set(None)
         self.end(reason)
         self.forget_body()
         self.node.orphans.drop(self.pid)
@@ -398,14 +402,15 @@ class ThreadProcess(Parking):
         if JOINED.framework is not None:
             server = on_thread(JOINED.framework, server)
         while self.alive:
-            if self.ending.reason is not None:  # as in ``leave``, to save a call for each item
+            # ``leave`` makes the same check, but checking here saves a call for each message.
+            if self.ending.reason is not None:
                 self.leave()
             if self.mailbox and (item := self.next_item()) is not NOTHING:
                 self.handled += 1
                 self.timing = None
                 server.handle(item)
             else:
-                item = None  # the last message can be freed while the thread waits
+                item = None  # let the last message be freed while the thread waits
                 self.wait_idle(server)
 
     def wait_idle(self, server: BehaviourLoop) -> None:

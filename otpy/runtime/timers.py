@@ -78,7 +78,7 @@ class Timers:
             self.forget(dest)  # it died before the timer was recorded for its pid
 
     def call_later(self, seconds: float, action: Callable[[], None]) -> None:
-        """Call a function on the kernel scheduler's thread, where it must not wait."""
+        """Call ``action`` after ``seconds`` on the kernel scheduler's thread. It must not block."""
         self.arm(self.node.clock.now() + seconds, self.node.new_ref(), None, action=action)
 
     def _add(self, timer: Timer) -> bool:

@@ -57,10 +57,13 @@ class Tracer(Protocol):
         """Start a process in the present context or that of another node; a server in none."""
 
     def header(self) -> str | None:
-        """Return the present context as a ``traceparent``, for work that is saved."""
+        """Return the current trace context as a ``traceparent``, to store with saved work."""
 
     def resume(self, name: str, header: str | None, is_link: bool) -> AbstractContextManager[None]:
-        """Return the span of saved work: in the trace of ``header``, or in a new, linked one."""
+        """Return a span for running saved work, which continues the trace in ``header``.
+
+        With ``is_link``, the span instead begins a new trace that links to the saved trace.
+        """
         ...
 
     def note_error(self, error: BaseException) -> None:

@@ -1,4 +1,4 @@
-"""The advice in the core's messages that names a subject or a host, as data."""
+"""Advice for the core's error messages that mentions higher layers, such as hordes or Django."""
 
 NO_CLUSTER = (
     'For the workers of a web server use asgi.lifespan(..., node="web"), and a server that runs '
@@ -13,9 +13,10 @@ NO_THREADS = (
 )
 ENDED_WITH_BLOCK = "Keep the block open, or use wsgi.Lifespan in a web worker"
 
-# The optional callbacks of subjects, which no base class has.
+# Optional callbacks that higher layers, such as hordes, look for. No base class defines them.
 OPTIONAL_CALLBACKS = ("hand_off", "handle_alarm", "load_state", "save_state")
-# The warning for a class that has such a callback, but starts as an ordinary server.
+# The warning to log if a class defines one of these callbacks, but is started as an ordinary
+# server.
 UNUSED_CALLBACKS = {
     "save_state": (
         "{cls} has save_state, but otpy calls that only for the process of a key, so this server "

@@ -20,9 +20,11 @@ NET_TICKTIME: Final = 10.0  # seconds of silence before a peer counts as down
 # Seconds for which a killed process keeps its global names while its code still runs.
 ORPHAN_GRACE: Final = 5.0
 PREVENT_OVERLAPPING_PARTITIONS: Final = True
-# Seconds; of ``otpy run``. With less, dozens of waiting threads use up a core by their timeouts.
+# The GIL's switch interval under ``otpy run``, in seconds. With a shorter interval, the timeouts of
+# dozens of waiting threads would use up a core.
 SWITCH_INTERVAL: Final = 0.0005
 SYNC_NODES_TIMEOUT: Final = 2.0  # seconds for which a new node waits for nodes that do not answer
 
-# The value of OTPY_CLUSTER under pytest. It counts as unset, and is harmless as ``cluster=``.
+# The value of OTPY_CLUSTER under pytest. otpy treats the variable as unset then. The value is also
+# harmless if a program reads the variable and passes it as ``cluster=``.
 NO_CLUSTER_IN_TESTS: Final = "sqlite://?ignored-in-tests"

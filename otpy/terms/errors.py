@@ -86,7 +86,8 @@ class ProcessExit(BaseException):
     """
 
     def __init__(self, reason: Any = "normal") -> None:
-        self.args = (reason,)  # in less time than ``super().__init__``; most processes end by this
+        # Skip ``super().__init__`` for speed, because most processes end with this exception.
+        self.args = (reason,)
         self.reason = reason
 
     def __str__(self) -> str:
@@ -208,7 +209,7 @@ class CallExit(OtpyError):
     exits with ``exit_reason``, as with Erlang's ``exit({Reason, {Module, call, Args}})``.
     """
 
-    _hint = ""  # ends the text, if the cause or a likely mistake is known
+    _hint = ""  # appended to the error message if the cause or a likely mistake is known
 
     def __init__(self, reason: Any, request: tuple[Any, ...] = ()) -> None:
         super().__init__(reason, request)

@@ -85,9 +85,10 @@ def redacted(text: str) -> str:
 
 
 def redacted_error(text: str, secrets: Iterable[str]) -> str:
-    """Return the text of a user's error without some known secrets, and without ``token=x``.
+    """Hide the given ``secrets``, and values such as ``token=x``, in the text of a user's error.
 
-    ``redacted`` keeps that form, because in otpy's own messages a token is the number of a term.
+    ``redacted`` alone leaves ``token=x`` visible, because in otpy's own messages a token is just
+    the number of a leader's term.
     """
     for secret in secrets:
         text = text.replace(secret, HIDDEN)

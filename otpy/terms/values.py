@@ -117,10 +117,11 @@ def in_seconds(value: Seconds | T) -> float | T:
 
 
 def plain_number(value: Any) -> Any:
-    """Return a number from numpy as Python's own, and any other value unchanged.
+    """Convert a NumPy number to a Python int or float; return any other value unchanged.
 
-    Even a ``float64``, which is a float, needs this, because msgspec cannot write it. The kind of
-    the ``dtype`` decides, because ``numbers.Integral`` includes a ``timedelta64`` of any unit.
+    Even ``float64``, a subclass of float, is converted, because msgspec cannot encode it. The check
+    uses ``dtype.kind``, because ``numbers.Integral`` would also match a ``timedelta64`` of any
+    unit.
     """
     if not hasattr(type_of(value), "dtype") or getattr(value, "ndim", None) != 0:
         return value

@@ -80,7 +80,7 @@ class Child(msgspec.Struct, eq=False):
     # A singleton sets these itself, because its supervisor does not see a takeover.
     is_starting: bool = False
     is_taking_over: bool = False  # stays True through failed starts
-    has_problem: bool = False  # True if its present run of failures has been reported
+    has_problem: bool = False  # True once the child's current series of failures has been reported
 
     def __post_init__(self) -> None:
         self.key = guarded(self.id)

@@ -1,1 +1,1 @@
-"""A behaviour that is the only one in the cluster: its name, its standbys and its hand-over."""
+"""Singletons, which run once in a cluster: their names, their standbys and their hand-over."""

@@ -2,10 +2,11 @@
 
 A tree that drains or stops is *leaving*. It takes over no leadership, because the work would soon
 be cut short. Standbys, electors and cron all ask ``is_leaving``. Two kinds of process may still
-lead in such a tree, unless they find that another process does:
+lead in such a tree, unless they find that another process already leads:
 
-- the restart of a leader, because the tree had that leadership already;
-- one that the program has asked for since, as with ``start_child``, because a request waits for it.
+- a restarted leader, because the tree had that leadership already;
+- a process that the program starts explicitly while the tree is leaving, as with ``start_child``,
+  because a request is waiting for that process.
 """
 
 from collections.abc import Callable, Hashable
@@ -18,11 +19,14 @@ from otpy.runtime.process_state import Process, behaviour_of
 from otpy.runtime.reports import stands_for_another
 from otpy.terms.pid import Pid
 
-MIN_KEPT_CLAIMS = 1_000  # entries below which those of dead processes are kept
+MIN_KEPT_CLAIMS = 1_000  # the number of claims at which the claims of dead processes are pruned
 
 
 def leave(node: Node, top_supervisor: Pid, when: Callable[[], bool] = lambda: True) -> None:
-    """Mark one tree as leaving before its stop begins, from now on or once ``when()`` is true."""
+    """Mark a supervision tree as about to stop, so that it takes over no more leadership.
+
+    The mark applies at once or, if ``when`` is given, as soon as ``when()`` returns true.
+    """
     claims = node.own(Claims)
     running = {pid: test for pid, test in claims.leaving.items() if pid in node.procs}
     claims.leaving = {**running, top_supervisor: when}
@@ -48,7 +52,10 @@ def _is_to_stop(proc: Process) -> bool:
 
 
 def _is_requested(proc: Process) -> bool:
-    """Return whether a process starts at a request, and not as a part of its tree's (re)start."""
+    """Return whether the program has asked for this process, as with ``start_child``.
+
+    The result is False if the process starts as part of the start or restart of its tree.
+    """
     loop: Any = proc.server
     if loop.as_child is None:
         return True
@@ -61,10 +68,10 @@ def _is_requested(proc: Process) -> bool:
 
 
 class Claim:
-    """The claim to a name or election that one process makes when it starts.
+    """A process's claim to a cluster-wide name or an election, made when the process starts.
 
-    ``key`` is equal for all claims to one name or election, and ``subject`` names that in the log.
-    ``code`` names the class that the process runs.
+    All claims to the same name or election have the same ``key``. ``subject`` describes the name or
+    election in the log. ``code`` is the name of the class that the process runs.
     """
 
     __slots__ = ("code", "is_exempt", "key", "node", "pid")
@@ -81,7 +88,7 @@ class Claim:
 
     @property
     def is_alive(self) -> bool:
-        """True until the end of its process is announced."""
+        """True until the death of the claiming process has been announced."""
         return self.pid in self.node.procs
 
     def may_lead(self) -> bool:
@@ -94,7 +101,7 @@ class Claim:
         self.node.own(Claims).leaders[self.key] = self
 
     def follows(self) -> None:
-        """Note that another process leads, or that the term of this one is over."""
+        """Record that another process leads, or that this process's term is over."""
         self.is_exempt = False
         leaders = self.node.own(Claims).leaders
         if leaders.get(self.key) is self:
@@ -102,13 +109,17 @@ class Claim:
 
 
 class Claims:
-    """The claims of one node. Any thread may use it, so loops run over copies of its dicts."""
+    """The claims of one node. Any thread may change the dicts, so loops iterate over copies."""
 
     def __init__(self) -> None:
-        self.leaving: dict[Pid, Callable[[], bool]] = {}  # the ``when`` of each ``leave``
+        # For the top supervisor of each tree passed to ``leave``, a function that returns whether
+        # the tree is leaving yet.
+        self.leaving: dict[Pid, Callable[[], bool]] = {}
         self.takeover_pause = 0.0  # seconds a standby waits after a graceful end of the holder
         self.oldest: dict[Hashable, Claim] = {}
-        self.leaders: dict[Hashable, Claim] = {}  # also dead ones, until they restart
+        # The claims that have won. A dead leader's claim stays here, so that its restart can be
+        # recognised.
+        self.leaders: dict[Hashable, Claim] = {}
         self._prune_at = MIN_KEPT_CLAIMS
 
     def take_place_of_leader(self, claim: Claim) -> bool:
@@ -120,7 +131,7 @@ class Claims:
         return True
 
     def add(self, claim: Claim, subject: str) -> None:
-        """Enter a new claim, and warn if another class has the same one."""
+        """Record a claim, and warn if a different class claims the same name or election."""
         if len(self.oldest) >= self._prune_at:
             self._prune()
         rival = self.oldest.setdefault(claim.key, claim)

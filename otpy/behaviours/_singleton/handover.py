@@ -1,8 +1,8 @@
-"""Calls that wait through a hand-over: ``wait=True``, and the calls that subjects build on it.
+"""Calls that keep waiting while a server is replaced: ``wait=True``, and calls built on it.
 
-The caller itself finds the holder and sends the request, again and again while each attempt ends
-with the proof that the request was not handled (``terms/handover.py``). It has one request under
-way at a time, so its requests keep their order.
+The calling process looks up the server and sends the request. It retries as long as each attempt
+fails with proof that the request was not handled (``terms/handover.py``). A caller has only one
+request in flight at a time, so its requests stay in order.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,8 @@
-"""Holders: behaviours whose work no other process does while they run, and the time they may take.
+"""Time limits for the callbacks of holders: servers whose work no other process may do.
 
 A holder has a cluster-wide name, takes part in an election, or holds any other term. A process is
-*below* another one if that has started it and is linked to it, directly or through others.
+*below* the process that started it, as long as the two are linked. It is also below every process
+that its starter is below.
 
 Other threads call these functions while the processes run.
 """
@@ -79,7 +80,8 @@ def above(proc: Process) -> Iterator[Process]:
         pid = starter if isinstance(starter, Pid | None) else node.names.whereis(starter)
         if pid is None or (parent := node.procs.get(pid)) is None:
             return
-        # A supervisor unlinks the child that it stops.
+        # A child that is being stopped still counts as linked, because its supervisor removes the
+        # link before stopping it.
         if pid not in (proc.links or ()) and not proc.ending.is_awaited:
             return
         yield (proc := parent)

@@ -4,13 +4,14 @@
 |---|---|
 | does not trap exits | the exit signal ends it |
 | traps them, and no code of the user would see the ``Exit`` | it stops through ``terminate`` |
-| traps them, with a callback of the user | gets the ``Exit``, and ``HAND_OVER_TIME`` before that |
+| traps them, with a user's callback | it gets the ``Exit``, and stops after ``HAND_OVER_TIME`` |
 
 A supervised child whose name is unregistered, or given to another process, gets no signal and is
-treated as in the last two rows. A process that has the name again by then goes on. One that has not
-stopped ``TERMINATE_TIME`` later is ended, together with the members of its term.
+treated as in the last two rows. A process that regains the name within ``HAND_OVER_TIME`` keeps
+running. Otherwise, if it has not stopped after a further ``TERMINATE_TIME``, it is ended together
+with the members of its term.
 
-After a lost lease it does no other work in that time: see ``lost_lease.py``.
+A process that has lost a lease does no other work while it hands over: see ``lost_lease.py``.
 """
 
 from functools import partial

@@ -70,10 +70,10 @@ class Standby:
         self.pid = proc.pid
         self.restart = restart
         self.ref = proc.node.new_ref(proc.pid.number)
-        self.claim: Claim | None = None  # only if processes may wait for this name
-        self.polls = False  # True if it may wait although the service has no monitors
-        self.watch: Ref | None = None  # while it polls: its monitor of the holder
-        self.has_predecessor = False  # True once it knows that another process has had the name
+        self.claim: Claim | None = None  # None unless the name supports standbys
+        self.polls = False  # True if the process must poll, because the service has no monitors
+        self.watch: Ref | None = None  # the monitor of the name's holder, while the process polls
+        self.has_predecessor = False  # True once another process is known to have held the name
         self._last: Pid | None = None
         self._pause = 0.0
         self._not_before = float("-inf")
@@ -101,7 +101,7 @@ class Standby:
 
     @property
     def is_in_cluster(self) -> bool:
-        """True if the name service, which may be any module of the user, spans the cluster."""
+        """True if the name service spans the cluster. A user's service may have no ``scope``."""
         return getattr(self.service, "scope", "node") == "cluster"
 
     @property
@@ -111,11 +111,11 @@ class Standby:
 
     @property
     def must_decline(self) -> bool:
-        """True if the process must not take its name, because its tree is leaving."""
+        """True if the process must not take its name, because its tree is about to stop."""
         return self.allowed and self.claim is not None and not self.claim.may_lead()
 
     def note_holder(self) -> None:
-        """Let the claim know if a process of another node has the name."""
+        """Mark this process as a follower if a process on another node holds the name."""
         holder = self.holder
         if self.claim is not None and holder is not None and not self.claim.node.is_here(holder):
             self.claim.follows()
@@ -266,10 +266,14 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
     if standby.restart == "transient" and is_word(why, NORMAL):
         loop.stop(NORMAL, None)
     if standby.claim is not None and is_shutdown(why):
-        standby.claim.follows()  # the name's last holder has not crashed, so this is no restart
+        # The previous holder stopped gracefully, so this process does not count as the restart of a
+        # crashed leader, which could take the name even in a stopping tree.
+        standby.claim.follows()
     if standby.must_decline:
         return _decline(loop, standby)
-    standby.has_predecessor |= not is_word(why, NOPROC)  # the first lease is waited for, too
+    # A standby also waits for the first lease of a name, so waiting does not prove that the name
+    # has had a holder.
+    standby.has_predecessor |= not is_word(why, NOPROC)
     standby.ref = loop.proc.node.new_ref(loop.proc.pid.number)
     if is_task(loop.proc):
         return _try_async(loop, loop.proc, standby)
@@ -277,7 +281,10 @@ def _try(loop: "BehaviourLoop", standby: Standby, why: Any) -> Any:
 
 
 def _decline(loop: "BehaviourLoop", standby: Standby) -> None:
-    """Leave a free name to the other nodes. With a quorum, the standby has its lease already."""
+    """Leave a free name to the other nodes.
+
+    If the name has a quorum, the standby has already been granted the lease, and gives it back.
+    """
     LOG.info("%r does not take over the name %r: it is about to stop", loop.proc.pid, standby.key)
     if isinstance(loop.name, Global) and loop.name.quorum is not None:
         standby.service.decline(standby.key, standby.pid)

@@ -82,7 +82,7 @@ ORPHANS_TIMEOUT = 1.0  # seconds that a start waits at most for orphans that hol
 CHILDREN_AT_ONCE = 100  # children that are handled before other processes may run
 LOST_TERM_PAUSE = 0.1  # seconds for which a slow child delays the next one after a lost term
 AWAITED_CANDIDATE = "$awaited_candidate"  # a supervisor's dictionary key; see ``election.once``
-CALL_OFF = "$call_off"  # the cast after which that candidate no longer waits for its turn
+CALL_OFF = "$call_off"  # the cast that tells a candidate of ``election.once`` to stop waiting
 STOPPED_MEANWHILE = "supervisor_stopped"  # the reason if a supervisor is stopped during a start
 TRIED_AGAIN = "is tried again"
 BACKOFF_HINT = "Give the child backoff=True to restart it after growing pauses instead"
@@ -93,8 +93,9 @@ def report(
 ) -> None:
     """Log an error: a failed start, the end of a child, a bad shutdown, or too many restarts.
 
-    ``extra`` are the arguments that the supervisor puts before the child's own. A crash has its own
-    report with the traceback, so this adds only one line, which says what happens ``then``.
+    ``extra`` are the arguments that the supervisor puts before the child's own. ``then`` says what
+    the supervisor does next. For a crash this logs only one line, because the crashed process logs
+    its own report with the traceback.
     """
     if not LOG.isEnabledFor(logging.ERROR) or is_word(reason, STOPPED_MEANWHILE):
         return
@@ -116,7 +117,7 @@ def report(
 
 
 def _is_crash(reason: Any, label: str) -> bool:
-    """Return whether a reason is that of an exception, or of a callback's bad result."""
+    """Return whether an exit reason comes from an exception or from a callback's bad result."""
     cause, calls = unwound(reason)
     is_bad_result = is_tuple(cause) and len(cause) == 2 and is_word(cause[0], "bad_return_value")
     return bool(calls) or type(cause) is Crash or (is_bad_result and label != "start_error")
@@ -398,9 +399,9 @@ def start(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
 
 
 def start_or_stand_by(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
-    """Do as ``start`` for a restart, whose failure would count against the supervisor.
+    """Restart a child, as a standby if another node holds its name in a cluster-wide registry.
 
-    A child whose name in a cluster-wide registry is held on another node then becomes a standby.
+    A plain ``start`` would fail in that case, and count towards the supervisor's restart limit.
     """
     result = start(child, extra)
     holder = _holder_of_name(result)
@@ -698,7 +699,8 @@ def stop_trees(node: Node, seconds: float) -> None:
     """Stop the supervisors at the top of their trees, the latest first, within ``seconds``."""
     until = node.clock.now() + seconds
     for pid in sorted(_tops(node), key=lambda pid: pid.number, reverse=True):
-        with suppress(CallExit):  # it has ended, for example with the process that started it
+        # The supervisor may have ended already, for example along with the process that started it.
+        with suppress(CallExit):
             if not stop_in_time(pid, max(0.0, until - node.clock.now())):
                 late = f"the supervisor {pid!r} did not stop within {seconds:.1f} s"
                 report_late(node, pid, LOG, f"{node.name}: {late}; what is left of it is killed")

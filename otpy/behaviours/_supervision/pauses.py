@@ -32,8 +32,9 @@ def begin_pause(pause: Pause, key: Any) -> None:
     LOG.debug("Child %s starts again in %.1f s", name, seconds)
     problem = _problem(child)
     if failures < PROBLEM_FAILURES and not child.is_in_takeover:
-        # A new run of failures may begin before ``check`` is due. Dynamic children of one class
-        # share a problem, so only a child that has reported it may end it.
+        # Clear the old problem here, because a child may recover and fail again before ``check``
+        # runs. Dynamic children of one class share a problem, so only a child that has reported the
+        # problem may clear it.
         if child.has_problem:
             problem.clear(f"Child {name} has recovered between its failures")
             child.has_problem = False

@@ -1,8 +1,8 @@
 """The time that a supervisor gives its children to stop, within the deadline of the program.
 
-A child has its ``shutdown`` time. It is killed earlier only if it would use up the reserve that
-another process needs (``runtime/_ending/deadline.py``). A supervisor that is stopping its own
-children is spared, so the depth of a tree costs no time.
+A child normally gets its full ``shutdown`` time. It is killed earlier only if it would use up the
+time reserved for another process (``runtime/_ending/deadline.py``). A supervisor that is stopping
+its own children is not killed early, so a deep tree gets as much time as a flat one.
 """
 
 from contextlib import suppress
@@ -106,7 +106,10 @@ def _takes_all_time(proc: Process | None, child: Child) -> bool:
 
 
 def await_ends(monitors: dict[Ref, Pid], seconds: float) -> bool:
-    """Remove the monitors whose processes end within this time; return whether all have."""
+    """Wait up to ``seconds`` for the monitored processes to end; return whether all have ended.
+
+    Each process that ends is removed from ``monitors``.
+    """
     until = process.monotonic_time() + seconds
     with suppress(ReceiveTimeout):
         while monitors:
@@ -117,7 +120,7 @@ def await_ends(monitors: dict[Ref, Pid], seconds: float) -> bool:
 
 
 def report_late(node: Node, supervisor: Pid, log: Logger, text: str) -> None:
-    """Log that a tree has missed its deadline, after naming the process that it waits for."""
+    """Log which process is holding up a tree's stop, and that the tree has missed its deadline."""
     if (proc := awaited(node, supervisor)) is not None:
         dropped = dropped_text(count_messages(proc))
         cause = f"{shown_process(proc)} has held up the stop, and is killed{dropped}"

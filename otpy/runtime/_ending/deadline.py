@@ -1,11 +1,11 @@
 """The deadline of a program's stop, and the list of what the stop has cut short or not saved.
 
-The host of a tree sets the deadline when its stop begins. Servers with work to save take their
-time from it. They must give up early enough to record and report what is left, so the last part of
-the time is a reserve. No step may use all of the reserve that remains. So time is left for the next
-child, however many have hung before it.
+The code that hosts a supervision tree sets the deadline when the stop begins. Servers with work to
+save derive their timeouts from the deadline. They must give up early enough to record and report
+their unfinished work, so the last part of the time is kept as a *reserve*. No step may use all of
+the remaining reserve, so that the next child has some time, however many have hung before it.
 
-A process with an earlier limit of its own has that as its deadline, and so have its children.
+If a process has an earlier limit of its own, that limit is the deadline for it and its children.
 """
 
 import logging
@@ -32,7 +32,11 @@ KEPT_LOSSES = 10  # texts that the host gets; the log has all
 
 
 class Limit(NamedTuple):
-    """An instant on the node's clock, the seconds of reserve before it, and when it was set."""
+    """A deadline for a stop.
+
+    ``until`` is the deadline, and ``began`` is the time at which it was set, both on the node's
+    clock. The last ``reserve`` seconds are kept for recording unfinished work.
+    """
 
     until: float
     reserve: float
@@ -51,7 +55,9 @@ class Deadline:
         self._earlier: dict[Pid, Limit] = {}
         self._needing_reserve: list[Process] = []
         self.kept_by: set[Pid] = set()  # processes that are stopping, and limit all their waits
-        self.waits_for_tasks = True  # False in the cleanup after a test
+        # Whether a stopping horde waits for its running tasks. The cleanup after a test turns this
+        # off.
+        self.waits_for_tasks = True
         self.losses: list[str] = []
         self.killed: set[Pid] = set()  # processes that a loss has named
         self.killed_with_tree: set[Pid] = set()  # one loss stands for all processes of a tree

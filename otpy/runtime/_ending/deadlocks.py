@@ -5,9 +5,9 @@ child. So the node searches at intervals while children are stopping. It begins 
 waits for an end, and follows the calls and tasks of this node backwards. Calls themselves record
 nothing for the search, and so are not slowed down.
 
-A child in such a circle ends at once, as it would in OTP. If it is one that a shutdown never
-interrupts, such as a server that traps exits, its call fails with "shutdown" instead. That happens
-only if no timeout will end the circle.
+A child that is part of a cycle of waits ends at once, as it would in OTP. Some children, such as
+servers that trap exits, are never interrupted by a shutdown. The call of such a child fails with
+"shutdown" instead, but only if no timeout will break the cycle.
 
 Each search also looks for idle workers, which wait for their next job in a call without a time
 limit. Each of them would use up its ``shutdown`` time. Such a worker is ended if:
@@ -58,9 +58,13 @@ LOG = logger("otpy.supervisor")
 FIRST_PAUSE = 0.005  # seconds from the start of a shutdown until the first search
 PAUSE_SHARE = 0.2  # later pauses are this share of the time since the latest shutdown began
 PAUSE_PER_CHILD = 0.0002  # seconds, because each search visits all children that are stopping
-LAST_SEARCH = 86_400.0  # seconds after it; endless timers would hide that a simulation is stuck
-IDLE_CALLS = "idle calls"  # a word in the hello of a node that has ``check_for_peer``
-PATIENCE = 0.5  # seconds; they pass for all calls of a node at the same time
+# The searches end this many seconds after the latest shutdown began, because a timer that repeats
+# forever would hide that a simulation is stuck.
+LAST_SEARCH = 86_400.0
+IDLE_CALLS = "idle calls"  # a node lists this in its handshake if it supports ``check_for_peer``
+# Seconds that a call must have waited before its caller counts as idle. All calls of a node are
+# timed concurrently, so these waits do not add up.
+PATIENCE = 0.5
 LATEST_TIMER = 5.0  # seconds; a timer that is due later cannot answer within a usual shutdown
 OpenCall = tuple[Pid, int]  # the caller and the tag
 
@@ -75,7 +79,8 @@ class Deadlocks:
         self._helped: dict[Thread | None, tuple[Process, int]] = {}  # with the tag of its wait
         self._stoppers: dict[Pid, Pid] = {}  # by child
         self._awaited_ends: dict[Pid, Pid | None] = {}  # by caller
-        self._first_seen: dict[OpenCall, float] = {}  # the calls that have no time limit
+        # For each call without a timeout, the time at which a search first saw the call.
+        self._first_seen: dict[OpenCall, float] = {}
         self._latest = 0.0
         self._timer: tuple[float, Ref] | None = None
 
@@ -211,7 +216,10 @@ class Deadlocks:
                 yield stopper, None
 
     def _end_idle(self, stopping: list[Process]) -> None:
-        """End those of these children that are idle, or ask the nodes of their callees."""
+        """End the stopping children that are only waiting for their next job.
+
+        If a child has called a server on another node, that node is asked to decide.
+        """
         node = self.node
         workers = list(filter(_may_be_idle, stopping))
         if not workers:
@@ -240,23 +248,23 @@ def _report(child: Process, root: Process, call: From | None, outcome: str) -> N
         child.node.deadline.report_loss(LOG, f"{called(child)} {outcome}, because {why}", WARNING)
 
 
-# Idle workers.
+# Finding idle workers, which wait for their next job in a call without a timeout.
 
 
 def check_for_peer(calls: list[OpenCall]) -> None:
-    """Tell the node of these callers which of them are idle."""
+    """Find out which of another node's callers are idle workers, and tell that node."""
     node = current().node
     if idle := _put_off(node, calls):
         _run_on(node, idle[0][0].node, end_for_peer, idle)
 
 
 def end_for_peer(calls: list[OpenCall]) -> None:
-    """Take the answer of ``check_for_peer``."""
+    """End the local workers that ``check_for_peer`` on another node has found to be idle."""
     _end(current().node, calls)
 
 
 def _run_on(node: "Node", place: str, fn: Callable[[Any], None], calls: list[OpenCall]) -> None:
-    """Start a function on another node, for a sender that is no process and wants no answer."""
+    """Spawn ``fn(calls)`` on the node ``place``, without waiting. This works outside a process."""
     dest = At(SPAWNER, place)
     signal = SpawnSignal(
         node.new_pid(), dest, node.new_ref(), (fn, (calls,)), False, False, "green"
@@ -269,7 +277,7 @@ def _waits_forever(proc: Process) -> bool:
 
 
 def _may_be_interrupted(proc: Process) -> bool:
-    """Return whether a process is being shut down, and would end in a ``receive``."""
+    """Return whether a process has a pending shutdown that would interrupt a ``receive``."""
     return proc.ending.phase == "asked" and proc.ending.reason is not None and not proc.trap_exit
 
 
@@ -291,7 +299,7 @@ def _end(node: "Node", calls: list[OpenCall]) -> None:
 
 
 def _put_off(node: "Node", calls: list[OpenCall]) -> list[OpenCall]:
-    """Return the calls that servers of this node have put off, and do not work on."""
+    """Return the calls that local servers have left unanswered and are not working on."""
     wanted = {pid.request(tag): (pid, tag) for pid, tag in calls}
     procs = list(node.procs.values()) if wanted else []
     found: list[OpenCall] = []
@@ -300,7 +308,9 @@ def _put_off(node: "Node", calls: list[OpenCall]) -> list[OpenCall]:
         if not owed or _may_answer(server):
             continue
         tasks = [one for one in procs if has_started(server, one) and not _is_idle(one)]
-        for pid, tag in owed:  # a task that is older than the caller was not started for it
+        # A busy task of the server may be working on a call, unless the task is older than the
+        # calling process. The pid numbers of one node show which process is older.
+        for pid, tag in owed:
             if all(node.is_here(pid) and task.pid.number < pid.number for task in tasks):
                 found.append((pid, tag))
     return found

@@ -1,15 +1,15 @@
-"""Code that still runs when its term is over, and a successor may work beside it.
+"""Code that still runs after its term has ended, and so may overlap with a successor.
 
-| the code | ``orphan_grace`` after |
+| the code | is overdue ``orphan_grace`` seconds after |
 |---|---|
 | the thread or coroutine of a dead process, or a thread that it waited for | the death |
 | a callback that a ``Leader`` began in the term | the end of its lease |
 
-From then on the node reports the code as ``orphan_running``, and interrupts the thread of a dead
+The node reports any overdue code as ``orphan_running``, and interrupts the thread of a dead
 process when it next runs the user's code. Nothing happens while the successor waits for the term.
 
-A holder that has stopped by its own choice has lost nothing. What it leaves behind is only a
-warning, and is interrupted only if it computes, like any other orphan.
+A holder that has stopped by its own choice has lost nothing. Code that it leaves running causes
+only a warning, and is interrupted only if it computes, like any other orphan.
 """
 
 import logging
@@ -68,12 +68,14 @@ class OldTerms:
         self._problems: dict[str, Problem] = {}  # one for each class or function
 
     def watch_dead(self, proc: Process) -> None:
-        """Watch a process that has just died while its code runs, if that belongs to a term."""
-        # A ``Leader`` that follows still refers to its last term.
+        """Watch a process that has died while its code still runs, if it worked in a term."""
+        # Skip a released term, because a ``Leader`` that has become a follower still refers to its
+        # last term.
         terms = [one for one in outwards(proc.term) if not (one.holder is proc and one.is_released)]
         holder = proc if proc.part_of is None else proc.part_of.holder
         work = holder.ending.work
-        if not terms and work is not None and work.names:  # it has registered them itself
+        # A process that has registered its global names itself has no ``Term``, so create one.
+        if not terms and work is not None and work.names:
             terms = [Term(holder, work.names[0])]
         if terms:
             self.watch(proc, terms, partial(runs_code, proc))

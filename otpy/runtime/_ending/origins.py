@@ -45,7 +45,7 @@ register_at_fork(after_in_child=lambda: ORIGIN.set(None))
 
 
 def outwards(term: "Term | None") -> Iterator["Term"]:
-    """Yield a term and those around it."""
+    """Yield a term and the terms that enclose it, the innermost first."""
     while term is not None:
         yield term
         term = term.outer
@@ -75,7 +75,7 @@ def terms_of(proc: Process, held: "Term | None" = None) -> list["Term"]:
 
 
 def pass_on_terms(linked: Process) -> None:
-    """Let a process that the calling code links work for the same elections as that code."""
+    """Let a newly linked process inherit the election terms for which the calling code works."""
     joined = list(outwards(linked.term))
     elected = (term for term in current_terms() if term.is_elected)
     linked.started_in = tuple(term for term in elected if term not in joined)
@@ -91,7 +91,8 @@ def context_for_helper() -> Context:
 def _current_origin() -> Origin | None:
     origin = ORIGIN.get()
     for proc in (current_or_none(), THREAD.proc):
-        # A process without a body only lends a pid to code that runs for somebody else.
+        # Skip a process that has neither a function nor a server loop. Such a process only provides
+        # a pid to code that may be working for another process.
         if proc is not None and (proc.fn is not None or proc.server is not None):
             is_own = origin is not None and origin.proc is proc and proc is not THREAD.proc
             return origin if is_own else Origin(proc)
@@ -99,8 +100,9 @@ def _current_origin() -> Origin | None:
 
 
 def _is_plain_thread() -> bool:
-    """Return whether this thread has its context only because Python copied it from the starter.
+    """Return whether this thread runs in the context that it inherited when it was started.
 
-    Such a thread may belong to a pool that serves web requests later on.
+    Such a thread must not inherit a term, because it may belong to a pool that later serves web
+    requests.
     """
     return getcurrent().gr_context is getattr(threading.current_thread(), "_context", None)

@@ -66,7 +66,9 @@ class _Case:
 
     def __init__(self, died: float, at: float) -> None:
         self.died = died
-        self.really_died = time.monotonic()  # threads end in real time, whatever the node's clock
+        # The time of death on the real clock. ``join`` needs this, because threads run in real time
+        # even if the node's clock does not.
+        self.really_died = time.monotonic()
         self.at = at
         self.pause = PAUSES.first
         self.cpu: float | None = None  # seconds
@@ -108,7 +110,9 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             case.pause = PAUSES.first
             case.at = self._node.clock.now()
             case.died = case.at - self._node.orphan_grace
-            if who == holder:  # it died that much earlier, and has lingered
+            # The holder was recorded as an orphan only now, after lingering for ``orphan_grace``.
+            # Backdate its death, so that ``join`` does not wait that long a second time.
+            if who == holder:
                 case.really_died -= self._node.orphan_grace
         elif type(who) is int:
             LOG.warning(
@@ -193,9 +197,8 @@ class Orphans(dict[Pid, "ThreadProcess"]):
             successors = self._successors(proc, case)
             if case.names and not successors and now - case.died < SUCCESSOR_TIMEOUT:
                 return
-            case.is_reported = (
-                True  # first, because ``names_released`` may reset it during the report
-            )
+            # Set the flag before reporting, because ``names_released`` may reset it meanwhile.
+            case.is_reported = True
             self._report(proc, now - case.died, case.names, successors)
         elif cpu is not None and case.cpu is not None and cpu > case.cpu and not case.is_exempt:
             self._interrupt(proc, case)

@@ -31,19 +31,25 @@ if TYPE_CHECKING:
 
 
 class Ending(msgspec.Struct, frozen=True):
-    """How far the end of a process has come. Its owner replaces it, and any thread may read it."""
+    """The phase that a process has reached on its way to ending.
+
+    The object is immutable, so any thread may read it. Only the thread that owns the process's
+    record may replace it.
+    """
 
     phase: Literal["running", "asked", "answering", "spared", "lingering", "ended"]
-    reason: Any = None  # the exit reason to apply after the callback; None if its loop ends it
-    work: "LingeringWork | None" = None  # while it lingers
+    # The reason with which the process exits after its current callback. This is None if the
+    # behaviour's loop ends the process itself.
+    reason: Any = None
+    work: "LingeringWork | None" = None  # the code that still runs while the process lingers
 
     @property
     def is_awaited(self) -> bool:
-        """True if a supervisor waits for the end, and will kill the process if it is late."""
+        """True if a supervisor waits for the process to end, and will kill it if it is late."""
         return self.phase in ("asked", "answering", "spared")
 
     def exit_reason(self, reason: Any) -> Any:
-        """Return the exit reason of a body that is over; a shutdown replaces "normal"."""
+        """Return the final exit reason. The reason of a pending shutdown replaces "normal"."""
         return self.reason if self.reason is not None and is_word(reason, NORMAL) else reason
 
 
@@ -70,7 +76,7 @@ class LingeringWork:
 
     def __init__(self, holder: "Process", names: Sequence[Any] = ()) -> None:
         self.holder = holder
-        self.names = list(names)  # the names in the cluster that this code keeps taken
+        self.names = list(names)  # the cluster-wide names that stay taken until the work ends
         self._lock = threading.RLock()  # a leaf: no other lock is taken under it
         self._who: set[Any] = set()
 
@@ -93,7 +99,9 @@ class LingeringWork:
         proc.part_of = self
         if (child := proc.os_process) is not None:
             child.hold_up(self)
-        if proc.body_over:  # a process that ends sets this before it reads ``part_of``
+        # The process may have finished meanwhile. It sets ``body_over`` before it reads
+        # ``part_of``, so either the process or this check removes the entry.
+        if proc.body_over:
             self.discard(proc.pid)
 
     def discard(self, who: Any) -> bool:
@@ -113,7 +121,11 @@ class LingeringWork:
             self.holder.submit(WorkOver(self.holder.pid))
 
     def add_dependents(self, dead: "Process", effects: list[Signal]) -> None:
-        """Add the code that ends with a process. Its exit signals go into ``effects`` at once."""
+        """Add the orphans that descend from ``dead``, and the linked processes that die with it.
+
+        The exit signals for the linked processes are appended to ``effects`` now, although the
+        death itself is announced later.
+        """
         links = dead.links or {}
         for proc in filter(None, map(dead.node.procs.get, list(links))):
             if proc.sched is None and has_started(dead, proc) and _ends_with(proc, dead):
@@ -125,12 +137,14 @@ class LingeringWork:
                 self.add_process(orphan)
 
     def begin_grace(self) -> None:
-        """Limit the lingering to ``orphan_grace`` seconds from now."""
+        """Start the timer that gives up waiting for the code after ``orphan_grace`` seconds."""
         self.holder.node.timers.call_later(self.holder.node.orphan_grace, self._grace_over)
 
     def _grace_over(self) -> None:
         if any(getattr(who, "time_to_leave", 0) for who in self.left()):
-            self.begin_grace()  # an OS process, unlike a thread, surely ends when its time is over
+            # An OS process still has time left to stop. Keep waiting, because unlike a thread, it
+            # can be killed when that time is up.
+            self.begin_grace()
         elif self.holder.sched is not None:
             self.holder.sched.post(None, self._give_up)
         else:
@@ -152,11 +166,13 @@ class LingeringWork:
 
 
 def linger(dead: "Process", effects: list[Signal], is_kill: bool) -> bool:
-    """Let a process that has just died linger, if it must; return whether it does.
+    """Delay the announcement of a death if necessary; return whether the process now lingers.
 
-    If it has no names but ends with a process that lingers, its code holds up that process.
+    A process without cluster-wide names may be dying along with another process that lingers. That
+    other process then also waits for this process's code.
     """
-    is_in_code = dead.runs_elsewhere()  # a body that waits in otpy only unwinds from there
+    # Code that is waiting inside otpy does not count as running, because it will only unwind.
+    is_in_code = dead.runs_elsewhere()
     pool_call = dead.offload_tag if dead.offload_tag == dead.call_tag else 0
     may_have_work = is_in_code or pool_call or dead.links or dead.node.orphans
     names = dead.node.cluster_names(dead.pid) if may_have_work else []
@@ -179,7 +195,7 @@ def linger(dead: "Process", effects: list[Signal], is_kill: bool) -> bool:
         own = own or LingeringWork(dead)
         child.leave()
         child.hold_up(own)
-    if not own:  # it has no work of its own, or all of that has stopped
+    if not own:  # there is no running code that this process has to wait for
         return False
     is_spared = dead.ending.is_awaited and not is_kill
     dead.ending = Ending("spared" if is_spared else "lingering", dead.ending.reason, own)
@@ -196,5 +212,5 @@ def _ends_with(proc: "Process", dead: "Process") -> bool:
 
 
 def has_started(by: "Process", proc: "Process") -> bool:
-    """Return whether a process has started another one, itself or through a task supervisor."""
+    """Return whether ``by`` has started ``proc``, directly or through a task supervisor."""
     return proc.ancestors[:1] in ((by.pid,), (by.name,)) or proc.callers[:1] == (by.pid,)

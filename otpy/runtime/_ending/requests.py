@@ -1,7 +1,7 @@
-"""When a supervisor was asked to stop, and for how long the process that has asked will wait.
+"""Records when a supervisor was asked to stop, and how long the requester will wait.
 
-Unlike the program's deadline, such a request limits nothing by itself. A horde further down the
-tree reads it to decide how long it can wait for its tasks.
+Unlike the program's deadline, this record enforces no limit. A horde further down the tree reads it
+to decide how long it can wait for its tasks.
 """
 
 from math import inf
@@ -11,14 +11,14 @@ from otpy.runtime.process_state import Process, behaviour_of
 
 
 class StopTime(NamedTuple):
-    """The beginning of a stop and its latest end, on the node's clock."""
+    """The time at which a stop began and the time by which it must end, on the node's clock."""
 
     began: float
     until: float
 
 
 class NotesStop:
-    """A base of the callback classes that remember the first request to stop."""
+    """A base class for servers that record when they were first asked to stop."""
 
     stop_request: StopTime | None = None
 

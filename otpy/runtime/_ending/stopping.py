@@ -44,16 +44,16 @@ class Readiness:
         return self._node.clock.now() - self.began
 
     def hold(self) -> None:
-        """Have the node stay "starting" after ``Node.start``, until ``enter``."""
+        """Keep the phase at "starting" after ``Node.start``, until ``enter`` is called."""
         self.held = True
 
     def started(self) -> None:
-        """Enter "ready", unless somebody holds the node."""
+        """Enter the phase "ready", unless ``hold`` has been called."""
         if not self.held:
             self.enter("ready")
 
     def enter(self, phase: Phase, reason: Any = "started") -> None:
-        """Change the phase. A node that stops drains first, if it does not do so yet."""
+        """Change the phase. A node that stops without draining still emits ``node_draining``."""
         before, self.phase = self.phase, phase
         if phase == "stopping" and before != "draining":
             self._emit("node_draining", reason)

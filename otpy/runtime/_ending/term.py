@@ -1,16 +1,18 @@
-"""A term: the time in which a process is the one in the cluster, and the processes that it has.
+"""A term: the period in which a process has a unique role in the cluster, such as the leader's.
 
 The *holder* has a cluster-wide name, has won an election or is the child of a supervisor that spans
-nodes. A *member* is a process that the holder or another member has started with a link. It stays
-one when its starter ends, and leaves when that link is removed. A member may hold a term of its
-own.
+nodes. A *member* is a process that the holder or another member has started with a link. It remains
+a member when its starter ends, and leaves the term when that link is removed. A member may hold a
+term of its own.
 
-When a term is over, its members end from the top down: each gets its signal when its starter has
-ended, so supervisors stop their children in the usual order. Those that are still alive after
-``orphan_grace`` are killed. The successor waits until their code has stopped, or for that long.
+When a term is over, its members end from the top down: each gets its exit signal when its starter
+has ended, so supervisors stop their children in the usual order. Members that are still alive after
+``orphan_grace`` are killed. The successor waits until the members' code has stopped, but at most
+for ``orphan_grace``.
 
-If the holder ends with "normal", the tasks that its last callback has started get no signal, and so
-have that time to finish. An older task may be a deadline, which must not fire any more.
+If the holder ends with "normal", the tasks that its last callback has started get no exit signal,
+and so have ``orphan_grace`` to finish. Older tasks do get the signal, because such a task may
+implement a timeout that must not fire any more.
 """
 
 import threading
@@ -38,9 +40,10 @@ LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
 KILL_TIME = 0.2  # the last seconds of ``orphan_grace``, in which killed members end
 PAUSES = Doubling(0.001, 0.05)  # seconds between two checks of the members that end
-# The names of otpy's threads, and of those that only wait for the jobs of others.
+# The name prefixes of threads that may outlive a term without a warning: otpy's own threads, and
+# threads that only wait for jobs from other code.
 HARMLESS = ("otpy", "ThreadActor", "asyncio_", "ThreadPoolExecutor", "AnyIO", "Dummy")
-MAX_NAMED = 5
+MAX_NAMED = 5  # leftover threads and tasks that one warning lists at most
 
 
 class Term:
@@ -94,7 +97,7 @@ class Term:
         return False
 
     def is_left_by(self, proc: Process) -> bool:
-        """Return whether ``proc`` is the holder, and lives on as a follower."""
+        """Return whether ``proc`` held this term, and has since become a follower."""
         return False
 
     def explain_crash(self, error: BaseException | None) -> str | None:
@@ -189,10 +192,11 @@ class Term:
         return bool(self.members or self.elsewhere or self.running())
 
     def _warn_of_background(self, new: list[threading.Thread], procs: list[Process]) -> None:
-        """Warn of threads and asyncio tasks that have begun in the term and outlive its lease.
+        """Warn about threads and asyncio tasks that started in the term and outlive its lease.
 
-        A background scheduler goes on beside the successor in this way. But so does the harmless
-        thread of a connection pool, and Python does not record who has started a thread.
+        Such a thread may be a background scheduler that now duplicates the successor's work. This
+        is only a warning, because the thread may be harmless, as a connection pool's is, and
+        because Python does not record which code started a thread.
         """
         threads = [one for one in new if not one.name.startswith(HARMLESS)]
         left = [f"the thread {one.name!r}" for one in threads if one.is_alive()]
@@ -208,7 +212,7 @@ class Term:
             )
 
     def stopper_of(self, dead: Process) -> From | None:
-        """Return the caller that has stopped the holder, and may wait for the members."""
+        """Return the call that stopped the holder, if its answer can wait until the members end."""
         caller = dead.handling
         if caller is None or not is_shutdown(dead.reason) or dead.runs_elsewhere():
             return None

@@ -122,11 +122,13 @@ def frames_within(outer: FrameType) -> list[FrameType]:
 def top_frames() -> dict[int, FrameType]:
     """Return the innermost frame of each thread; for this thread, the innermost outside otpy.
 
-    A function that has its own frame in a variable is a reference cycle. Until a full garbage
-    collection, that would keep all frames that it has read, with their variables. So the functions
-    that read stacks never get their own frames.
+    This thread's otpy frames are left out, because a function that holds its own frame in a
+    variable creates a reference cycle. The cycle would keep every frame that the function has read
+    alive, with its variables, until a full garbage collection.
 
-    The young garbage is collected first (``() * n`` is ``()``); ``callers_of`` says why.
+    The youngest generation is collected just before the frames are read; ``callers_of`` says why.
+    Multiplying ``()`` by the result of ``gc.collect`` gives the empty arguments of
+    ``current_frames``.
     """
     (tops,) = starmap(current_frames, map(mul, repeat((), 1), map(gc.collect, repeat(0))))
     me = threading.get_ident()

@@ -24,11 +24,11 @@ from otpy.terms.pid import Pid
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
-# Seconds for which the node keeps measuring the activity of processes after it was last asked.
+# Seconds for which the node keeps measuring process activity after the last request for the data.
 SAMPLING_TIME = 15.0
-SHORTEST_INTERVAL = 0.9  # seconds of one interval
+SHORTEST_INTERVAL = 0.9  # the minimum number of seconds over which activity is measured
 PROCESSES_AT_ONCE = 2_000  # processes that are read in one go
-READ_PAUSE = 0.0005  # seconds for other threads after that
+READ_PAUSE = 0.0005  # seconds to pause between two batches, so that other threads can run
 
 
 class Activity(NamedTuple):

@@ -1,14 +1,17 @@
 """Callbacks that run far too long: the problem ``callback_stalled``, and ``stall_limit``.
 
-A slow ``init`` of any other process gets one warning, because it may be slow for good reasons.
+If neither applies to a process, a slow ``init`` causes just one warning, because it may be slow for
+good reasons.
 
 The executors read no clock for this. They set ``Process.is_busy`` while a behaviour works, and
-clear ``Process.timing`` before each callback. The node checks its processes every second, and
-gives each busy one a ``Timing``. If that is still there at a later check, the same callback still
-runs. Only then the behaviour is asked how long it may take (``behaviours/_singleton/holders.py``).
+clear ``Process.timing`` before each callback. The node checks its processes every second, and gives
+each busy process a ``Timing``. If the ``Timing`` is still there at a later check, the same callback
+is still running. Only then does the node ask the behaviour how long the callback may take
+(``behaviours/_singleton/holders.py``).
 
-A check counts at most two intervals, so a node that was frozen ends nothing when it wakes up. A
-simulated node has no timer. The simulator calls ``fire`` as its time passes.
+Each check adds at most two check intervals to a callback's time, so that a node that was frozen
+does not end callbacks when it wakes up. A simulated node has no timer. Instead, the simulator calls
+``fire`` as simulated time passes.
 """
 
 import threading
@@ -42,7 +45,7 @@ INIT_ADVICE = (
     "handle_tick with every=, and slow preparations into handle_continue"
 )
 
-Overdue = dict[str, list[tuple[Process, "Timing"]]]  # callbacks by the name of their class
+Overdue = dict[str, list[tuple[Process, "Timing"]]]  # the overdue callbacks, grouped by class name
 
 
 class Allowance(NamedTuple):
@@ -90,7 +93,7 @@ def _timing_of(proc: Process) -> Timing:
 
 @contextmanager
 def untimed(me: Process) -> Generator[None]:
-    """Keep a wait from counting towards ``stall_limit``. The callback's time then begins anew."""
+    """Exclude a block from ``stall_limit``, and restart the callback's timer afterwards."""
     was_busy, me.is_busy = me.is_busy, False
     try:
         yield
@@ -160,7 +163,8 @@ class Stalls:
                 continue
             timing.seconds += passed
             if _holds_event_loop(proc):
-                # A prompt here blocks the loop's timeouts, so this look records it for them.
+                # The callback may be at a debugger prompt. Record the prompt now, because the
+                # timeouts on the blocked event loop cannot check for it until it has closed.
                 is_prompt_open(self._node)
             if isinstance(proc, ThreadProcess) and (child := proc.os_process) is not None:
                 timing.isolated_stack = child.poll_stack()
@@ -169,7 +173,7 @@ class Stalls:
                 timing.allowance = behaviour_of(proc).allowance() or Allowance()
 
     def _overdue(self, busy: list[Process], is_problem: bool = True) -> Overdue:
-        """Return the callbacks that are a problem, or else those that get a warning."""
+        """Return the overdue callbacks whose allowance has the given value of ``is_problem``."""
         found: Overdue = {}
         for proc in busy:
             timing = proc.timing
@@ -181,7 +185,10 @@ class Stalls:
         return found
 
     def _is_excused(self, timing: Timing, allowance: Allowance) -> bool:
-        """Return whether a report waits for a debugger. ``stall_limit`` does not."""
+        """Return whether to postpone a stall report, because a debugger has paused the program.
+
+        ``stall_limit`` is enforced even then.
+        """
         if timing.seconds >= allowance.limit or allowance.subject in self._problems:
             return False
         return was_paused_within(self._node, allowance.report_after)
@@ -226,7 +233,7 @@ def _holds_event_loop(proc: Process) -> bool:
 
 
 def _summary(subject: str, stalled: list[tuple[Process, Timing]]) -> str:
-    """Describe the callback of a class that has run longest, and count the others."""
+    """Describe the longest-running stalled callback of a class, and count the other stalls."""
     text = _described(subject, *max(stalled, key=lambda one: one[1].seconds))
     if len(stalled) > 1:
         text += f". {len(stalled) - 1} more processes of this class are stalled"

@@ -26,16 +26,16 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.node")
 CHECK_INTERVAL = 5.0  # seconds between two checks of all queues
-# Seconds between two records of the node's figures. The node keeps these for an hour.
+# Seconds between two snapshots of the node's statistics.
 RECORD_INTERVAL = 10.0
-KEPT_RECORDS = 360  # records: those of an hour
+KEPT_RECORDS = 360  # snapshots to keep, which cover one hour
 PROCESSES_AT_ONCE = 4_000  # processes that are read in one go, in less than a millisecond
-READ_PAUSE = 0.01  # seconds before the next ones
-# The numbers of messages at which a queue begins and ceases to be long. A long queue causes a
-# warning and the event ``queue_long``.
+READ_PAUSE = 0.01  # seconds to pause between two batches of processes
+# A queue counts as long once it has ``LONG_QUEUE`` messages, and until it has shrunk below
+# ``SHORT_QUEUE``. A long queue causes a warning and the event ``queue_long``.
 LONG_QUEUE, SHORT_QUEUE = 1_000, 500
-WARNING_DELAY = 1.0  # seconds for which a queue stays long before the warning; a burst does not
-NOTICED_QUEUE = 100  # messages from which on a queue's length is remembered until the next check
+WARNING_DELAY = 1.0  # seconds that a queue must stay long, so that a burst causes no warning
+NOTICED_QUEUE = 100  # a queue with at least this many messages is remembered until the next check
 
 
 class Record(NamedTuple):
