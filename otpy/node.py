@@ -128,7 +128,8 @@ def start(
     """
     given = all_in_seconds(locals())
     me = current_for_blocking("node.start")
-    if cluster is None:  # otherwise the name may lack its host
+    # Skip this check if ``cluster`` is given, because the name may then omit its host.
+    if cluster is None:
         checked_node(name)
     from otpy.cluster import _dynamic
 

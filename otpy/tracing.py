@@ -223,7 +223,7 @@ class _OpenTelemetry:
                     span.end()
         return _finish(result, span, token) if later else result
 
-    # Saved work.
+    # Spans for work that is saved now and runs later, such as a horde's tasks.
 
     def header(self) -> str | None:
         """Return the present context as a ``traceparent``, or None outside of a trace."""
@@ -231,7 +231,7 @@ class _OpenTelemetry:
 
     @contextmanager
     def resume(self, name: str, header: str | None, is_link: bool) -> Generator[None]:
-        """Run saved work in a ``CONSUMER`` span. Without a header it belongs to no trace."""
+        """Run saved work in a ``CONSUMER`` span, or outside any trace if ``header`` is None."""
         context = _context_of(header)
         origin = otel.get_current_span(context).get_span_context()
         span: Span | None = None
@@ -239,7 +239,7 @@ class _OpenTelemetry:
             links = [otel.Link(origin)] if is_link else []
             context = Context() if is_link else context
             span = self._tracer.start_span(name, context, SpanKind.CONSUMER, links=links)
-            if span.get_span_context().is_valid:  # without an SDK it may not be
+            if span.get_span_context().is_valid:  # the span may be invalid if no SDK is set up
                 context = otel.set_span_in_context(span, context)
         token = attach(context)
         try:
@@ -253,7 +253,7 @@ class _OpenTelemetry:
                 span.end()
 
     def note_error(self, error: BaseException) -> None:
-        """Note in the present span that its work has failed."""
+        """Record an error in the current span, and mark the span as failed."""
         _failed(otel.get_current_span(), error)
 
     # New processes.
@@ -323,7 +323,9 @@ def _class_at(me: Process, dest: Pid | At) -> str | None:
 
 def _method(kind: str | None, request: Any) -> str:
     """Return the name of a span: the classes of the server and the request, ``shop.Orders/Buy``."""
-    if type(request) is MethodCall and request.name == "$once":  # a horde's request with an id
+    # A horde wraps a request that has an id in a "$once" call. Name the span after the inner
+    # request.
+    if type(request) is MethodCall and request.name == "$once":
         request = request.arguments.get("request")
     called = request.name if type(request) is MethodCall else type(request).__name__
     return called if kind is None else f"{kind}/{called}"

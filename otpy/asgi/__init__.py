@@ -243,7 +243,8 @@ async def _started(starter: Starter) -> Node:
     stop_asked = threading.Event()
 
     def start() -> Node:
-        STOP_ASKED.set(stop_asked)  # the thread has its own copy of the context
+        # No reset is needed, because this thread has its own copy of the context.
+        STOP_ASKED.set(stop_asked)
         return starter()
 
     starting = asyncio.ensure_future(asyncio.to_thread(start))
@@ -258,7 +259,8 @@ async def _started(starter: Starter) -> Node:
         raise
 
 
-_stop_node = _run.on_thread(WebHost.stop_node)  # async processes need the event loop to end
+# The stop runs on another thread, because async processes can end only while the event loop runs.
+_stop_node = _run.on_thread(WebHost.stop_node)
 
 
 def _node_here() -> Node | None:
@@ -287,10 +289,11 @@ async def _process_of(node: Node, is_new: bool = False) -> AsyncGenerator[None, 
 async def _stopping_after(
     host: WebHost, node: Node, keeper: asyncio.Task[None], with_node: bool
 ) -> AsyncGenerator[None, None]:
-    """Stop the tree after the block. It leaves as soon as the server gets the signal to stop.
+    """Stop the supervision tree after the block.
 
-    That signal reaches all workers of a server. Each first finishes its requests, and the worker
-    that holds a name may end long before the others.
+    As soon as the server gets the signal to stop, the tree takes over no more work. This matters
+    because all workers get that signal, and each first finishes its requests. The worker that holds
+    a global name may therefore end long before the others.
     """
     has_failed = True
 
@@ -299,7 +302,7 @@ async def _stopping_after(
             if not has_failed:
                 host.await_successor(node)
         finally:
-            keeper.cancel()  # from now on the end of the tree is no failure
+            keeper.cancel()  # from now on, the end of the tree does not count as a failure
 
     if node.router is not None:
         host.pause_takeovers(node)
@@ -310,10 +313,12 @@ async def _stopping_after(
         has_failed = False
     finally:
         try:
-            async with _process_of(node, is_new=True):  # no link of the block may end the stop
+            # The stop runs as a new process, because the block may have linked the old process to
+            # others, whose crash would interrupt the stop.
+            async with _process_of(node, is_new=True):
                 await run_sync(host.stop_tree, node, drain, with_node)
         except ProcessExit:
-            node.check()  # raises an ordinary error, because the node has stopped meanwhile
+            node.check()  # if the node has stopped meanwhile, raise ``NodeStopped`` instead
             raise
 
 

@@ -27,7 +27,7 @@ from otpy.runtime.logger import LOG_THREAD
 # exits with 0 after a failure. Check with tests/django/test_servers.py and
 # tests/asgi/test_web_server_exit.py.
 
-FAILURE = 1  # the exit code, as that of ``otpy run`` when its tree has ended
+FAILURE = 1  # the same exit code that ``otpy run`` uses when its tree has ended
 POLL_INTERVAL = 0.05  # seconds between two checks whether the server has raised the signal again
 
 

@@ -75,11 +75,13 @@ def worker_node(
         "cookie": cookie,
         "directory": directory,
     }
-    joined_options(given)  # a wrong setting fails here, where the server loads the application
+    # Check the options now, so that a mistake is reported while the server loads the application.
+    joined_options(given)
     first = f"{short}@{host}"
     strategies = [LocalDirectory(directory), *(_seeking(short, one) for one in discovery)]
     if directory is None and (named := directory_of(os.environ)):
-        strategies.append(LocalDirectory(named))  # workers of otpy 0.2 are only in the usual one
+        # The default directory stays in the list, because workers of otpy 0.2 use no other.
+        strategies.append(LocalDirectory(named))
 
     def start(name: str, port: int = 0) -> Node:
         secret = cookie_of(os.environ) if cookie is None else cookie
@@ -109,10 +111,14 @@ def worker_node(
 
 
 def joined_options(given: dict[str, Any]) -> NodeOptions | None:
-    """Return a worker's options if it has a ``cluster``, and else None. Raises ``BadArgument``."""
+    """Return the options of a worker's node, or None if no ``cluster`` is configured.
+
+    Raises ``BadArgument``.
+    """
     if not (setting := cluster_options(given)):
         return None
-    from otpy._joining.setting import check_setting  # other workers need no store
+    # Imported late, so that a worker without a ``cluster`` does not load the database code.
+    from otpy._joining.setting import check_setting
 
     completed = {
         "cookie": cookie_of(os.environ) if given.get("cookie") is None else given["cookie"],
@@ -127,7 +133,7 @@ def joined_options(given: dict[str, Any]) -> NodeOptions | None:
 
 
 def check_no_cluster(flags: Container[str]) -> None:
-    """Raise ``BadArgument`` if the options of a tree have one that belongs to its node."""
+    """Raise ``BadArgument`` if ``cluster=`` was passed to the tree instead of to its node."""
     if "cluster" in flags:
         raise BadArgument(
             'cluster= is an option of the node; write node=asgi.worker_node("web", cluster=...)'
@@ -135,7 +141,10 @@ def check_no_cluster(flags: Container[str]) -> None:
 
 
 def start_joined(name: str, options: NodeOptions) -> Node:
-    """Start a node with ``joined_options``. All workers may have been given the same name."""
+    """Start a node with the result of ``joined_options``.
+
+    The node gets a unique name, because all workers may have been given the same ``name``.
+    """
     from otpy._joining.setting import unique_name
 
     short, _, host = name.partition("@")

@@ -87,15 +87,15 @@ class Transaction(Protocol):
 
 
 class EncodedTransaction(ABC):
-    """A transaction of a database whose encoding may lack characters."""
+    """A transaction in a database whose encoding may not cover all of Unicode."""
 
     @abstractmethod
     def can_store(self, text: str) -> bool:
-        """Return whether the database has all characters of a text."""
+        """Return whether the database's encoding can represent every character of ``text``."""
 
 
 def storable(made: Transaction, text: str | None) -> str | None:
-    """Return a message with escapes if it would otherwise fail the transaction."""
+    """Return ``text``, escaped to ASCII if the database could not store it otherwise."""
     if text is not None and isinstance(made, EncodedTransaction) and not made.can_store(text):
         return text.encode("ascii", "backslashreplace").decode()
     return text

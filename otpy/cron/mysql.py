@@ -36,9 +36,9 @@ if TYPE_CHECKING:
 
 LOG = logger("otpy.cron")
 
-# Seconds. A node that waits for the lock outlasts a silent holder.
+# The server must drop an unresponsive lock holder before a node that waits for the lock gives up.
 IDLE_TIMEOUT = 3  # seconds for which the server waits for the holder of the ledger's locks
-CHECK_INTERVAL = 0.5  # seconds for which a connection that has answered is used without a check
+CHECK_INTERVAL = 0.5  # seconds after its last reply for which a connection is reused unchecked
 HEARTBEAT_INTERVAL = 1.0  # seconds between two signs of life in a job's transaction
 
 MAX_UNSENT = 1 << 20  # characters of statements that wait for the next round trip
@@ -63,7 +63,8 @@ class MySQLTransaction:
         self, connection: "Connection", timeout: float, unchecked: "Primary | None" = None
     ) -> None:
         self.connection, self.timeout = connection, timeout
-        # A proxy may give the transaction to a replica, so the first round trip checks the server.
+        # If this is set, the first round trip also checks that the server is writable, because a
+        # proxy may have routed the transaction to a replica.
         self.unchecked = unchecked
         self.unsent: list[str] = []
 

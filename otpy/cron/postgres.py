@@ -48,7 +48,8 @@ LOCK_NUMBER = 0x6F747079  # "otpy": the number of the advisory lock
 LONGEST_NAME = 63  # bytes of an identifier
 TABLE = re.compile(rf"(?<!\.)\b({'|'.join(TABLES + ADDED_TABLES)})\b(?!\.)")
 
-# Seconds. A node that waits for the lock outlasts a silent holder.
+# ``IDLE_TIMEOUT`` is less than ``LOCK_TIMEOUT``, so that the server drops an unresponsive lock
+# holder before a waiting node gives up.
 IDLE_TIMEOUT = 3.0  # seconds for which the server waits for the holder of the ledger's locks
 LOCK_TIMEOUT = 4.0  # seconds for which a statement waits for a lock
 STATEMENT_TIMEOUT = 4.5
@@ -66,7 +67,8 @@ PROTOCOL_VIOLATION = "08P01"  # the code of every error that PgBouncer raises it
 RIGHTS = ("SELECT", "INSERT", "UPDATE", "DELETE")
 GRANT = f"GRANT {', '.join(RIGHTS)} ON {', '.join(TABLES)} TO ..."
 GRANT_ON = f"GRANT {', '.join(RIGHTS)} ON {{}} TO {{}}"
-# Gives every role, except the API's, the rights to a new table that it has to the slots.
+# Copies each role's privileges from the table of slots to a new table. The roles of Supabase's
+# public API are left out.
 COPY_GRANTS = f"""DO $do$ DECLARE one record; BEGIN
     FOR one IN SELECT (aclexplode(COALESCE(relacl, acldefault('r', relowner)))).*
     FROM pg_class WHERE oid = $name$ otpy_cron_slot $name$::regclass LOOP
@@ -142,7 +144,7 @@ class PostgresTransaction(EncodedTransaction):
         setting = self.connection.info.parameter_status
         if text.isascii() or setting("server_encoding") == setting("client_encoding") == "UTF8":
             return True
-        # Only the server knows, because Python's tables of these encodings differ from its own.
+        # Ask the server, because Python's codecs differ from PostgreSQL's for these encodings.
         self.change("SAVEPOINT otpy_text")
         try:
             return self.rows("SELECT ?", text) == [(text,)]
@@ -248,7 +250,9 @@ class PostgresDatabase(Database):
             first.insert(0, f"CREATE SCHEMA IF NOT EXISTS {self._quoted_schema}")
             first.append(f"GRANT USAGE ON SCHEMA {self._quoted_schema} TO {role}")
         later = dict(SCRIPTS)
-        if has_api_role:  # its rights may be those that the scripts do not copy
+        # The current role may inherit its privileges from a role of Supabase's API. The scripts do
+        # not copy those privileges, so the current role needs an explicit grant.
+        if has_api_role:
             for table in ADDED_TABLES:
                 later[table] += f";\n{GRANT_ON.format(table, role)}"
         scripts = ["" if self.exists() else ";\n".join(first), *later.values()]
@@ -287,7 +291,9 @@ class PostgresDatabase(Database):
         try:
             for statement in (*first, *SCHEMA):
                 made.write(statement)
-            if made.rows(API_ROLES):  # a server without these roles need not allow PL/pgSQL
+            # The revocation needs PL/pgSQL, which a server may forbid. So it runs only if the roles
+            # of Supabase's API exist.
+            if made.rows(API_ROLES):
                 made.write(revoking(*TABLES))
             made.change(STATE_FORMAT)
         except Exception as error:
@@ -391,7 +397,9 @@ class PostgresDatabase(Database):
     def _error(self, error: Exception) -> StoreError:
         """Give up the connection after an error, and return what to raise."""
         state, why = _state(error), str(error).strip()
-        if state in (None, *READ_ONLY):  # the next connection may lead to another server
+        # A lost connection or a read-only server is a temporary failure, because the next
+        # connection may reach another server.
+        if state in (None, *READ_ONLY):
             return StoreError(self._connections.failed(NO_PRIMARY if state else why))
         self._connections.close()
         if state == NO_RIGHT:

@@ -307,7 +307,7 @@ class Scheduler:
         self.next_poll = self.next_renewal = float("-inf")
         self.idle_counters: dict[str, int] | None = None  # what the last poll read, if it was idle
         self.expects_news = False  # whether the next poll needs more than the counters
-        self.is_draining = False  # at the start of the last turn
+        self.is_draining = False  # ``follow_tree`` updates this at the start of each turn
         self.silent = False
         self.timer: Ref | None = None
         self.woken = False
@@ -426,10 +426,11 @@ class Scheduler:
         return min(filter(None, times), default=None)
 
     def follow_tree(self) -> None:
-        """Note whether the tree is about to stop, but its stop has no deadline yet.
+        """Record whether the tree is draining: it is about to stop, but has no deadline yet.
 
-        That may last for many slots. If this node recorded them without running any, the first
-        would keep the others out. So they are left to other nodes, or to the next start.
+        Many slots may fall due during a drain. If this node recorded them without running any, the
+        first slot would block the later ones. So the node leaves these slots to other nodes, or to
+        its next start.
         """
         self.is_draining = is_leaving(current()) and not self.node.deadline.applies_to(self.pid)
 
@@ -582,7 +583,8 @@ class Scheduler:
             return None
         room, load = self.jobs.room(), self.stored.load
         if self.is_draining or self.node.deadline.applies_to(self.pid):
-            room = dict.fromkeys(room, 0)  # a job that began now might be cut short
+            # Start no more jobs, because the coming stop might interrupt them.
+            room = dict.fromkeys(room, 0)
         return turn.settle(
             agenda.claims, self.terms, room, polls=agenda.polls, step=self.step, load=load
         )

@@ -177,7 +177,9 @@ class MemoryDatabase(SqliteMemory, SqliteDatabase):
 
     def __init__(self, path: str | None = None) -> None:
         super().__init__(path or f"file:otpy-cron-{id(self)}?mode=memory&cache=shared")
-        if path is None:  # this connection keeps the data, but not for a later object with this id
+        # An open connection keeps the database alive. It is closed together with this object, so
+        # that a later object with the same ``id`` starts with an empty database.
+        if path is None:
             weakref.finalize(self, self._connect().close).atexit = False
         self._first: MemoryDatabase | None = None  # kept alive, so that its id names no other one
 

@@ -19,7 +19,10 @@ from otpy.terms.values import Seconds
 
 
 class InMemory(dict[str, bool]):
-    """Whether a node holds each election in memory. A leader may outlast a test, so this stays."""
+    """Records, for each election of a node, whether the election is held in memory.
+
+    The first choice is final, because a leader may outlive the test that started it.
+    """
 
 
 @dataclass(frozen=True, repr=False)
@@ -45,7 +48,7 @@ class DatabaseElection(ServerElection, WithLock):
         try:
             return self._resolved().watch(candidate, now)
         except StoreRefused:
-            return None  # the requests of the candidate report it
+            return None  # the candidate's requests get the same error, and report it
 
     def _lock_session(self) -> LockSession | None:
         resolved = self._resolved()
@@ -59,7 +62,10 @@ class DatabaseElection(ServerElection, WithLock):
         return (MySQL if address.vendor == "mysql" else Postgres)(self.name, address, self.seconds)
 
     def _in_rolled_back_test(self) -> StoreElection | None:
-        """Return an election in memory for a ``TestCase``, whose transaction may lock SQLite."""
+        """Return an in-memory election during a ``TestCase``, and otherwise None.
+
+        No candidate could win in SQLite while the test's own transaction holds the write lock.
+        """
         if not is_testing() or (me := current_or_none()) is None:
             return None
         name = f"{self.using}.{self.name}"

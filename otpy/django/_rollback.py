@@ -40,9 +40,10 @@ class RollbackLedgers:
         """Return the ledger of the running test, or None unless that will be rolled back."""
         connection = self._connections.get(alias)
         ledger = None
-        # Django documents neither attribute, and production must work with a version without them.
+        # ``atomic_blocks`` and ``_from_testcase`` are undocumented. They are read with a default,
+        # so that production keeps working if Django removes them.
         blocks = tuple(getattr(connection, "atomic_blocks", ()))
-        for block in blocks:  # the class's block comes first, and then the test's
+        for block in blocks:  # the test class's ``atomic`` block comes before the test's own
             if getattr(block, "_from_testcase", False):
                 with self._lock:
                     known = self._ledgers.setdefault(block, {})

@@ -27,7 +27,8 @@ from otpy.wsgi._tree import SHUTDOWN, START_WAIT
 TIMES = {"START_WAIT": START_WAIT, "SHUTDOWN": SHUTDOWN}
 DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", **TIMES}
 EXAMPLE = 'OTPY = {"CHILDREN": "shop.jobs.children"}'
-# Stands in ``OTPY_CLUSTER`` for a ``cluster`` that is no str, such as a function.
+# This value of ``OTPY_CLUSTER`` means "read ``cluster`` from Django's settings". It is needed
+# because that setting may be a function or another object, which the environment cannot hold.
 IN_SETTINGS = "settings.OTPY"
 TREES = "a list of children, a Supervisor class, or a function that returns one of these"
 
@@ -50,12 +51,15 @@ class Settings:
         """Start the node of a command or a shell, in the cluster of the workers."""
         if (options := self.joined()) is not None:
             return start_joined(self.node["name"], replace(options, is_service=False))
-        # The port of the settings belongs to a worker.
+        # Take any free port, because the configured port is reserved for a web worker.
         given: dict[str, Any] = {**self.node, "port": 0, "is_service": False}
         return worker_node(**given)()
 
     def joined(self) -> NodeOptions | None:
-        """Return the options of a node with a ``cluster``, or None. Raises ``BadArgument``."""
+        """Return the node's options, or None if no ``cluster`` is configured.
+
+        Raises ``BadArgument``.
+        """
         given = {option: value for option, value in self.node.items() if option != "name"}
         return joined_options(given) if self.node else None
 
@@ -117,6 +121,7 @@ def read_settings() -> Settings:
 
 def is_testing() -> bool:
     """Return whether Django's test runner or pytest-django has set up its environment."""
-    # The name is private. Production also asks this, and must work with a Django that lacks it.
+    # ``_TestState`` is private. It is read with a default, because production calls this function
+    # too, and must keep working if Django removes the class.
     state = getattr(import_module("django.test.utils"), "_TestState", None)
     return hasattr(state, "saved_data")

@@ -21,28 +21,34 @@ T = TypeVar("T")
 
 
 class SharedMemory(Memory):
-    """Django's test database in memory, whose tables a test reads while keys write their rows."""
+    """Django's in-memory test database, which a test may read while a horde writes to it."""
 
     def write_with_rows(self, changes: list[Change], rows: UserRows) -> list[str]:
         return _when_unlocked(partial(super().write_with_rows, changes, rows))
 
 
 @receiver(connection_created)
-def _let_tests_wait(connection: Any, **_: object) -> None:
-    """Let the queries of a test wait for the saves of keys, as they would with a file."""
+def _retry_locked_queries_in_tests(connection: Any, **_: object) -> None:
+    """Make a test's queries wait while a horde saves, as they would with a database file."""
     is_of_test = is_testing() and threading.current_thread() is threading.main_thread()
     is_in_memory = connection.vendor == "sqlite" and connection.is_in_memory_db()
     if is_of_test and is_in_memory and _waiting not in connection.execute_wrappers:
-        connection.execute_wrappers.insert(0, _waiting)  # Django pops the last one
+        # Insert at the front, because Django pops the last wrapper at the end of an
+        # ``execute_wrapper`` block.
+        connection.execute_wrappers.insert(0, _waiting)
 
 
 def _waiting(execute: Any, sql: Any, params: Any, many: bool, context: Any) -> Any:
     run = partial(execute, sql, params, many, context)
-    return run() if many else _when_unlocked(run)  # a part of many statements may have been done
+    # ``executemany`` is not retried, because some of its statements may have run already.
+    return run() if many else _when_unlocked(run)
 
 
 def _when_unlocked(attempt: Callable[[], T]) -> T:
-    """Wait for the lock of another connection, which SQLite itself does only for files."""
+    """Call ``attempt``, and retry it while another connection holds a lock.
+
+    SQLite itself waits for a lock only if the database is a file.
+    """
     until = time.monotonic() + TIMEOUT
     while True:
         try:

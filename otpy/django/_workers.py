@@ -25,7 +25,8 @@ def _plan() -> Plan | None:
     if given.children is None:
         LOG.warning("otpy runs nothing, because the settings have no %s", EXAMPLE)
         return None
-    given.joined()  # a wrong setting fails here, where the server loads the application
+    # Check the settings now, so that a mistake is reported while the server loads the application.
+    given.joined()
     children = given.tree if given.in_workers else ()
     return Plan(
         children, given.start_node if given.node else None, given.start_wait, given.shutdown

@@ -92,7 +92,11 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
         return name if spec.id is spec.code[0] else f"{shown(spec.id)} ({name})"
 
     def must_surrender(self, item: Any) -> bool:
-        """Keep the order of the mailbox, which has no work but may have the end of the child."""
+        """Return True only for the elector's ``LostTerm``, so that messages stay in order.
+
+        This process has no work of its own in its mailbox. But the child's exit may be waiting
+        there, and must be handled first.
+        """
         return type_of(item) is LostTerm and item.elector == self.elector
 
     def resign(self, elector: Pid) -> None:
@@ -126,16 +130,19 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
 
     def elected(self, state: Child, lease: Lease, /) -> Any:
         if not lease.valid():
-            return None  # the notice of its end is on the way
-        state.starts = 0  # a new term is no restart
+            return None  # the term is already over, and the elector will send ``LostTerm``
+        state.starts = 0  # the first start in a new term does not count as a restart
         ok, value = _children.start(state, self.extra)
         if not ok:
             reason = _children.failure_reason(value)
             _children.report(state, "start_error", reason, "failed to start", self.extra)
-            if lease.valid():  # else the end of the term may be the cause, which is no crash
+            # Crash only if the term still lasts. Otherwise, the start may have failed merely
+            # because the term ended.
+            if lease.valid():
                 self.loop.end_with(("failed_to_start_child", state.id, reason))
         state.pid = value[0] if ok else None
-        if _children.child_info(state).standby == current().pid:  # it would wait forever
+        # The child would wait forever for a name that this process holds.
+        if _children.child_info(state).standby == current().pid:
             return Stop(("election_refused", SAME_NAME))
         return Stop(NORMAL) if ok and state.pid is None else None
 
@@ -152,7 +159,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
         else:
             call = CallSignal(from_.pid, state.pid, from_.ref, "call", request, _trace(state.pid))
             me.node.delivery.signal(call)
-            me.release_call()  # the child answers
+            me.release_call()  # the child replies to the caller directly
         return NoReply()
 
     def handle_cast(self, request: Any, state: Child, /) -> Any:

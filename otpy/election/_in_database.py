@@ -67,7 +67,8 @@ def in_database(
         schema = postgres.checked_schema("in_database", schema)
     direct = plain_url(direct)
     if isinstance(direct, str):
-        direct = unquoted(direct) or None  # for an empty one, libpq would take its default database
+        # An empty string counts as None, because libpq would connect to its default database.
+        direct = unquoted(direct) or None
     if is_function(url):
         return Database(name, url, os.getcwd(), ttl, direct, schema)
     return _election_at(name, plain_url(url), os.getcwd(), ttl, direct, schema)
@@ -82,7 +83,10 @@ def _election_at(
     schema: str | None,
     function: Url | None = None,
 ) -> "Replaceable":
-    """Return the election at a URL. One on a server gets later URLs from ``function``, if any."""
+    """Return the election in the database at ``url``.
+
+    If ``function`` is given, an election in PostgreSQL or MySQL calls it to get the current URL.
+    """
     vendor, address = database_at(url, folder, "in_database: url")
     if vendor == "sqlite":
         return Sqlite(name, address, ttl, schema)
@@ -121,7 +125,10 @@ class Replaceable(StoreElection, WithLock):
 
 
 class LazyWatch(Watch):
-    """A watch that is made in the first wait, because only a wait is repeated after an error."""
+    """A watch that creates the real watch during the first ``wait``.
+
+    Creating the watch may fail, and only ``wait`` is retried after an error.
+    """
 
     def __init__(self, make: Callable[[], Watch | None]) -> None:
         self._make = make
@@ -165,12 +172,12 @@ class Sqlite(Replaceable, ServerElection):
 
 @dataclass(frozen=True, repr=False)
 class Database(Replaceable, ServerElection):
-    """The election for a function, which may return the URL of any database."""
+    """An election whose URL comes from a function, so the kind of database is not known yet."""
 
     function: Callable[[], Any] = field(repr=False)
     folder: str = field(repr=False)
     ttl: Seconds
-    direct: Url | None = field(repr=False)  # it may have a password
+    direct: Url | None = field(repr=False)  # hidden, because the URL may contain a password
     schema: str | None
 
     def watch(self, candidate: str, now: Now) -> Watch:

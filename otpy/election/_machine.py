@@ -28,8 +28,8 @@ from typing import Any, Literal
 
 from otpy.terms._doubling import Doubling
 
-# A leader's term ends earlier than its lease in the store by this share of the ttl, because the
-# store's clock may run faster than the node's.
+# The fraction of the ttl by which a leader ends its term before its lease expires in the store.
+# This margin is needed because the store's clock may run faster than the node's.
 MAX_DRIFT = 0.02
 RENEWALS_PER_TTL = 5  # requests within one ttl while all goes well
 DEADLINES_PER_TTL = 3  # deadlines of requests that fit into one ttl
@@ -59,7 +59,7 @@ class Term:
 
     token: int | None
     until: float
-    why: Why | None = None  # set when it ends
+    why: Why | None = None  # why the term has ended, or None while it lasts
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,11 +90,13 @@ class Candidate:
         self.session: Any = None
         self.due = now  # when the next request is due
         self.failures = 0  # requests without an answer since the last one that had one
-        self.is_stalled = False  # True if it gives the key back before ``surrendered``
+        self.is_stalled = False  # True if the key is released without waiting for ``surrendered``
         self.has_changed = False  # True if the holder may have changed since the last request
         self.pause = 0.0  # seconds between this term and the next attempt
         self.not_before = now  # when the next attempt may be made
-        self.last_try = FOREVER  # when the key is left to its ttl, after the process has ended
+        # After the process has ended, the time at which to stop trying to release the key. The key
+        # then expires by itself.
+        self.last_try = FOREVER
 
     @property
     def lasts(self) -> float:
@@ -248,7 +250,8 @@ class Candidate:
     def _end(self, why: Why) -> list[Effect]:
         term, self.term = self.term, None
         assert term is not None
-        term.why = why  # first, for a thread that has seen the new ``until``
+        # Set ``why`` before ``until``, so that a thread that sees the term end also sees why.
+        term.why = why
         term.until = -FOREVER
         self.state = "leaving"
         self.due = FOREVER  # until ``surrendered``

@@ -92,9 +92,11 @@ class NotElected:
 class Turn(Candidate):
     """The candidate that waits for this node's turn to run the function."""
 
-    is_leadership = False  # the start of the tree waits for the turn, even if it is to stop
+    # Unlike a leader, this candidate may be elected even while its tree drains or stops, because
+    # the supervisor's start is waiting for the function's turn.
+    is_leadership = False
     latest_run: Term | None = None  # the term in which the function last began
-    keeper: LockKeeper | None = None  # that of the present term
+    keeper: LockKeeper | None = None  # holds the database lock for the current term
     is_called_off = False  # True if the function may finish, but must not begin
 
     def init(self, arg: tuple[Election, ChildSpec, tuple[Any, ...]], /) -> Any:

@@ -12,7 +12,10 @@ from otpy.terms.values import Seconds
 
 @dataclass(frozen=True, repr=False)
 class SqliteElection(ServerElection):
-    """An election in the file ``path``. ``in_test`` means that the file may be replaced."""
+    """An election in the SQLite file at ``path``.
+
+    If ``in_test`` is true, a vanished table is not reported, because tests replace their database.
+    """
 
     path: str
     ttl: Seconds = TTL

@@ -1,7 +1,8 @@
-"""The requests of an election in SQLite, by the rules of ``mysql.py`` and the host's clock.
+"""The store for elections in SQLite. It works like ``mysql.py``, but uses the host's clock.
 
 SQLite has one write lock for the whole file, which the application needs too. A long transaction,
-such as the leader's own migration, must not end the term, or it would be repeated forever. So:
+such as the leader's own migration, must not end the term, because each new leader would then repeat
+that transaction. These rules keep the term alive:
 
 - Followers only read, until the term in the row is over.
 - A leader that cannot get the lock writes its renewal to an *extension*, a small file beside the
@@ -30,10 +31,12 @@ from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken
 from otpy.terms.errors import StoreError
 
-POLL_INTERVAL = 0.25  # seconds between two attempts of a follower
-# The share of its timeout for which a renewal waits for the lock. By then the next one is due.
+POLL_INTERVAL = 0.25  # seconds between a follower's attempts to get elected
+# The fraction of a renewal's timeout that may be spent waiting for the write lock. The wait then
+# ends just when the next renewal is due.
 LOCK_SHARE = DEADLINES_PER_TTL / RENEWALS_PER_TTL
-EXTENSION_FORMAT = b"otpy extension 1 "  # followed by the end of the term, in microseconds
+# An extension file holds this prefix, and then the end of the term in microseconds since the epoch.
+EXTENSION_FORMAT = b"otpy extension 1 "
 
 SCHEMA = """CREATE TABLE IF NOT EXISTS otpy_elections (
     name TEXT PRIMARY KEY, candidate TEXT NOT NULL, token BIGINT NOT NULL, until BIGINT NOT NULL)"""
@@ -88,7 +91,7 @@ class Extensions:
 
 
 class SqliteStore(Store[int]):
-    """The requests of one candidate; its session is the token."""
+    """Runs one candidate's requests in SQLite. The fencing token serves as the session."""
 
     def __init__(
         self, name: str, path: str, ttl: float, candidate: str, now: Now, in_test: bool
@@ -100,7 +103,8 @@ class SqliteStore(Store[int]):
         is_uri = re.match(r"file:|:memory:$", path)
         self.file = SqliteMemory(path) if is_uri else SqliteFile(path)
         self._extensions: Extensions | None = None if is_uri else Extensions(path, name)
-        # Tests replace their database, and one in memory ends with each connection.
+        # Whether the table is expected to persist. A test may replace its database, and a
+        # ":memory:" database is lost whenever its connection closes.
         self._keeps_table = not in_test and path != ":memory:"
         self._has_seen_table = False
 
@@ -124,8 +128,8 @@ class SqliteStore(Store[int]):
     def renew(self, session: int, timeout: float) -> float | Lost:
         sent = self.now()
         try:
-            # After BEGIN IMMEDIATE, the commit would wait for the application's readers while it
-            # has the write lock. SQLite fails each of them that goes on to write.
+            # With BEGIN IMMEDIATE, the commit would hold the write lock while it waits for the
+            # application's readers. SQLite would then fail any reader that tried to write.
             with self._transaction("BEGIN EXCLUSIVE", timeout * LOCK_SHARE) as connection:
                 if lost := self._latest(connection).loss_of(session):
                     return lost
@@ -149,7 +153,8 @@ class SqliteStore(Store[int]):
 
     def _extend(self, extensions: Extensions, token: int) -> float | Lost:
         """Renew a term without the write lock."""
-        with suppress(StoreError):  # a large transaction keeps readers out, too
+        # Skip this check if the read fails, because a large transaction blocks readers too.
+        with suppress(StoreError):
             if lost := self._read(0.0).loss_of(token):
                 return lost
         sent = self.now()
@@ -165,7 +170,8 @@ class SqliteStore(Store[int]):
         return _microseconds(time.time()) + self.ttl
 
     def _read(self, timeout: float) -> Latest:
-        # In memory, a query does not wait for a lock, so the transaction has to take it first.
+        # In an in-memory database, a query fails instead of waiting for a lock. So the transaction
+        # takes the lock at its start.
         begin = "BEGIN IMMEDIATE" if isinstance(self.file, SqliteMemory) else "BEGIN"
         with self._transaction(begin, timeout) as connection:
             latest = self._latest(connection)
@@ -189,7 +195,7 @@ class SqliteStore(Store[int]):
         deadline = time.monotonic() + timeout
         self.file.request_timeout = max(0.0, timeout)
         with self._store_errors(), closing(self.file):
-            connection = self.file._connected()  # this may wait for the lock, too
+            connection = self.file._connected()  # connecting may also wait for the lock
             self.file.request_timeout = max(0.0, deadline - time.monotonic())
             self.file._begin(connection, begin)
             yield connection

@@ -1,4 +1,4 @@
-"""The elections that replace those in a database in simulations and in a framework's tests."""
+"""In-memory replacements for database elections, used in simulations and a framework's tests."""
 
 from dataclasses import replace
 from typing import Any
@@ -8,11 +8,11 @@ from otpy.election.store import Acquired, Now, Taken
 from otpy.runtime._current import current_or_none
 from otpy.runtime.framework import JOINED
 
-_SERVER_OF_TESTS = MemoryServer()  # like the test database, it is shared by all nodes
+_SERVER_OF_TESTS = MemoryServer()  # all nodes share this server, as they share the test database
 
 
 class StandInStore(MemoryStore):
-    """A store in memory, under which a fence only checks the lease."""
+    """An in-memory store. During its terms, ``election.fence`` only checks the lease."""
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         answer = super().acquire(session, timeout)
@@ -20,14 +20,17 @@ class StandInStore(MemoryStore):
 
 
 class StandIn(Memory):
-    """An election in memory that stands for one in a database."""
+    """An in-memory election that replaces an election in a database."""
 
     def store(self, candidate: str, now: Now) -> StandInStore:
         return StandInStore(self, candidate, now)
 
 
 class Testing:
-    """Whether a node has run in a test. If it outlives the tests, it must keep its stand-ins."""
+    """Records whether a node has ever run in a test.
+
+    Such a node must keep its in-memory elections, even if it outlives the tests.
+    """
 
     has_begun = False
 
@@ -40,7 +43,7 @@ def stand_in(name: str, ttl: float) -> StandIn | None:
     if me is None or JOINED.framework is None:
         return None
     testing = me.node.own(Testing)
-    # A framework replaces the URL of an election whenever it replaces that of a horde.
+    # ``table_of_test`` is meant for hordes, but it also reveals whether a test is running.
     testing.has_begun |= JOINED.framework.table_of_test(name) is not None
     return StandIn(name, _SERVER_OF_TESTS, ttl) if testing.has_begun else None
 

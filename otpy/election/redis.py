@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 LOG = logger("otpy.election")
 PREFIX = "otpy:election:"  # the beginning of the names of the key and of the channel
 MICROSECONDS = 1_000_000
-POLL_INTERVAL = 0.5  # seconds between two polls of the holder, while a subscription is refused
+POLL_INTERVAL = 0.5  # seconds between polls of the key while Redis refuses subscriptions
 
 # Returns whether the request was granted, the holder, the token, and the time until a take-over.
 SCRIPT: Final = """
@@ -184,9 +184,9 @@ class RedisStore(Store[int]):
 
 
 class RedisWatch(Watch):
-    """The wait for the message that another candidate has given the key back.
+    """Waits for the message that another candidate has released the key.
 
-    Redis 8 refuses new subscriptions while it is full. The watch then polls the holder.
+    Redis 8 refuses new subscriptions while its memory is full. The watch then polls the key.
     """
 
     def __init__(self, election: Redis, candidate: str, now: Now) -> None:
@@ -200,7 +200,7 @@ class RedisWatch(Watch):
         if self.primary.connection is None or self._is_polling:
             self._subscribe(time.monotonic() + store.ttl)
             try:
-                if store.holder(store.ttl) is None:  # it may have been given back before
+                if store.holder(store.ttl) is None:  # the key may have been released already
                     return True
             finally:
                 if not self._is_polling:

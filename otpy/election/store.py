@@ -36,7 +36,8 @@ from otpy.terms.values import is_seconds, is_tuple
 
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
-# Where a term is recorded, as far as ``election.fence`` needs to know. A test may use a stand-in.
+# Tells ``election.fence`` where an election is held: in PostgreSQL (a ``Mark``), in SQLite, in
+# memory in place of a database ("stand_in"), or anywhere else (None).
 Fence = Mark | Literal["sqlite", "stand_in"] | None
 TTL = 5.0  # seconds
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
@@ -79,7 +80,7 @@ class Undecided(Taken[S]):
 
 @dataclass(frozen=True, slots=True)
 class Blocked(Taken[S]):
-    """The candidate must wait as after ``Taken``, for the transaction of a former leader."""
+    """Like ``Taken``, but the candidate waits because a former leader's transaction is open."""
 
     cause: str = ""
 

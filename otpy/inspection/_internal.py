@@ -14,14 +14,17 @@ from otpy.runtime.threads import ThreadProcess
 from otpy.terms.plain import class_name
 from otpy.terms.values import is_exactly, type_of
 
-# These servers are otpy's, but all that they do is to run the user's functions or objects. They are
-# listed by name, because most nodes never import their modules.
+# These servers belong to otpy, but count as user code because they only run the user's functions or
+# objects. They are listed by name, because most nodes never import their modules.
 SERVERS_OF_USER_CODE = frozenset(("Agent", "ActorServer", "Applier", "_FromEnumerable"))
 FUNCTIONS = (FunctionType, MethodType, partial)
 
 
 def code_of(proc: Process) -> Any:
-    """Return the class or function of a process, or the user's function that it is to call."""
+    """Return the class or function that a process runs.
+
+    If that is a function of otpy that was passed a user's function, return the user's function.
+    """
     code = _without_arguments(class_of(proc))
     if proc.server is not None or not _is_part_of_otpy(code):
         return code
@@ -32,7 +35,8 @@ def code_of(proc: Process) -> Any:
 def is_internal(proc: Process) -> bool:
     """Return whether a process only does otpy's own work."""
     code = code_of(proc)
-    if code is None and isinstance(proc, ThreadProcess):  # a thread that has attached itself
+    # An existing thread that has attached itself as a process is judged by the thread's target.
+    if code is None and isinstance(proc, ThreadProcess):
         code = getattr(proc.thread, "_target", None)
     return _is_part_of_otpy(code) and class_name(code) not in SERVERS_OF_USER_CODE
 

@@ -18,15 +18,16 @@ if TYPE_CHECKING:
 Item = dict[str, Any]
 TROUBLED = ("failed", "stuck")
 STATES = (*TROUBLED, "running", "waiting", "retrying", "scheduled")
-WORK_TIME = 30.0  # seconds that a node has beyond its wait for the database
-SAMPLE_TASKS = 1_000  # a part of a sample ends with the key that reaches this number
-SAMPLE_PAGES = 16  # or else after this many pages, each with about 1 MiB or 500 keys at most
-BATCH = 50  # tasks that one question changes
+WORK_TIME = 30.0  # seconds that a node gets to answer, on top of its timeout for the database
+# Each scan for a sample stops after this many tasks or this many pages, but never within a key.
+SAMPLE_TASKS = 1_000
+SAMPLE_PAGES = 16  # a page holds at most 500 keys, or about 1 MiB
+BATCH = 50  # the maximum number of tasks that one request to a node changes
 OLDER_NODE = "its node runs otpy 0.5, which cannot fail a task; upgrade that node"
 
 
 class NoNode(Exception):
-    """None of a horde's nodes can answer. The text has the failure of the last one."""
+    """None of a horde's nodes can answer. The message says why the last node failed."""
 
 
 class Result(NamedTuple):
@@ -42,7 +43,8 @@ class Sample:
     """The tasks that a bounded read has found."""
 
     tasks: dict[str, Item] = field(default_factory=dict[str, Item])  # by id
-    unreadable: dict[str, Item] = field(default_factory=dict[str, Item])  # keys, by row
+    # The keys whose tasks cannot be read, by row id.
+    unreadable: dict[str, Item] = field(default_factory=dict[str, Item])
     incomplete: tuple[str, ...] = ()  # the states in which there may be more tasks
 
     def counts(self) -> list[Item]:
@@ -62,7 +64,8 @@ def tasks_of(key: Item) -> Iterator[Item]:
     """Yield the tasks of a key, each with its key, its ``function`` and its ``state``."""
     about = {name: key[name] for name in ("horde", "class", "key_label", "is_deleting")}
     for task in key["tasks"] or ():
-        function = task["name"].partition(" to ")[0]  # the name of a request includes its receiver
+        # A saved request is named "REQUEST to RECEIVER". Only the first part names the function.
+        function = task["name"].partition(" to ")[0]
         yield task | about | {"row_id": key["id"], "function": function, "state": _state(task)}
 
 
@@ -85,18 +88,20 @@ class HordeTasks:
     def __init__(self, cluster: "Cluster", name: str, answers: list[Item]) -> None:
         self.cluster = cluster
         self.name = name
-        self.older = {one["node"] for one in answers if not one.get("has_task_batches")}  # otpy 0.5
-        self.prefixes = {  # of the rows whose classes each node has loaded
+        # The nodes that run otpy 0.5, which can change only one task at a time.
+        self.older = {one["node"] for one in answers if not one.get("has_task_batches")}
+        # For each node, the row id prefixes of the classes that the node has loaded.
+        self.prefixes = {
             one["node"]: tuple(cls["prefix"] for cls in one["items"] if cls["is_loaded"])
             for one in answers
         }
         self.nodes: list[str] = [
             one["node"] for one in sorted(answers, key=lambda one: bool(one["failed"]))
         ]
-        self.failure = ""  # of the last node that was given up
+        self.failure = ""  # the error of the node that was last removed from ``nodes``
 
     def _node(self, row_id: str = "") -> str:
-        """Choose a node, if possible one that has the class of a row and is up to date."""
+        """Choose the node to ask. Prefer one that has loaded the row's class, then a newer otpy."""
         if not self.nodes:
             raise NoNode(self.failure)
         return min(
@@ -118,7 +123,7 @@ class HordeTasks:
     # Reading.
 
     def _pages(self, troubled: bool, since: float | None = None) -> Iterator[Item]:
-        """Yield each page of keys. If a node fails, as in a deploy, the next one goes on."""
+        """Yield each page of keys. If a node fails, as in a deploy, continue on the next node."""
         cursor = None
         while True:
             node = self._node()
@@ -156,18 +161,19 @@ class HordeTasks:
         return [*found.values()]
 
     def sample(self) -> Sample:
-        """Read the first tasks of the troubled keys, and those of the others."""
+        """Read a limited number of tasks, both from the troubled keys and from the other keys."""
         sample = Sample()
         if not self._fill(sample, troubled=False):
             sample.incomplete = STATES[len(TROUBLED) :]
-            # In the index, the running and the scheduled tasks come after the whole backlog.
+            # Scan again from the current time on, because the index sorts the running and the
+            # scheduled tasks after the whole backlog.
             self._fill(sample, troubled=False, since=time.time())
         if not self._fill(sample, troubled=True):
             sample.incomplete = STATES
         return sample
 
     def _fill(self, sample: Sample, troubled: bool, since: float | None = None) -> bool:
-        """Add tasks to a sample, and return whether there are no further ones."""
+        """Add tasks to a sample. Return False if a limit has cut the scan short."""
         room = SAMPLE_TASKS
         for page in islice(self._pages(troubled, since), SAMPLE_PAGES):
             for key in page["items"]:
@@ -183,7 +189,7 @@ class HordeTasks:
         return False
 
     def detailed(self, task: Item) -> Item:
-        """Add ``arguments`` and ``frames``. They are None if no node can tell them."""
+        """Return the task with its ``arguments`` and ``frames``, which are None if unavailable."""
         while (node := self._node(task["row_id"])) not in self.older:
             answer = self._ask(
                 node, "stored_task_details", row_id=task["row_id"], task_id=task["id"]
@@ -200,7 +206,8 @@ class HordeTasks:
 
     def change(self, command: str, tasks: Iterable[Item], asker: str) -> Iterator[Result]:
         """Retry, discard or fail tasks, and yield the result for each."""
-        left = deque(sorted(tasks, key=lambda task: task["row_id"]))  # and thus by class
+        # Sorting by row id groups the tasks by class, so neighboring tasks go to the same node.
+        left = deque(sorted(tasks, key=lambda task: task["row_id"]))
         while left and self.nodes:
             node = self._node(left[0]["row_id"])
             if node in self.older:
@@ -219,14 +226,15 @@ class HordeTasks:
             ids.setdefault(task["row_id"], []).append(task["id"])
         answer = self._ask(node, "stored_task_batch", command=command, task_ids=ids, asker=asker)
         if answer["failed"]:
-            # No other node gets this batch, because a second retry could repeat an effect.
+            # Do not resend the batch to another node. The first node may have applied it, and
+            # retrying a task twice could repeat the task's side effects.
             self._give_up(node, answer)
             return [Result(task, "unconfirmed", self.failure) for task in batch]
         results = dict(answer["items"])
         return [Result(task, *results.get(task["id"], ("gone", ""))) for task in batch]
 
     def _change_on_older(self, node: str, command: str, task: Item, asker: str) -> Result:
-        if command == "fail":  # the node would take it for "retry"
+        if command == "fail":  # otpy 0.5 would treat this command as "retry"
             return Result(task, "refused", OLDER_NODE)
         which = {"row_id": task["row_id"], "task_id": task["id"]}
         answer = self._ask(node, "stored_task_command", command=command, asker=asker, **which)

@@ -14,8 +14,9 @@ from otpy.runtime._current import current
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
 
-# Modules of this package and their functions. A node loads them when it is first asked, because
-# most nodes start without being inspected. Subjects add theirs to ``Subjects``.
+# Maps each question to the module and the function of this package that answer it. The modules are
+# imported on first use, because most nodes start without being inspected. Other parts of otpy
+# register their questions in ``Subjects``.
 QUESTIONS = {
     "node": ("overview", "overview"),
     "processes": ("processes", "processes"),
@@ -35,32 +36,44 @@ QUESTIONS = {
 
 
 class TaskLoad(NamedTuple):
-    """The saved tasks of one function on one node."""
+    """How many saved tasks of one function are running and waiting on one node."""
 
     running: int
     waiting: int
-    overdue: float  # the seconds for which the oldest waiting one has been due
+    overdue: float  # seconds since the oldest waiting task became due
 
 
 class Subjects:
-    """What the subjects of one node add to its inspection and its metrics."""
+    """The hooks by which parts of otpy, such as hordes, extend a node's inspection and metrics."""
 
     def __init__(self) -> None:
         self.questions: dict[str, Callable[..., dict[str, Any]]] = {}
-        self.details: dict[str, Callable[[Process], Any]] = {}  # for a process, by key
+        # Extra fields for the details of a process, each with the function that computes its value.
+        self.details: dict[str, Callable[[Process], Any]] = {}
         self.owner_of_table: Callable[[str], Pid | None] = lambda name: None
-        self.key_classes: set[tuple[str, str]] = set()  # hordes and classes whose ids are keys
-        self.on_time: list[Callable[[str, type, float], None]] = []  # they must not wait
-        self.on_task: list[Callable[[str, tuple[str, str], float], None]] = []  # nor must these
-        self.task_loads: dict[Pid, Callable[[], dict[tuple[str, str], TaskLoad]]] = {}  # by horde
+        # The (horde, class) pairs whose children are started by key. The metrics label such a child
+        # with its class instead of its id, because ids come from the application's data.
+        self.key_classes: set[tuple[str, str]] = set()
+        # The listeners that ``time`` and ``note_task`` call. A listener must not block.
+        self.on_time: list[Callable[[str, type, float], None]] = []
+        self.on_task: list[Callable[[str, tuple[str, str], float], None]] = []
+        # Maps the pid of each horde to a function that counts the horde's tasks on this node.
+        self.task_loads: dict[Pid, Callable[[], dict[tuple[str, str], TaskLoad]]] = {}
 
     def time(self, what: Literal["save", "alarm_late"], cls: type, seconds: float) -> None:
-        """Give the metrics a time of a key. An event would cost a green process another thread."""
+        """Tell the metrics how long a horde's save took, or how late an alarm was.
+
+        This is a direct call, because a green process would need another thread to emit an event.
+        """
         for observe in self.on_time:
             observe(what, cls, seconds)
 
     def note_task(self, what: str, labels: tuple[str, str], seconds: float) -> None:
-        """Tell the metrics how "late" an attempt of a saved task is, or how it has ended."""
+        """Tell the metrics that an attempt of a saved task has begun or ended.
+
+        At the start, ``what`` is "late", and ``seconds`` is the attempt's delay. At the end,
+        ``what`` is the outcome, and ``seconds`` is the attempt's duration.
+        """
         for observe in self.on_task:
             observe(what, labels, seconds)
 

@@ -273,18 +273,22 @@ def inspecting(
             else:
                 mesh.listing.meet(seconds)
             found = Cluster(node, names, timeout)
-            if names or mesh.listing is not None:  # a node without its database has no fresh row
+            # Ask the connected nodes for their peers. Even the cluster's table may miss a node,
+            # because a node that cannot reach the database does not refresh its row.
+            if names or mesh.listing is not None:
                 _meet(found, seconds)
                 found.met = time.monotonic()
             yield found
         finally:
-            node.stop(1.0 if options.listing is None else ANSWER_TIMEOUT)  # it deletes its row
+            # Allow more time if the node has to delete its row from the cluster's table.
+            node.stop(1.0 if options.listing is None else ANSWER_TIMEOUT)
 
 
 def _reach(mesh: Mesh, names: Sequence[str], seconds: float) -> None:
     """Connect to the named nodes, or to all that are found, and wait until that is done."""
     until = time.monotonic() + seconds
-    entries = mesh.discovery.first(seconds)  # a named node has no address before that
+    # Wait for discovery even if ``names`` is given, because discovery supplies the addresses.
+    entries = mesh.discovery.first(seconds)
     found = names or [entry.name for entry in entries if not entry.hidden]
     tried = threading.Semaphore(0)
     for name in found:

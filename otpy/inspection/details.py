@@ -1,4 +1,7 @@
-"""All that is known of one process, alive or dead. Subjects add to it by ``Subjects.details``."""
+"""Everything that is known about one process, alive or dead.
+
+Other parts of otpy add their own fields through ``Subjects.details``.
+"""
 
 from collections import Counter
 from collections.abc import Iterable

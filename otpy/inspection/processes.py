@@ -79,7 +79,8 @@ def _filter(node: Node, text: str, kind_of: KindOf) -> Callable[[Process], bool]
 
 def _is_idle_runner(proc: Process, interval: Interval | None) -> bool:
     """Return whether a process only supervises one child of a horde, and has nothing to do."""
-    is_runner = proc.trap_exit and reports_as(proc) is not None  # few processes trap exits
+    # ``trap_exit`` is tested first, because it cheaply rules out most processes.
+    is_runner = proc.trap_exit and reports_as(proc) is not None
     if not is_runner or not is_idle(proc) or queue_length(proc):
         return False
     return interval is None or not interval.active.get(proc.pid, IDLE).handled

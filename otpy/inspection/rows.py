@@ -31,10 +31,10 @@ from otpy.terms.texts import shown
 # tests/inspection/test_processes.py.
 
 T = TypeVar("T")
-KindOf = Callable[[Process], Any]  # returns the class or function by which a process is shown
-READ_PAUSE = 0.0005  # seconds for other threads between two parts of what is read
+KindOf = Callable[[Process], Any]  # returns the class or function to display for a process
+READ_PAUSE = 0.0005  # seconds to pause between two batches of reads, so that other threads can run
 MAX_TEXT = 60  # characters of a message that is no object of a class
-MAX_STACK_DEPTH = 20  # places of a stack
+MAX_STACK_DEPTH = 20  # the maximum number of stack frames to report
 
 
 def living(node: Node) -> list[Process]:

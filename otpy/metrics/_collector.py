@@ -23,7 +23,7 @@ LOG = logger("otpy.metrics")
 GONE_PEER_TIME = 300.0  # seconds for which the series of a peer stay after its session has ended
 DELAY_BUCKETS = (0.1, 0.5, 1.0, 5.0, 10.0, 30.0, 60.0, 300.0, 1800.0, 3600.0)  # seconds
 SAVE_BUCKETS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)  # seconds
-TASK_BUCKETS = (0.01, 0.05, *DELAY_BUCKETS)  # seconds
+TASK_BUCKETS = (0.01, 0.05, *DELAY_BUCKETS)  # upper bounds of the histogram buckets, in seconds
 TASK_LABELS = ("horde", "function")
 TASK_OUTCOMES = ("done", "retried", "failed", "blocked")
 KINDS = ("thread", "green", "async")
@@ -272,7 +272,7 @@ class Metrics:
         self._read_tasks()
 
     def _read_tasks(self) -> None:
-        """Read the saved tasks. A function that has had some keeps its series, at zero."""
+        """Update the gauges of saved tasks. A function that has no more tasks reports zero."""
         series = self.series
         known = series["otpy_task_late_seconds"].rows()[1]
         loads = dict.fromkeys(known, TaskLoad(0, 0, 0.0))

@@ -17,13 +17,13 @@ from otpy.observer.poller import ANSWER_TIMEOUT, COST_FACTOR, ClusterPoller
 from otpy.observer.threads import begin
 
 Data = dict[str, Any]
-MAX_LISTED = 100  # tasks on the page
-MAX_UNREADABLE = 3  # keys of one horde that the page names
+MAX_LISTED = 100  # the maximum number of tasks that the page lists
+MAX_UNREADABLE = 3  # the maximum number of unreadable keys that the page reports for each horde
 DONE = {"retry": "retried", "discard": "discarded"}
 
 
 def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
-    """Return the counts, the tasks that fit the query, and the details of the task ``of``."""
+    """Return the task counts, the matching tasks, and the details of the task ``query["of"]``."""
     answers = _stores(poller)
     hordes = hordes_in(poller.cluster, answers)
     reads = [begin(partial(_sample, poller, horde)) for horde in hordes]
@@ -33,7 +33,8 @@ def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
     incomplete: set[str] = set()
     chosen = None
     for horde, read in zip(hordes, reads, strict=True):
-        place = {"node": min(horde.prefixes)}  # which tells separate hordes of one name apart
+        # Each row names one of the horde's nodes, because separate hordes may have the same name.
+        place = {"node": min(horde.prefixes)}
         try:
             sample = read.result()
             if task := sample.tasks.get(query.get("of", "")):
@@ -58,7 +59,8 @@ def tasks(poller: ClusterPoller, query: Mapping[str, str], first: bool) -> Data:
         "of": query.get("of"),
         "task": chosen,
         "notes": notes,
-        # A node without a store does not know the question.
+        # "unknown_question" is not a failure. It only means that the node has no horde with a
+        # store.
         "failed": [one for one in answers if one["error"] not in (None, "unknown_question")],
     }
 
@@ -68,7 +70,10 @@ def _stores(poller: ClusterPoller) -> list[Data]:
 
 
 def _sample(poller: ClusterPoller, horde: HordeTasks) -> Sample:
-    """Read a horde once for all open pages, and for at most a tenth of the time."""
+    """Return a sample of a horde's tasks, which all open pages share.
+
+    The sample is cached for ``COST_FACTOR`` times as long as it took to read, to limit the load.
+    """
     sample: Sample = poller._shared(("tasks", horde.name, *horde.nodes), horde.sample, COST_FACTOR)
     return sample
 
@@ -111,7 +116,10 @@ def change_tasks(poller: ClusterPoller, order: Mapping[str, str], asker: str) ->
 
 
 def _ordered(horde: HordeTasks, order: Mapping[str, str], ids: set[str]) -> list[Data]:
-    """Find the tasks again, because somebody may have retried them since the page was drawn."""
+    """Return the tasks to which an action applies.
+
+    They are looked up again, because somebody may have retried them since the page was drawn.
+    """
     if "function" not in order:
         return [task for task in horde.find(ids, troubled=True) if task["is_troubled"]]
     if order.get("horde") == horde.name and order.get("node") in horde.nodes:

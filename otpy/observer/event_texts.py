@@ -19,7 +19,7 @@ BAD = frozenset(
 
 EVERYDAY = frozenset(("scheduler_released", "queue_short", "renewal_failed"))
 GRACEFUL = frozenset(("normal", "shutdown"))  # exit reasons
-COMPARED_TEXT = 80  # characters by which two events are taken to report the same error
+COMPARED_TEXT = 80  # two events report the same error if this many leading characters match
 
 
 def _seconds(data: Data, key: str, words: str) -> str | None:
@@ -148,16 +148,19 @@ def describe_event(item: dict[str, Any]) -> dict[str, Any]:
 
 
 def _error_text(run: Data) -> str | None:
-    """Return the beginning of the error of a cron job, whose reason is "(ValueError) text"."""
+    """Return the start of a cron run's error message, or None if the job did not raise.
+
+    If the job raised, the run's reason has the form "(ValueError) message".
+    """
     _, has_raised, text = str(run.get("reason")).partition(") ")
     return text[:COMPARED_TEXT] if has_raised else None
 
 
 def news(items: Iterable[dict[str, Any]]) -> Iterator[dict[str, Any]]:
-    """Yield the events that belong into a short list.
+    """Yield the events that are worth showing in a short list.
 
-    Everyday ones do not, nor does what follows from a crash: the end and the restart of the child.
-    A cron job that raises is listed with its latest failed run only, and not again as a crash.
+    Routine events are left out. So are the exit and the restart that follow a child's crash. A cron
+    job that raises is listed with its latest failed run only, and not again as a crash.
     """
     items = list(items)
     reports = [one for one in items if one["event"] == "process_crashed"]

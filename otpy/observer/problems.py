@@ -14,10 +14,11 @@ from otpy.observer.texts import duration, listed, number, short_node, short_pid
 from otpy.runtime.problems import NUMBER
 
 Item = dict[str, Any]
-MAX_SHOWN_ITEMS = 20  # items
-MANY_CRASHES = 3  # in an hour; fewer are only worth knowing
+MAX_SHOWN_ITEMS = 20  # the maximum number of warnings to show
+MANY_CRASHES = 3  # crashes per hour that count as a problem; fewer are only worth knowing
 FAILING_JOBS = ("cron_job_failing", "cron_single_runs_failing")
-FAILURES = re.compile(r"(\d+) (?:times in a row|single runs)")  # nodes report it only as text
+# Extracts the number of failures from a problem's text, because nodes report it in no other form.
+FAILURES = re.compile(r"(\d+) (?:times in a row|single runs)")
 
 
 def list_problems(
@@ -125,9 +126,10 @@ def _problems(rows: list[Item]) -> Iterator[Item]:
 
 
 def _cause(problem: Item) -> str:
-    """Return the text that tells a problem from that of another node with the same subject."""
+    """Return the part of a problem's text that must match for two nodes' reports to be merged."""
     if problem["kind"] in FAILING_JOBS:
-        return ""  # the nodes take turns to run a job, so each has seen a different error last
+        # Ignore the text. The nodes take turns to run a job, so their latest errors may differ.
+        return ""
     return NUMBER.sub("", problem["text"].rpartition("(")[0])
 
 

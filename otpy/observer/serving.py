@@ -87,7 +87,10 @@ def serve(
 
 
 def _own_secret(has_cluster: bool) -> str:
-    """Return the secret that signs the link, which stays the same after a restart if it can."""
+    """Return the secret that signs the observer's link.
+
+    The stored cookie is preferred, because it stays the same after a restart.
+    """
     try:
         return stored_cookie()
     except NodeError:

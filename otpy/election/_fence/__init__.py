@@ -1,4 +1,4 @@
-"""The fence: once a new leader has begun, PostgreSQL commits nothing of an earlier one.
+"""The fence: once a new leader has begun, PostgreSQL commits nothing from a former leader.
 
 Two rules make that true:
 
@@ -9,7 +9,8 @@ Two rules make that true:
    Its term begins when this *sweep* finds none.
 
 So an old transaction has committed before the new term, or the sweep has rolled it back, or it
-fails its check. Marks do not conflict, and they end with their transaction, so they pass a pooler.
+fails its check. Marks do not block each other. They are released when their transaction ends, so
+they also work through a connection pooler.
 
 | file | has |
 |---|---|

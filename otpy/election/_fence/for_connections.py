@@ -25,7 +25,10 @@ class ConnectionGuard(Guard):
         self.connection = connection
 
     def fence(self) -> None:
-        """In a term, mark the present transaction, or the one that begins with the mark."""
+        """Mark the current transaction, if the calling code belongs to a leader's term.
+
+        If no transaction is open yet, the statement that sets the mark begins one.
+        """
         try:
             if marks := self.check_leases():
                 self._check_transaction()

@@ -22,14 +22,14 @@ from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown_address
 
 Method = Callable[..., Any]
-KEY = "otpy_fence"  # the attribute of a connection that has its ``Transaction``
-FENCED: set[str] = set()  # aliases; like ``DATABASES``, they belong to the whole program
+KEY = "otpy_fence"  # the attribute in which a Django connection stores its ``Transaction``
+FENCED: set[str] = set()  # the fenced aliases; global, because ``DATABASES`` is global too
 
 
 def check_alias(alias: str) -> None:
     """Raise ``BadArgument`` unless the alias names a database that can be fenced."""
     if not settings.configured and os.environ.get("DJANGO_SETTINGS_MODULE") in sys.modules:
-        # Django would keep the databases that the unfinished settings have now.
+        # Reading ``db.connections`` now would make Django cache the half-loaded settings.
         raise BadArgument(
             "election.fence cannot be called while Django loads its settings. Call it in the "
             "module that defines your leader, or in AppConfig.ready"
@@ -71,17 +71,18 @@ class DjangoGuard(Guard):
             send_unprepared(self.driver, statement)
 
     def roll_back(self) -> None:
-        self.database.rollback()  # this also drops the functions of ``on_commit``
+        self.database.rollback()  # this also discards the ``on_commit`` callbacks
 
     @contextmanager
     def explaining_errors(self) -> Generator[None, None, None]:
-        """Replace the error of a connection that the next leader has ended."""
+        """Turn a lost connection into ``LeaseLost`` if the leader's term is over."""
         try:
             yield
         except db.Error as error:
             is_broken = not self.is_sqlite and self.driver.closed
             if is_broken and (lost := self.explain_disconnect(error)):
-                self.database.close()  # ``atomic`` does so only for Django's own errors
+                # Close the connection here, because ``atomic`` does so only for Django's errors.
+                self.database.close()
                 raise lost from error
             raise
 
@@ -127,7 +128,11 @@ def _committing(method: Method) -> Method:
 
 
 def _ending_transaction(method: Method) -> Method:
-    """Forget the marks, because the next transaction may begin past the fence, as with COPY."""
+    """Wrap a method that ends a transaction, so that the fence forgets the transaction's marks.
+
+    This cannot wait for the next transaction, which may begin with a statement that the fence does
+    not see, such as COPY.
+    """
 
     def end(database: Any) -> None:
         try:

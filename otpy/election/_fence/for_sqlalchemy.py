@@ -20,7 +20,9 @@ from otpy.terms.errors import LeaseLost
 
 T = TypeVar("T")
 DRIVERS = ("psycopg", "psycopg2", "asyncpg")
-KEY = "otpy_fence"  # in the ``info`` of a connection, and as an attribute of a fenced dialect
+# The key of the ``Transaction`` in a connection's ``info``. An attribute with the same name shows
+# that a dialect is already fenced.
+KEY = "otpy_fence"
 
 
 def fence_engine(engine: Engine) -> None:
@@ -40,7 +42,10 @@ def fence_engine(engine: Engine) -> None:
 
 
 def fence_engines_at(address: str) -> None:
-    """Fence each engine of an isolated child that has the address of a fenced one in its parent."""
+    """Fence each engine that connects to ``address``.
+
+    This runs in an isolated child, which creates its own engines instead of sharing its parent's.
+    """
 
     def connected(connection: Connection) -> None:
         if _address(connection.engine) == address:
@@ -61,7 +66,7 @@ class EngineGuard(Guard):
             pooled.info[KEY] = Transaction()
         super().__init__(pooled.info[KEY], dialect.name == "sqlite")
         self.dialect = dialect
-        self.connection = pooled.dbapi_connection  # with asyncio, an adapter that blocks
+        self.connection = pooled.dbapi_connection  # an async driver comes in a blocking adapter
         self.driver = pooled.driver_connection
 
     def is_idle(self) -> bool:
@@ -77,7 +82,7 @@ class EngineGuard(Guard):
             send_unprepared(self.driver, statement)
         elif self.dialect.driver == "psycopg":
             await_only(self.driver.execute(statement, prepare=False))
-        else:  # for asyncpg, it is the adapter's cursor that begins the transaction
+        else:  # asyncpg begins the transaction only if SQLAlchemy's cursor sends the statement
             with closing(self.connection.cursor()) as cursor:
                 cursor.execute(statement)
 
@@ -90,7 +95,10 @@ class EngineGuard(Guard):
 
 
 def _guard_of(dialect: Any, connection: Connection) -> EngineGuard | None:
-    """Return None while a new engine asks for the server's version, which needs no fence."""
+    """Return the guard for a connection, or None while a new engine initializes itself.
+
+    The engine's own queries, such as for the server's version, need no fence.
+    """
     try:
         return EngineGuard(dialect, connection.connection)
     except NotImplementedError:  # the connection has no ``info`` yet
@@ -134,7 +142,7 @@ WRAPPERS: dict[str, Callable[..., None]] = {
 
 
 def _explain_error(context: ExceptionContext) -> LeaseLost | None:
-    """Replace the error of a connection that the next leader has ended."""
+    """Return ``LeaseLost`` for a lost connection if the leader's term is over, or else None."""
     connection = context.connection
     error = context.sqlalchemy_exception or context.original_exception
     if connection is None or connection.closed or connection.invalidated:

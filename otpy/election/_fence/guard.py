@@ -14,7 +14,7 @@ from otpy.terms.errors import BadArgument, LeaseLost, OtpyError
 
 T = TypeVar("T")
 
-IDLE = 0  # libpq's status of a connection that is in no transaction
+IDLE = 0  # libpq's transaction status when no transaction is open
 NOT_IN_TRANSACTION = "25001"  # the SQLSTATE of a statement such as VACUUM in a transaction
 # Single statements that neither write nor lock. A former leader must be able to roll back, and
 # PostgreSQL refuses SET TRANSACTION after the mark.
@@ -38,7 +38,7 @@ class Transaction:
         self.is_committing = False
 
     def begin(self) -> None:
-        """Note that the connection is between two transactions."""
+        """Reset this record for the connection's next transaction."""
         self.marks = []
         self.may_have_older_savepoint = False
         self.is_committing = False
@@ -61,7 +61,7 @@ class Guard(ABC):
 
     @abstractmethod
     def send(self, statement: str) -> None:
-        """Send a statement of the fence, past the library's hooks."""
+        """Send one of the fence's own statements, bypassing the library's hooks."""
 
     @abstractmethod
     def roll_back(self) -> None:
@@ -88,7 +88,8 @@ class Guard(ABC):
                 self.refuse_two_phases()
             if not (self.is_idle() and self.has_autocommit()):
                 self.mark(marks)
-            # After the user's own COMMIT, some drivers begin no transaction even for the mark.
+            # The connection is still idle if it has autocommit. It may also be idle after the user
+            # has sent COMMIT as SQL, because some drivers then begin no new transaction.
             return self._in_own_transaction(marks, text, run) if self.is_idle() else run()
         finally:
             end = ENDS.match(text)
@@ -100,7 +101,9 @@ class Guard(ABC):
         try:
             marks = self.check_leases()
             if marks and not self.is_idle():
-                self.mark(marks)  # all its statements may have come before the term, or from COPY
+                # The transaction may still be unmarked, if all its statements ran before the term
+                # began, or were sent through COPY, which the fence does not see.
+                self.mark(marks)
         except Exception:
             self.roll_back()
             raise
@@ -127,7 +130,7 @@ class Guard(ABC):
             self.transaction.marks.append(mark)
 
     def refuse_two_phases(self) -> None:
-        """Raise ``BadArgument`` in a term whose transactions are marked."""
+        """Refuse a two-phase transaction with ``BadArgument`` if the calling code is fenced."""
         if self.check_leases():
             raise BadArgument(
                 "election.fence cannot cover a two-phase transaction, which outlives its "
@@ -135,7 +138,7 @@ class Guard(ABC):
             )
 
     def explain_disconnect(self, error: BaseException) -> LeaseLost | None:
-        """Return the error to raise for a broken connection, or None if ``error`` is right."""
+        """Return ``LeaseLost`` for a broken connection, or None to let ``error`` propagate."""
         lost = self.wait_for(leases.explain_disconnect, self.transaction.is_committing)
         if lost is None and self.transaction.marks:
             error.add_note(
@@ -145,14 +148,15 @@ class Guard(ABC):
         return lost
 
     def _in_own_transaction(self, marks: list[Mark], text: str, run: Callable[[], T]) -> T:
-        """Run a statement that would commit by itself, because a mark needs a transaction."""
+        """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
         self.transaction.begin()
         try:
             self.send("BEGIN")
             self.mark(marks)
             result = run()
         except BaseException as error:
-            with suppress(Exception):  # the connection is broken, as the first error says
+            # The rollback fails if the connection is broken, which ``error`` already reports.
+            with suppress(Exception):
                 self.send("ROLLBACK")
             if sqlstate(error) != NOT_IN_TRANSACTION or ";" in text.rstrip("; \n"):
                 raise

@@ -19,8 +19,8 @@ from otpy.terms.errors import LeaseLost, OtpyError, StoreRefused
 from otpy.terms.names import Global
 from otpy.terms.texts import shown
 
-RENEWAL_TIMEOUT = 2.0  # seconds for which an error waits to learn whether the term is over
-PAUSES = Doubling(0.002, 0.1)  # seconds between two checks in that time
+RENEWAL_TIMEOUT = 2.0  # seconds to wait, after an error, for a renewal that proves the term valid
+PAUSES = Doubling(0.002, 0.1)  # seconds between two polls for that renewal
 
 
 def check(terms: list[Term], is_sqlite: bool) -> list[Mark]:
@@ -48,7 +48,7 @@ def check(terms: list[Term], is_sqlite: bool) -> list[Mark]:
 
 
 def explain_refusal(terms: list[Term], mark: Mark, sqlstate: str | None) -> OtpyError | None:
-    """Return the error for a mark that has failed, or None if the driver's own error is right."""
+    """Return the error to raise when a mark's statement fails, or None to keep the driver's."""
     leader = f"the leader of {shown(mark.name)} cannot be fenced"
     if sqlstate == ON_REPLICA:
         return StoreRefused(
@@ -101,7 +101,10 @@ def warn_of_maintenance(terms: list[Term]) -> None:
 
 
 def _elected(terms: list[Term]) -> list[ElectedTerm]:
-    """Return the terms of elections, but neither that of ``election.once`` nor those around it."""
+    """Return the leadership terms among ``terms``, up to the first term of ``election.once``.
+
+    The function of ``election.once`` is not fenced, even if it runs within a leader's term.
+    """
     elected = (term for term in terms if isinstance(term, ElectedTerm))
     return list(takewhile(lambda term: term.is_leadership, elected))
 

@@ -6,14 +6,14 @@ from functools import cached_property
 
 from otpy._stores.postgres import quoted
 
-# The SQLSTATEs with which the statement fails.
+# The custom SQLSTATEs that ``Mark.statement`` raises.
 ON_REPLICA = "OTF01"
 NOT_THE_HOLDER = "OTF02"
 
 
 @dataclass(frozen=True)
 class Mark:
-    """One term of an election in PostgreSQL, and the place of the election's row."""
+    """Identifies one term of an election in PostgreSQL, and the table with the election's row."""
 
     name: str
     candidate: str
@@ -21,24 +21,28 @@ class Mark:
     database: str
     schema: str
     table_oid: int
-    is_swept: bool = True  # False if the server has not let the candidate look for older marks
+    # False if the candidate lacked the privileges to look for the transactions of former leaders.
+    is_swept: bool = True
 
     @property
     def lock(self) -> int:
-        """The number of the advisory lock. All versions must agree on it.
+        """The key of the advisory lock. All versions of otpy must compute the same key.
 
-        The table's OID is the same however a candidate names the table, and differs by tenant.
+        The key includes the table's OID, which does not depend on how a candidate names the table.
+        The OID also keeps tenants apart, because each tenant has its own table.
         """
         digest = hashlib.sha256(f"otpy fence\0{self.table_oid}\0{self.name}".encode()).digest()
         return int.from_bytes(digest[:8]) >> 1
 
     @cached_property
     def statement(self) -> str:
-        """One statement without parameters or results, which every driver can send.
+        """The SQL that takes the advisory lock, and then checks the lease.
 
-        It fails on the server, so a refused transaction is aborted even if its client freezes or
-        ignores the error. Its last condition tells the election's table from a copy elsewhere.
-        It uses ``EXECUTE`` so that the schema's name, too, reaches the server in any encoding.
+        It is a single statement without parameters or results, so that every driver can send it.
+        The server raises the error, so a refused transaction is aborted even if its client freezes
+        or ignores the error. The conditions on the OID and the database rule out a copy of the
+        election's table. ``EXECUTE`` lets the schema's name be sent as hex, like the other strings,
+        so that the connection's encoding does not matter.
         """
         return f"""DO $otpy_fence$ DECLARE is_held boolean; BEGIN
 IF pg_is_in_recovery() THEN
@@ -57,5 +61,5 @@ END $otpy_fence$"""
 
 
 def _text(value: str) -> str:
-    """Return a string in SQL, in a form that depends on no setting of the connection."""
+    """Return an SQL expression for a string, which works whatever the connection's settings."""
     return f"""(convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8') COLLATE "default")"""

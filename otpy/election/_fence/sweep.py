@@ -1,8 +1,9 @@
 """The sweep: before its term begins, a candidate ends the transactions of earlier leaders.
 
-The candidate first lists the marked transactions, and then confirms that it still holds the row. So
-the list has nothing of a later term. It ends a connection only while that is still in the listed
-transaction, so a request that arrives late, as after a freeze, harms nobody.
+The candidate first lists the marked transactions, and then confirms that it still holds the row.
+The list therefore cannot include a transaction of a later term. A connection is terminated only if
+it is still in the listed transaction, so a request that arrives late, for example after a freeze,
+does no harm.
 """
 
 import time
@@ -15,7 +16,7 @@ from otpy.election._fence.mark import Mark
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import StoreError
 
-Ask = Callable[..., list[list[Any]]]  # takes statements, and their values as keywords
+Ask = Callable[..., list[list[Any]]]  # runs SQL, and takes its parameters as keyword arguments
 PAUSES = Doubling(0.002, 0.1)  # seconds between two checks whether the connections have ended
 
 MARKED: Final = """
@@ -32,7 +33,8 @@ END: Final = f"""
 SELECT pg_terminate_backend(pid) {MARKED}
 AND virtualtransaction = ANY(%(transactions)s::text[]) AND pid = ANY(%(pids)s::int[]);
 """
-# A connection belongs to the role that has logged in, even if it has assumed another one since.
+# Retries as the login role. A connection belongs to the role that logged in, even after SET ROLE,
+# so that role may have the right to terminate it.
 END_AS_LOGIN_ROLE: Final = f"SET LOCAL ROLE NONE; {END}"
 IS_UNMARKED: Final = "SELECT pg_try_advisory_xact_lock(%(lock)s);"
 RIGHT_TO_LIST = "GRANT SELECT ON pg_locks, pg_database TO the role of the election"
@@ -97,7 +99,11 @@ def _end(ask: Ask, mark: Mark, transactions: list[str], pids: list[int]) -> None
 
 
 def _check_without_list(ask: Ask, mark: Mark) -> Mark:
-    """Let a role that may not read ``pg_locks`` lead, unless something is known to be marked."""
+    """Check for marked transactions when the election's role may not read ``pg_locks``.
+
+    Raises ``StillOpen`` if a transaction holds the advisory lock. If the role may not even test
+    that lock, the candidate still leads, but its mark has ``is_swept=False``.
+    """
     try:
         (((is_unmarked,),),) = ask(IS_UNMARKED, lock=mark.lock)
     except StoreError as error:

@@ -57,7 +57,8 @@ function ask(question, consequence, yes, action, order) {
     if (dialog.asked === order) show(result.text ?? (result.done ? "Done." : `It was not done: ${result.error}.`), close("Close"));
   };
   show(consequence, button(yes, act, { class: "act sure" }), close("Cancel"));
-  dialog.asked = order; // the late result of an earlier action must not replace this question
+  // Remember the current action, so that an earlier action's late result cannot replace its text.
+  dialog.asked = order;
   dialog.showModal();
 }
 

@@ -5,7 +5,7 @@ import { change, here, to } from "./address.js";
 import { memory, number, percent, rate, shortKey, shortNode, shortPid } from "./words.js";
 
 export const link = (address, text, attributes = {}) => h("a", { href: address, ...attributes }, text);
-// A pid is never broken over lines, so a long one loses its middle. It has at most 22 characters.
+// Shortens a long pid to 22 characters by cutting out its middle, because pids never wrap.
 const cutPid = (text) => (text.length > 22 ? `${text.slice(0, 7)}…${text.slice(-14)}` : text);
 export const pid = (text) => (text ? link(to("process", { of: text }), cutPid(shortPid(text)), { class: "pid", title: text }) : h("span", { class: "soft" }, "–"));
 // The holder of a name: a process, or the node that has a member of a Raft cluster.
@@ -104,7 +104,7 @@ export function processTable(items, sorted, sort) {
   ]));
 }
 
-// The switch that adds otpy's own processes to a list. `hidden` is their number.
+// The button that shows or hides otpy's own processes in a list. `hidden` counts the hidden ones.
 export function internalSwitch({ hidden }) {
   const isShown = here().query.internal === "show";
   const label = isShown ? "Hide otpy's own" : `Show otpy's own${hidden ? ` (${number(hidden)})` : ""}`;

@@ -7,7 +7,7 @@ import { breakable, failed, figures, filter, link, soft, table, text, title } fr
 import { moment } from "./stored.js";
 import { number, plural, shortKey } from "./words.js";
 
-// For each state its class and what it means.
+// Maps each state of a task to its CSS class and its tooltip.
 const STATES = {
   failed: ["bad", "No longer attempted"],
   stuck: ["bad", "Still attempted, but without progress"],

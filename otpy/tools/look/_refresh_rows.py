@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
 
 Item = dict[str, Any]
-MAX_LISTED = 10  # failed keys, and rows without a key, unless the output is JSON
+# The maximum number of failed keys, or of rows without a key, to print. JSON output has no limit.
+MAX_LISTED = 10
 
 
 def refresh_rows(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
@@ -47,7 +48,7 @@ def refresh_rows(cluster: "Cluster", options: argparse.Namespace, output: Output
 
 
 def _class_called(text: str, stored: list[Item], hosts: list[Item]) -> str:
-    """Return the complete name of a class. One with stored keys is preferred."""
+    """Return the full name of the class that ``text`` names. Prefer a class with stored keys."""
     loaded = {name for host in hosts for name in host.get("has_row", ())}
     if text in loaded:
         return text

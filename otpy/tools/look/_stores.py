@@ -23,7 +23,10 @@ def find_classes(cluster: "Cluster", options: argparse.Namespace) -> tuple[list[
 
 
 def full_name(text: str, names: Collection[str]) -> str | None:
-    """Return the name of the class that a text stands for, if any. Raises ``CommandError``."""
+    """Return the full class name that matches ``text``, or None.
+
+    Raises ``CommandError`` if several names match.
+    """
     fitting = [text] if text in names else sorted(x for x in names if x.endswith(f".{text}"))
     if len(fitting) > 1:
         raise CommandError(clean(f"{text} may be {' or '.join(fitting)}; give the complete name"))
@@ -31,7 +34,7 @@ def full_name(text: str, names: Collection[str]) -> str | None:
 
 
 def class_options(cls: Item) -> Item:
-    """Return the options with which a question names a class."""
+    """Return the options that identify a stored class in a request to a node."""
     only = None if cls["has_all_rows"] else cls["class"]
     return {"horde": cls["horde"], "prefix": cls["prefix"], "only": only, "asker": _asker()}
 
@@ -45,7 +48,7 @@ def count_keys(cluster: "Cluster", classes: Iterable[Item]) -> int | None:
             )
             for cls in classes
         )
-    except NoAnswer:  # a table that is too large to count can still be read
+    except NoAnswer:  # counting a large table may time out, but its keys can still be read
         return None
 
 

@@ -80,7 +80,7 @@ the tasks exists.
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the horde, and what to do with which tasks."""
+    """Add the command-line arguments of ``otpy tasks``."""
     parser.description = DESCRIPTION
     parser.add_argument("horde", metavar="HORDE", nargs="?", help="the name of a horde")
     action = parser.add_mutually_exclusive_group().add_argument
@@ -98,7 +98,8 @@ def run(cluster: "Cluster", options: argparse.Namespace, output: Output) -> int:
     command = next((name for name in COMMANDS if getattr(options, name) is not None), None)
     ids: list[str] = getattr(options, command) if command else []
     may_end_with_horde = options.horde is None and len(ids) > (0 if options.function else 1)
-    if may_end_with_horde and _is_horde(cluster, ids[-1]):  # as in: otpy tasks --retry ID orders
+    # In ``otpy tasks --retry ID orders``, argparse takes the horde's name for another id.
+    if may_end_with_horde and _is_horde(cluster, ids[-1]):
         options.horde = ids.pop()
     if command and bool(ids) == bool(options.function):
         raise CommandError(f"--{command} takes either ids or --function; see otpy tasks --help")
@@ -130,7 +131,7 @@ class Tasks:
         hordes = hordes_in(cluster, self.answers)
         self.hordes = [horde for horde in hordes if options.horde in (None, horde.name)]
         self.has_problem = False
-        self.errors: list[Item] = []  # about the chosen tasks
+        self.errors: list[Item] = []  # the errors about individual tasks that the user has chosen
 
     # Listing and counting.
 
@@ -192,13 +193,15 @@ class Tasks:
         is_troubled = any(row["failed"] or row["stuck"] for row in rows)
         return PROBLEM if self.has_problem or is_troubled else SUCCESS
 
-    # Choosing tasks. All are found before any is changed, so one that fails again is retried once.
+    # Choosing tasks. The search ends before any task is changed, so that a retried task that fails
+    # again is not found and retried a second time.
 
     def with_ids(self, ids: list[str]) -> Chosen:
         """Find the tasks with these ids, and report the ids that no task has."""
         chosen: Chosen = {horde: [] for horde in self.hordes}
         missing = dict.fromkeys(ids)
-        for troubled in (True, False) * 2:  # one search can miss a key that is saved meanwhile
+        # Search twice, because a search can miss a key that is saved while the search runs.
+        for troubled in (True, False) * 2:
             for horde in self.hordes:
                 for task in horde.find(missing, troubled):
                     chosen[horde].append(task)
@@ -217,7 +220,8 @@ class Tasks:
                 text = f"{function!r} has no {state} tasks; otpy tasks --counts lists the functions"
                 raise CommandError(text)
             for horde, tasks in found.items():
-                known = {task["id"] for task in chosen[horde]}  # a function has two names
+                # Skip duplicates, because the user may name a function with and without its module.
+                known = {task["id"] for task in chosen[horde]}
                 chosen[horde] += (task for task in tasks if task["id"] not in known)
         return chosen
 

@@ -105,18 +105,20 @@ def _connects(
 
 
 def where_to_look(node: str | None, environment: Mapping[str, str]) -> dict[str, Any]:
-    """Return the arguments for ``inspecting`` that ``--node`` and the variables give.
+    """Return the arguments for ``inspecting``, from ``--node`` and the environment variables.
 
     Raises ``BadArgument``.
     """
     given = places_of(node or environment.get(NODE_VARIABLE))
     if not (setting := cluster_options({}, environment)):
         return given
-    from otpy._joining.setting import has_table  # other commands need no store
+    # Imported late, so that a command without a ``cluster`` does not load the database code.
+    from otpy._joining.setting import has_table
 
     if not has_table(setting["cluster"]):
         return given if given.get("discovery") else given | setting
-    # The nodes connect back, so a firewall's range of ports applies. The first is the service's.
+    # The nodes connect back to this command, so it must listen within the port range that a
+    # firewall allows. The first port of that range is left to the service.
     port = trimmed(environment.get(PORT_VARIABLE, ""))
     first = int(port) if port.isdecimal() else 0
     return given | setting | {"discovery": None, "port": first + 1 if first else 0}

@@ -10,8 +10,9 @@ def show_stack_at_fatal_signal() -> None:
     """Enable ``faulthandler``, unless stderr is closed or the program handles faults itself."""
     if sys.__stderr__ is None or faulthandler.is_enabled() or _has_handler(signal.SIGSEGV):
         return
-    with suppress(OSError, ValueError):  # the program has closed the stream
-        # A dump of all threads ends after the newest 100, which may leave out the failing one.
+    with suppress(OSError, ValueError):  # raised if the program has closed stderr
+        # Dump only the failing thread. A dump of all threads stops after the newest 100, and so
+        # might omit that thread.
         faulthandler.enable(sys.__stderr__, all_threads=False)
 
 

@@ -48,9 +48,10 @@ def run(children: Any, **options: Any) -> NoReturn:
     inside a package, cron chooses a different default ledger than it does under the command. To
     avoid both problems, start the file as a module, as in ``python -m reminders``.
     """
-    if _loading.IMPORTING.active:  # in the OS process of an isolated child
+    if _loading.IMPORTING.active:  # an isolated child is importing the script in its own OS process
         raise _loading.Unguarded("it calls otpy.run")
-    handler = signal.getsignal(signal.SIGTERM)  # a running ``Program`` has set one of its methods
+    # If otpy already runs this program, the SIGTERM handler is a method of a ``Program``.
+    handler = signal.getsignal(signal.SIGTERM)
     if isinstance(getattr(handler, "__self__", None), Program):
         Parser().error(f"otpy.run is called in a program that otpy runs already; {_loading.GUARD}")
     if threading.current_thread() is not threading.main_thread() or running_loop() is not None:
@@ -68,5 +69,5 @@ def run(children: Any, **options: Any) -> NoReturn:
     keys = ("log_level", "log_format")
     is_chosen = any(options.get(key) or os.getenv(f"OTPY_{key.upper()}") for key in keys)
     program.logging.follow_script(level_of(chosen) if is_chosen else None)
-    with pipe.in_function():
+    with pipe.returning_to_caller():
         sys.exit(program.run(children))

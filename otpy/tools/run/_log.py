@@ -48,11 +48,13 @@ class Log:
         HOOKS.restore = self.restore
 
     def follow_script(self, level: int | None) -> None:
-        """Take over what a script has configured before ``begin``.
+        """Adopt the logging configuration that a script has set up before ``begin`` is called.
 
-        With a ``level``, the options replace the script's level and its handler for stderr.
+        If ``level`` is given, otpy replaces the script's log level and its handler for stderr.
         """
-        SENTINEL.disabled = getattr(SUPERVISORS, IS_QUIET, False)  # it did not exist at that time
+        # The script may have used ``logging.config`` before the sentinel logger existed. In that
+        # case, disable the sentinel now, so that ``restore`` enables otpy's loggers again.
+        SENTINEL.disabled = getattr(SUPERVISORS, IS_QUIET, False)
         if level is not None:
             handlers = logging.root.handlers
             others = [x for x in handlers if getattr(x, "stream", None) is not self.handler.stream]

@@ -1,7 +1,7 @@
-"""A program without a guardian: that of ``otpy.run``, or any on a system that cannot fork.
+"""Replaces the guardian process under ``otpy.run``, and on systems that cannot fork.
 
-A thread keeps the guardian's rules: it ends the program at a second signal, and when a stop takes
-too long. Unlike a guardian, it can do neither while C code holds the interpreter's lock.
+A thread enforces the guardian's rules: it ends the program at a second signal, and when a stop
+takes too long. Unlike a guardian, the thread can do neither while C code holds the GIL.
 """
 
 import os
@@ -58,10 +58,10 @@ class Unguarded(Pipe):
             signal.signal(number, handler)
 
     @contextmanager
-    def in_function(self) -> Generator[None]:
-        """Give the signals back after the block, and suspend the deadline until Python exits.
+    def returning_to_caller(self) -> Generator[None]:
+        """After the block, restore the signal handlers and pause the deadline until Python exits.
 
-        The caller may catch ``SystemExit``, and must not be killed in what it does next.
+        The deadline must not kill a caller of ``otpy.run`` that catches ``SystemExit`` and goes on.
         """
         handlers = {number: signal.getsignal(number) for number in (*STOPS, *REPORTED)}
         wakeup = signal.set_wakeup_fd(-1)
@@ -72,12 +72,14 @@ class Unguarded(Pipe):
             for number, handler in handlers.items():
                 signal.signal(number, handler or signal.SIG_DFL)
             deadline, self._deadline = self._deadline, 0.0
-            if deadline:  # ``atexit`` would be too late, because Python first waits for threads
+            # An ``atexit`` handler would resume the deadline too late, because Python waits for all
+            # non-daemon threads before it calls those handlers.
+            if deadline:
                 left = max(0.0, deadline - END_GRACE - time.monotonic())
                 threading._register_atexit(self._resume, left)  # type: ignore[attr-defined]
 
     def _resume(self, seconds: float) -> None:
-        self.listen(ignore)  # the guard still ends the program at a second signal
+        self.listen(ignore)  # the ``_guard`` thread still ends the program at a second signal
         self._allow(seconds)
 
     def notify(self, *states: str) -> None:

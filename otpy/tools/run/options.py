@@ -87,7 +87,7 @@ class Options(argparse.Namespace):
     host: str | None
     port: int | None
     discovery: list[Any] | None
-    cluster: Any = None  # only ``otpy.run`` sets it
+    cluster: Any = None  # set only by ``otpy.run``, because the command has no such flag
     beam: str | OtherNodes | None
     state_dir: Path | None
     directory: Path | None
@@ -102,9 +102,9 @@ class Options(argparse.Namespace):
     log_level: str
     log_format: str
     nodes: int
-    first_name: str | None = None  # with several ``nodes``, the name of the first, without its host
-    first_port: int | None = None  # the port of that node
-    base_name: str | None = None  # what they would be called without their numbers
+    first_name: str | None = None  # with ``--nodes``, the first node's name without its host
+    first_port: int | None = None  # with ``--nodes``, the first node's port
+    base_name: str | None = None  # with ``--nodes``, the nodes' common name without the numbers
     pyproject: bool
     exit_on_orphan: bool
 
@@ -430,7 +430,8 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
         )
     words = [trimmed(word) if _is_flag(word) else word for word in words if word != "\r"]
     words = [_written_out(word, after) for word, after in pairwise([*words, ""])]
-    if any(word.partition("=")[0] == "--cluster" for word in words):  # it would be --cluster-name
+    # Without this check, argparse would accept --cluster as an abbreviation of --cluster-name.
+    if any(word.partition("=")[0] == "--cluster" for word in words):
         parser.error(
             "there is no option --cluster, as ps would show the password; set OTPY_CLUSTER"
         )
@@ -462,7 +463,7 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
 def parse_keywords(
     target: str, given: Mapping[str, Any], environment: Mapping[str, str]
 ) -> Options:
-    """Do as ``parse`` for the keywords of ``otpy.run``."""
+    """Parse the keyword arguments of ``otpy.run``, as ``parse`` does for a command line."""
     known = {option.attribute: option for option in OPTIONS}
     words, objects = [target], dict[str, Any]()
     for key, value in all_in_seconds(given).items():
@@ -549,7 +550,7 @@ def for_node(options: Options, number: int) -> Options:
 
 
 def _port_of(options: Options) -> int | None:
-    """Return ``--port``, or else the port at which the other hosts look for this one by DNS."""
+    """Return ``--port``, or else the port at which DNS discovery expects to find this node."""
     if options.port is not None:
         return options.port
     return next((one.port for one in options.discovery or [] if isinstance(one, Dns)), None)
@@ -567,7 +568,8 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
     """Return the name and the options of the node. Raises ``BadArgument``."""
     if not (setting := cluster_options(vars(options))):
         return _discovering(options, beam)
-    from otpy._joining.setting import check_setting, has_table  # it loads the stores
+    # Imported late, so that a node without a ``cluster`` does not load the database code.
+    from otpy._joining.setting import check_setting, has_table
 
     check_setting(NodeOptions(**setting, discovery=options.discovery))
     if has_table(setting["cluster"]):
@@ -577,8 +579,9 @@ def node_arguments(options: Options, beam: OtherNodes | None = None) -> tuple[st
         if options.directory is not None:
             chosen = replace(chosen, discovery=None, directory=options.directory)
         if chosen.cookie is None and not is_none(setting["cluster"]):
-            return name, replace(chosen, cluster=None)  # it refuses all that needs a cluster
-        if chosen.cookie is None:  # it is declared that the node may run alone
+            # Without a cookie, the node joins no cluster, and refuses the features that need one.
+            return name, replace(chosen, cluster=None)
+        if chosen.cookie is None:  # ``cluster="none"`` explicitly allows the node to run alone
             chosen = replace(chosen, cookie=secrets.token_hex(32), discovery=[])
     return options.name or _module_name(options), replace(chosen, **setting)
 
@@ -591,7 +594,7 @@ def _node_options(options: Options, beam: OtherNodes | None, **completed: Any) -
 
 
 def _discovering(options: Options, beam: OtherNodes | None) -> tuple[str, NodeOptions]:
-    """Do what ``node_arguments`` does, for a node with a cookie and a discovery."""
+    """Return the name and the options of a node that finds its peers without a database table."""
     found = options.discovery or []
     name = name_of(options, local=all(isinstance(one, LocalDirectory) for one in found))
     has_dns = any(isinstance(one, Dns) for one in found)
@@ -615,12 +618,16 @@ def _discovering(options: Options, beam: OtherNodes | None) -> tuple[str, NodeOp
 
 
 def _seeking_first_nodes(options: Options, host: str) -> list[Any]:
-    """Return the strategies of one of several ``--nodes``, of which DNS leads only to the first."""
+    """Return the discovery strategies for a node that is one of several ``--nodes``.
+
+    DNS leads only to the first node of each host, so the strategies look for that node's name.
+    """
     strategies = [copy(one) for one in options.discovery or []]
     for one in strategies:
         if isinstance(one, Dns):
             one.basename = options.first_name
-    if options.first_port:  # DNS may not list this host yet
+    # Add this host's first node explicitly, because DNS may not list this host yet.
+    if options.first_port:
         strategies.append(Static([f"{options.first_name}@{host}:{options.first_port}"]))
     return strategies
 

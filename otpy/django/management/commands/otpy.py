@@ -62,7 +62,10 @@ def _join_workers(node: dict[str, Any]) -> None:
 
 
 def _join_cluster(node: dict[str, Any], runs_tree: bool) -> None:
-    """Give the command the workers' ``cluster``. An alias is passed on as it is."""
+    """Pass the workers' ``cluster`` setting to the command, through environment variables.
+
+    A database alias is passed unchanged, and is not resolved to a URL.
+    """
     try:
         setting = cluster_options(node)
     except BadArgument as error:
@@ -74,5 +77,7 @@ def _join_cluster(node: dict[str, Any], runs_tree: bool) -> None:
     os.environ[NAME_VARIABLE] = setting["cluster_name"]
     if setting["host"]:
         os.environ[HOST_VARIABLE] = setting["host"]
-    if node.get("port") and not runs_tree:  # a service would take this very port from a worker
+    # A command that runs the tree does not get the port, because its node would bind exactly that
+    # port, which a web worker needs.
+    if node.get("port") and not runs_tree:
         os.environ.setdefault(PORT_VARIABLE, str(node["port"]))
