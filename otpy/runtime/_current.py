@@ -41,9 +41,10 @@ if TYPE_CHECKING:
 
 MODULES = sys.modules
 IS_ASYNC = CO_COROUTINE | CO_ASYNC_GENERATOR  # flags of a code object
-ITERATORS = ("horde.stored_states", "horde.watch")  # their twins in ``aio`` are not awaited
-IMPORT = "<frozen importlib._bootstrap>"  # its functions run the code of a module
-CELL = os.path.join("IPython", "core", "interactiveshell.py")  # its coroutine runs the cells
+# The ``aio`` versions of these functions are used with ``async for`` instead of ``await``.
+ITERATORS = ("horde.stored_states", "horde.watch")
+IMPORT = "<frozen importlib._bootstrap>"  # the file name of the frames that import a module
+CELL = os.path.join("IPython", "core", "interactiveshell.py")  # the file that runs notebook cells
 
 
 def _running_loop() -> "asyncio.AbstractEventLoop | None":
@@ -89,7 +90,7 @@ def has_gil() -> bool:
 
 
 def why_no_threads() -> str | None:
-    """Return the refusal of a node if gevent or eventlet has replaced threads by greenlets."""
+    """Return an error message if gevent or eventlet has monkey-patched threads, or else None."""
     gevent, eventlet = map(sys.modules.get, ("gevent.monkey", "eventlet.patcher"))
     by_gevent = gevent is not None and gevent.is_module_patched("threading")
     if not by_gevent and not (eventlet is not None and eventlet.is_monkey_patched("thread")):
@@ -110,6 +111,7 @@ class ThreadState(threading.local):
     waking: "Scheduler | None" = None  # the scheduler that this thread is about to wake
     deferred_sends: "dict[Any, Callable[[Any], None]] | None" = None  # by link: see ``Together``
     waits: "LoopWaits | None" = None  # the waits of the event loop that runs on this thread
+    idle_greenlets: "list[SyncCode] | None" = None  # ``run_sync`` can reuse these
     forked_from: "Process | None" = None  # in a forked child: the process of the parent
 
 
@@ -130,6 +132,8 @@ class SyncCode(greenlet):
     """The greenlet of synchronous code that an asyncio task runs: see ``run_sync``."""
 
     closed = False  # True if the coroutine that runs the code was closed: the code cannot wait
+    work: Callable[[], Any] | None = None  # the code, until it has returned
+    result: Any = None  # the code's return value, until ``run_sync`` takes it
 
 
 def sync_code() -> SyncCode | None:
@@ -260,7 +264,7 @@ def current() -> "Process":
         node = implicit.node
         if node.state == "running" and node._pid_of_os == own_pid():  # ``Node.check``, inlined
             me = implicit
-    if me is not None and me.alive:  # the usual cases, in less time
+    if me is not None and me.alive:  # a fast path for the usual cases
         if me.sched is not None:
             return me
         if TASK_PROCESS.get() is None and running_loop() is None and not sys.is_finalizing():
@@ -291,7 +295,9 @@ def current_for_blocking(what: str) -> "Process":
     me = THREAD.proc
     if me is None or me.sched is None:
         if running_loop() is not None or TASK_PROCESS.get() is not None or THREAD.sched is not None:
-            check_may_wait(what)  # any other code may always wait
+            # Only code on an event loop, in a task or on a scheduler's thread needs this check.
+            # All other code may block.
+            check_may_wait(what)
         return current()
     if not me.alive:
         me.raise_dead()

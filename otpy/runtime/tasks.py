@@ -20,7 +20,13 @@ from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
 from otpy.runtime.reports import outcome, reason_of
-from otpy.runtime.scheduler import FOREVER, MAX_DISPATCH_MESSAGES, TIME_SLICE, TIMED_OUT
+from otpy.runtime.scheduler import (
+    FOREVER,
+    MAX_DISPATCH_MESSAGES,
+    MAX_IDLE_GREENLETS,
+    TIME_SLICE,
+    TIMED_OUT,
+)
 from otpy.runtime.threads import NOTHING, LockedProcess, was_interrupted
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import StartError, WouldBlockLoop
@@ -60,11 +66,16 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
     awaitable to the task and stops there, and the event loop runs other tasks meanwhile. An
     exception that ends the await, above all ``CancelledError``, is raised in the code where it
     waits. The code shares the task's context variables.
+
+    Greenlets are reused, because CPython maps and unmaps memory for the frames of each new one.
     """
-    code = SyncCode(fn)
+    if (idle := THREAD.idle_greenlets) is None:
+        idle = THREAD.idle_greenlets = []
+    code = idle.pop() if idle else SyncCode(_run_code)
+    code.work = partial(fn, *args, **kwargs)
     code.gr_context = greenlet.getcurrent().gr_context
-    result: Any = _switch(code, code.switch, *args, **kwargs)
-    while not code.dead:
+    result: Any = _switch(code, code.switch)
+    while code.work is not None and not code.dead:
         try:
             value = await result
         except GeneratorExit:  # the coroutine was closed: its event loop is gone, or its caller
@@ -74,19 +85,38 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
             result = _switch(code, code.throw, *sys.exc_info())
         else:
             result = _switch(code, code.switch, value)
-    returned: T = result
+    returned: T = code.result
+    code.result = None
+    if not code.dead:
+        code.gr_context = None
+        idle.append(code)
     return returned
 
 
-def _switch(code: SyncCode, switch: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+def _run_code() -> None:
+    """Run the work of one ``run_sync`` after another. An exception ends the greenlet."""
+    while True:
+        code: Any = greenlet.getcurrent()
+        code.result = code.work()
+        code.work = None
+        parent = code.parent
+        # An idle greenlet keeps its parent alive, which is harmless only for the main greenlet.
+        is_reusable = not code.closed and parent.parent is None
+        if not is_reusable or len(THREAD.idle_greenlets or ()) >= MAX_IDLE_GREENLETS:
+            return
+        del code  # a greenlet that refers to itself would outlast its thread
+        parent.switch()
+
+
+def _switch(code: SyncCode, switch: Callable[..., Any], /, *args: Any) -> Any:
     """Let the code run until it ends or waits; return its result, or the awaitable."""
     code.parent = greenlet.getcurrent()  # a simulated loop runs on whichever greenlet is free
     outer = THREAD.proc
     if outer is None or outer.sched is None:
-        return switch(*args, **kwargs)
+        return switch(*args)
     THREAD.proc = None  # the code runs as its task's process, not as the one that runs the loop
     try:
-        return switch(*args, **kwargs)
+        return switch(*args)
     finally:
         THREAD.proc = outer
 
@@ -527,6 +557,13 @@ async def await_step(step: Callable[..., Any], *args: Any) -> None:
             await result
     except LastWork as last:
         await last.rest
+
+
+def step_in_task(step: Callable[..., Any], *args: Any) -> None:
+    """Have the task do ``await_step``, while the code that it runs through ``run_sync`` waits."""
+    code = greenlet.getcurrent()
+    assert isinstance(code, SyncCode)
+    _have_awaited(code, await_step(step, *args))
 
 
 def _in_scopes(node: "Node", loop: BehaviourLoop) -> Any:

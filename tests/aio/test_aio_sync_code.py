@@ -5,6 +5,7 @@
 
 import asyncio
 import gc
+import threading
 import traceback
 import weakref
 from contextvars import ContextVar
@@ -27,8 +28,9 @@ from otpy import (
     self_pid,
 )
 from otpy.distribution.memory import Network
-from otpy.runtime._current import SyncCode, current
-from otpy.runtime.tasks import run_sync
+from otpy.runtime._current import THREAD, SyncCode, current, sync_code
+from otpy.runtime.scheduler import MAX_IDLE_GREENLETS
+from otpy.runtime.tasks import awaited_result, run_sync
 from otpy.testing import aio as kit
 from otpy.testing import eventually
 
@@ -55,7 +57,8 @@ def echo(node):
 
 def codes():
     """The synchronous code that some task has, by ``id``."""
-    return {id(found) for found in gc.get_objects() if issubclass(type(found), SyncCode)}
+    found = {id(one) for one in gc.get_objects() if issubclass(type(one), SyncCode)}
+    return found - set(map(id, THREAD.idle_greenlets or ()))
 
 
 def free():
@@ -297,3 +300,65 @@ def test_a_green_process_that_runs_an_event_loop_is_not_its_tasks(echo):
 
     _, ref = process.spawn(lambda: asyncio.run(main(self_pid())), green=True, monitor=True)
     assert process.receive(Down, where=lambda down: down.ref == ref, timeout=5).reason == "normal"
+
+
+# The reuse of greenlets.
+
+
+class Payload:
+    pass
+
+
+def test_one_greenlet_runs_one_function_after_another():
+    async def main():
+        return {await run_sync(sync_code) for _ in range(10)}
+
+    assert len(asyncio.run(main())) == 1
+
+
+def test_an_idle_greenlet_keeps_no_context_argument_or_result():
+    kept = weakref.WeakSet()
+
+    def payload():
+        kept.add(new := Payload())
+        return new
+
+    async def awaited():
+        return payload()
+
+    def work(argument, keyword):
+        SEEN.set(payload())
+        awaited_result(awaited())
+        return payload()
+
+    async def main():
+        await run_sync(work, payload(), keyword=payload())
+
+    asyncio.run(main())
+    gc.collect()
+    assert not kept
+    assert asyncio.run(run_sync(SEEN.get)) == "nothing"
+
+
+def test_only_some_greenlets_stay_after_a_burst():
+    def work():
+        awaited_result(asyncio.sleep(0))
+        return sync_code()
+
+    async def main():
+        return await asyncio.gather(*(run_sync(work) for _ in range(3 * MAX_IDLE_GREENLETS)))
+
+    assert sum(not one.dead for one in asyncio.run(main())) == MAX_IDLE_GREENLETS
+
+
+def test_an_idle_greenlet_ends_with_its_thread():
+    """Django's ``async_to_sync`` may start a thread with an event loop for each call."""
+    used = []
+
+    async def main():
+        used.append(weakref.ref(await run_sync(sync_code)))
+
+    thread = threading.Thread(target=asyncio.run, args=(main(),))
+    thread.start()
+    thread.join()
+    eventually(lambda: used[0]() is None, 30)
