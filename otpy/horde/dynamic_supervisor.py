@@ -54,9 +54,9 @@ from otpy.horde._children.runner import handed_over
 from otpy.horde._children.starting import add_child, started
 from otpy.horde._elixir_options import check_members, check_ported
 from otpy.horde._hosting.gateway import Gateway
-from otpy.horde._hosting.horde import Horde, KeyOptions, find
 from otpy.horde._hosting.listing import keys_everywhere
 from otpy.horde._hosting.server import HordeServer
+from otpy.horde._key.horde import Horde, KeyOptions, find
 from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing.addresses import GATEWAY, start_on_demand
 from otpy.horde._storage.table import FrameworkStore, table_at

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from otpy import GenServer, NoReply, Ok, Reply, gen_server, horde, process
-from otpy.horde._hosting.durable_loop import DurableLoop
+from otpy.horde._key.durable_loop import DurableLoop
 from tests.horde.carts import Store
 from tests.horde.key_shop import C, Shop
 from tests.horde.stored_shop import URL

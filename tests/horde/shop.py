@@ -19,7 +19,7 @@ from otpy import (
     supervisor,
 )
 from otpy.horde import dynamic_supervisor, registry
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation
 

@@ -18,7 +18,7 @@ from otpy import (
     sys,
 )
 from otpy.horde import dynamic_supervisor, registry
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from otpy.runtime._current import current
 from otpy.testing import ClusterSimulation
 from tests.helpers.simulations import small_and_full

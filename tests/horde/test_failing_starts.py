@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from otpy import CallTimeout, NoReply, Ok, Reply, StartError, horde, process, self_pid
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from tests.horde.carts import Cart, Store, processes
 from tests.horde.key_shop import NODES, A, errors
 from tests.horde.key_shop import shop as shop

@@ -7,7 +7,7 @@ import pytest
 from otpy import GenServer, Global, Ok, Reply, gen_server, global_, process, sys
 from otpy.horde import dynamic_supervisor
 from otpy.horde._children.runner import Runner
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from tests.horde.shop import NODES, A, B, C, Cart, logged, running
 
 

@@ -8,7 +8,7 @@ from itertools import pairwise
 import pytest
 
 from otpy import MaybeHandled, Ok, Reply, horde, process, timer
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from tests.horde.carts import Cart, Store, processes, start
 from tests.horde.key_shop import NODES, A, errors
 from tests.horde.key_shop import shop as shop

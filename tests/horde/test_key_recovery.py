@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import MaybeHandled, StartError, Stop, horde
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from tests.horde.carts import Cart, SavedCart, Store, processes
 from tests.horde.key_shop import A, B, C
 from tests.horde.key_shop import shop as shop

@@ -8,7 +8,7 @@ import pytest
 from otpy import horde
 from otpy.distribution.codec import encode_stored
 from otpy.distribution.handshake import EXITS
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from otpy.horde._storage.sqlite import twin_of
 from otpy.simulation.faults import Crash
 from otpy.testing import ClusterSimulation

@@ -5,8 +5,8 @@ import pytest
 from otpy import Exit, process
 from otpy.crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._children import moves
-from otpy.horde._hosting._machines.key_rows import KeyRows, Moved
 from otpy.horde._hosting.host import KeyHost
+from otpy.horde._key._machines.key_rows import KeyRows, Moved
 from otpy.horde._routing._machines.directory import shard_of
 from tests.helpers.work import counted
 from tests.horde.carts import Cart, processes

@@ -28,7 +28,7 @@ from otpy import (
     supervisor,
 )
 from otpy.distribution.codec import encode_stored
-from otpy.horde._hosting.horde import Hordes
+from otpy.horde._key.horde import Hordes
 from otpy.runtime._current import current
 from tests.horde import workers
 from tests.horde.carts import Store

@@ -15,9 +15,9 @@ import pytest
 from otpy import MaybeHandled, NotHandled, Ok, OtpyError, Reply, horde, process
 from otpy.distribution.codec import decode
 from otpy.horde import dynamic_supervisor
-from otpy.horde._hosting.loop import KeyLoop
 from otpy.horde._hosting.shards import Shards
 from otpy.horde._hosting.waker import Waker
+from otpy.horde._key.loop import KeyLoop
 from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._routing._machines.routes import Routes
 from otpy.horde._storage.sqlite import twin_of

@@ -15,8 +15,8 @@ import pytest
 
 from otpy import GenServer, Ok, OtpyError, Stop, StoreError, gen_server, horde, process
 from otpy.distribution.codec import decode
-from otpy.horde._hosting.key_receipts import KeyReceipts
 from otpy.horde._hosting.waker import Waker
+from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._storage import archive
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.sqlite import twin_of

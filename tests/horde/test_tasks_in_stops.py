@@ -9,7 +9,7 @@ from otpy import GenServer, NoReply, Ok, gen_server, horde, process, supervisor
 from otpy._host import WebHost
 from otpy.election.memory import Memory, MemoryServer
 from otpy.horde import dynamic_supervisor
-from otpy.horde._hosting.horde import find
+from otpy.horde._key.horde import find
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.testing import Simulation, eventually

@@ -13,13 +13,13 @@ from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._children._machines.entries import Entry
 from otpy.horde._children.runner import HURRY
 from otpy.horde._children.starting import add_child, add_encoded
-from otpy.horde._hosting._machines.failed_starts import FailedStarts
-from otpy.horde._hosting._machines.life import Reason
 from otpy.horde._hosting.askers import ENDED, Asker, failed_start
-from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.host import KeyHost
-from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.start import encoded_spec, key_spec
+from otpy.horde._key._machines.failed_starts import FailedStarts
+from otpy.horde._key._machines.life import Reason
+from otpy.horde._key.horde import Horde
+from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key_values import IGNORED
 from otpy.horde._routing._machines.search import (
     ABSENT,

@@ -6,7 +6,7 @@ request or has inherited a state. In a tie, the process that started later wins.
 """
 
 from otpy.horde._hosting.host import KeyHost
-from otpy.horde._hosting.loop import loop_of
+from otpy.horde._key.loop import loop_of
 from otpy.horde._routing._machines.directory import Sends
 from otpy.terms.node_messages import NodeMessage
 from otpy.terms.pid import Pid

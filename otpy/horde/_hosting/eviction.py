@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from math import inf
 
 from otpy.crdt._machines.replicated_map import Key
-from otpy.horde._hosting.local_key import LocalKey
-from otpy.horde._hosting.loop import KeyLoop, loop_of
+from otpy.horde._key.local_key import LocalKey
+from otpy.horde._key.loop import KeyLoop, loop_of
 from otpy.runtime.node import Node
 
 # The keys are sorted by their last use. The pause between two sorts grows by this many seconds per

@@ -13,10 +13,10 @@ from otpy.behaviours._singleton.departure import Departures
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.distribution._outdated import refusal
 from otpy.gen_server import reply
-from otpy.horde._hosting.horde import Horde, Hordes
 from otpy.horde._hosting.listing import keys_here
-from otpy.horde._hosting.loop import loop_of
-from otpy.horde._hosting.saving import LOG
+from otpy.horde._key.horde import Horde, Hordes
+from otpy.horde._key.loop import loop_of
+from otpy.horde._key.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
 from otpy.horde._routing.table_questions import REFRESH_ROWS
 from otpy.horde._rows.row import row_of

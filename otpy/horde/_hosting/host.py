@@ -32,13 +32,13 @@ from otpy.horde._children import events
 from otpy.horde._children._machines.entries import name_epoch
 from otpy.horde._children.move import Move
 from otpy.horde._children.supervision import Supervision
-from otpy.horde._hosting._machines.key_rows import Moved
-from otpy.horde._hosting._machines.life import Reason
 from otpy.horde._hosting.askers import Askers
 from otpy.horde._hosting.eviction import Eviction
-from otpy.horde._hosting.horde import Horde
-from otpy.horde._hosting.local_key import LocalKey
 from otpy.horde._hosting.start import KeyClass, encoded_spec, start_directly
+from otpy.horde._key._machines.key_rows import Moved
+from otpy.horde._key._machines.life import Reason
+from otpy.horde._key.horde import Horde
+from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key_values import LOAD_FAILED, KeyedChild
 from otpy.horde._routing.router import router
 from otpy.inspection.answers import Subjects

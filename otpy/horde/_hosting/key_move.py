@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy.horde._children.move import Move
-from otpy.horde._hosting.local_key import LocalKey
-from otpy.horde._hosting.loop import KeyLoop
+from otpy.horde._key.local_key import LocalKey
+from otpy.horde._key.loop import KeyLoop
 from otpy.terms.reasons import SHUTDOWN, is_word
 
 SLOW_SAVE = 1.0  # seconds without any save after which unsaved changes go to another node

@@ -9,16 +9,7 @@ from functools import partial
 from itertools import islice
 from math import inf
 
-from otpy.horde._hosting.graceful_stop import (
-    GracefulStop,
-    graceful_stop,
-    is_in_ending_tree,
-    running_hordes,
-)
-from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.key_move import SLOW_SAVE
-from otpy.horde._hosting.key_tasks import KeyTasks
-from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.unfinished import (
     EXIT_TIME,
     POLL_INTERVAL,
@@ -26,6 +17,15 @@ from otpy.horde._hosting.unfinished import (
     is_stored_here,
     saved_loops,
 )
+from otpy.horde._key.graceful_stop import (
+    GracefulStop,
+    graceful_stop,
+    is_in_ending_tree,
+    running_hordes,
+)
+from otpy.horde._key.horde import Horde
+from otpy.horde._key.saving import LOG
+from otpy.horde._key.tasks import KeyTasks
 from otpy.horde._routing.router import DRAIN_SHARE
 from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.queue import BATCHES

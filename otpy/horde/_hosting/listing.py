@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from otpy import gen_server
 from otpy.distribution.codec import encode
 from otpy.horde._children.reports import LOG
-from otpy.horde._hosting.horde import Horde, Hordes, find
+from otpy.horde._key.horde import Horde, Hordes, find
 from otpy.horde._routing.addresses import GATEWAY
 from otpy.inspection.names import item
 from otpy.runtime._current import may_wait

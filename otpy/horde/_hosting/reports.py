@@ -7,7 +7,7 @@ from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._children.reports import LOG, Reports, counted
 from otpy.horde._children.shutdown import Shutdown
-from otpy.horde._hosting.horde import Horde
+from otpy.horde._key.horde import Horde
 from otpy.horde._key_values import (
     HAND_OFF,
     KeyedChild,

@@ -11,9 +11,9 @@ from otpy import process
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.supervisor import Gone
 from otpy.horde._children.reports import LOG
-from otpy.horde._hosting._machines.key_rows import ACTIVE, TIMED, Moved
 from otpy.horde._hosting.duplicates import Contest, Copies, contests, drop_losers, own_copies
 from otpy.horde._hosting.host import KeyHost
+from otpy.horde._key._machines.key_rows import ACTIVE, TIMED, Moved
 from otpy.horde._key_values import is_identity
 from otpy.horde._members._machines.liveness import GONE
 from otpy.horde._routing._machines.directory import Claim, Grant, Identities, Release, shard_of

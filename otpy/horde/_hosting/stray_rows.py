@@ -17,7 +17,7 @@ from pathlib import Path
 
 from otpy import erpc, process
 from otpy.distribution.codec import DecodeError, function_of
-from otpy.horde._hosting.horde import Horde
+from otpy.horde._key.horde import Horde
 from otpy.horde._storage.browsing import first_rows
 from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.queue import TableQueue

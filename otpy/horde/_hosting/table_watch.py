@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from otpy import process
-from otpy.horde._hosting._machines.life import ALARM_PAUSES
-from otpy.horde._hosting.horde import Horde
-from otpy.horde._hosting.saving import LOG
+from otpy.horde._key._machines.life import ALARM_PAUSES
+from otpy.horde._key.horde import Horde
+from otpy.horde._key.saving import LOG
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
 from otpy.horde._storage.task_rows import first_troubled

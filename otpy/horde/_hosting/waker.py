@@ -19,11 +19,11 @@ from math import inf
 from operator import methodcaller
 
 from otpy import process
-from otpy.horde._hosting.horde import Horde
-from otpy.horde._hosting.local_key import LocalKey
-from otpy.horde._hosting.saving import LOG
 from otpy.horde._hosting.table_watch import TableWatch
 from otpy.horde._hosting.waking import Waking, Wakings, plan_of
+from otpy.horde._key.horde import Horde
+from otpy.horde._key.local_key import LocalKey
+from otpy.horde._key.saving import LOG
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
 from otpy.horde._storage.table_store import TableStore

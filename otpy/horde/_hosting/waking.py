@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from otpy import process
 from otpy.distribution.codec import DecodeError
-from otpy.horde._hosting.graceful_stop import graceful_stop
-from otpy.horde._hosting.horde import Horde
 from otpy.horde._hosting.starts import Starts
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
+from otpy.horde._key.graceful_stop import graceful_stop
+from otpy.horde._key.horde import Horde
 from otpy.horde._key_values import Displaced
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage.row_body import BEGINNING

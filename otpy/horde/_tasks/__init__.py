@@ -1,6 +1,6 @@
 """Saved tasks and saved requests: when they are attempted, and the processes that run them.
 
-The files of this package share the following words. ``_hosting/__init__.py`` explains those about
+The files of this package share the following words. ``_key/__init__.py`` explains those about
 saving, such as *snapshot* and *gate*.
 
 - *Key* is short for the durable server that a class and a key address.

@@ -14,7 +14,7 @@ from uuid import uuid4
 import otpy
 from otpy import GenServer, Ok, OtpyError, gen_server, horde, supervisor
 from otpy.distribution.codec import encode_stored
-from otpy.horde._hosting.horde import Hordes
+from otpy.horde._key.horde import Hordes
 from otpy.horde._key_values import identity
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed

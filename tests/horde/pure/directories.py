@@ -22,7 +22,7 @@ from random import Random
 
 from otpy.crdt._machines.exchange import Discover, Exchange, Send, SendChanges
 from otpy.crdt._machines.messages import packed, read
-from otpy.horde._hosting._machines.key_rows import KeyRows, Moved
+from otpy.horde._key._machines.key_rows import KeyRows, Moved
 from otpy.horde._members._machines.liveness import LEAVING, Liveness
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Claim, Directory, Grant, Release
 from otpy.terms.pid import Pid

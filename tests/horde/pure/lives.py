@@ -8,7 +8,7 @@ from collections import Counter
 from dataclasses import dataclass
 from random import Random
 
-from otpy.horde._hosting._machines.life import PATIENCE, VIOLATION_TIME, Attempt
+from otpy.horde._key._machines.life import PATIENCE, VIOLATION_TIME, Attempt
 from otpy.horde._storage._machines.gate import Alarm
 
 STEPS = 250  # at most one change in each, so a byte can number them

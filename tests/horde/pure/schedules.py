@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from random import Random
 
-from otpy.horde._hosting._machines.life import SavedLife
+from otpy.horde._key._machines.life import SavedLife
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Task
 from otpy.horde._storage._machines.gate import NO_ALARM
 from otpy.horde._tasks._machines.schedule import MAX_UNFINISHED, Blocked, Ended, Failed

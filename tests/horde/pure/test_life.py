@@ -6,8 +6,8 @@ from math import inf
 
 import pytest
 
-from otpy.horde._hosting._machines import life
-from otpy.horde._hosting._machines.life import Life, SavedLife
+from otpy.horde._key._machines import life
+from otpy.horde._key._machines.life import Life, SavedLife
 from tests.helpers import seeds
 from tests.horde.pure.lives import Key
 

@@ -14,9 +14,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from otpy.horde._children.local_child import callback
-from otpy.horde._hosting.held_reply import HeldReply
-from otpy.horde._hosting.loop import Step
-from otpy.horde._hosting.unhandled import Family, UnhandledMessages
+from otpy.horde._key.held_reply import HeldReply
+from otpy.horde._key.loop import Step
+from otpy.horde._key.unhandled import Family, UnhandledMessages
 from otpy.horde._routing.targets import Place, Targets
 from otpy.runtime._current import THREAD
 from otpy.runtime.process_state import Process
@@ -24,7 +24,7 @@ from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.signals import ReplySignal
 
 if TYPE_CHECKING:
-    from otpy.horde._hosting.durable_loop import DurableLoop
+    from otpy.horde._key.durable_loop import DurableLoop
 
 CAST_PAUSE = 0.005  # seconds between checks of a reply that waits for its sender's earlier request
 

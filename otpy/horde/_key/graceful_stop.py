@@ -21,8 +21,8 @@ from math import inf
 
 from otpy.behaviours._internal_server import own_server
 from otpy.behaviours._singleton.holders import above
-from otpy.horde._hosting.horde import Horde, Hordes
-from otpy.horde._hosting.loop import KeyLoop
+from otpy.horde._key.horde import Horde, Hordes
+from otpy.horde._key.loop import KeyLoop
 from otpy.runtime.node import Node
 
 TASK_SHARE = 0.25  # the fraction of a stop's time for which task functions may keep running

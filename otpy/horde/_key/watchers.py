@@ -13,9 +13,9 @@ from otpy.behaviours._methods import MethodCall, call_method
 from otpy.behaviours._singleton.handover import decline
 from otpy.behaviours.results import NoReply, Reply
 from otpy.distribution.codec import DecodeError, decode, encode
-from otpy.horde._hosting.held_reply import HeldReply
-from otpy.horde._hosting.key_tasks import TaskStep
-from otpy.horde._hosting.loop import Step
+from otpy.horde._key.held_reply import HeldReply
+from otpy.horde._key.loop import Step
+from otpy.horde._key.tasks import TaskStep
 from otpy.horde._routing.watch_calls import Seen
 from otpy.horde._storage.store import digest_of
 from otpy.runtime.delivery import answer_later
@@ -26,7 +26,7 @@ from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
-    from otpy.horde._hosting.durable_loop import DurableLoop
+    from otpy.horde._key.durable_loop import DurableLoop
 
 # Watchers must not crowd out other requests. So the next run of a watched method is delayed by this
 # many seconds for each watcher that is answered, and for each further watched request that is due.

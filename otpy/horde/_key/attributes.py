@@ -6,7 +6,7 @@ from typing import Any
 
 from otpy.distribution.codec import encode_stored
 from otpy.gen_server import GenServer
-from otpy.horde._hosting.horde import Horde
+from otpy.horde._key.horde import Horde
 from otpy.runtime._mistakes import warn_once
 from otpy.terms.plain import class_name
 

@@ -29,20 +29,20 @@ from otpy.behaviours._methods import MethodCall, call_method, cast_method
 from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
 from otpy.distribution.codec import PLAIN, decode_exact
 from otpy.horde._children.local_child import callback
-from otpy.horde._hosting import state_warnings
-from otpy.horde._hosting._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
-from otpy.horde._hosting.copies import copy_of_reply, copy_plain_call
-from otpy.horde._hosting.held_reply import HeldFailure, HeldReply, still_waits
-from otpy.horde._hosting.horde import Horde
-from otpy.horde._hosting.key_receipts import KeyReceipts
-from otpy.horde._hosting.key_tasks import KeyTasks, TaskStep
-from otpy.horde._hosting.key_watchers import KeyWatchers
-from otpy.horde._hosting.local_key import LocalKey
-from otpy.horde._hosting.loop import KeyLoop, Step, waits
-from otpy.horde._hosting.overload import Overload
-from otpy.horde._hosting.reads import FirstRead, TrustedReads
-from otpy.horde._hosting.saving import LOG, Release, Saving
-from otpy.horde._hosting.task_replies import TaskReplies
+from otpy.horde._key import state_warnings
+from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
+from otpy.horde._key.copies import copy_of_reply, copy_plain_call
+from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
+from otpy.horde._key.horde import Horde
+from otpy.horde._key.local_key import LocalKey
+from otpy.horde._key.loop import KeyLoop, Step, waits
+from otpy.horde._key.overload import Overload
+from otpy.horde._key.reads import FirstRead, TrustedReads
+from otpy.horde._key.receipts import KeyReceipts
+from otpy.horde._key.saving import LOG, Release, Saving
+from otpy.horde._key.task_replies import TaskReplies
+from otpy.horde._key.tasks import KeyTasks, TaskStep
+from otpy.horde._key.watchers import KeyWatchers
 from otpy.horde._key_values import DELETED, LOAD_FAILED, NO_ROW, UNREADABLE, Displaced, Posted
 from otpy.horde._routing._machines.routes import REMINDER
 from otpy.horde._routing.repeats import FAIL_TASK, ONCE_ONLY, OWNER, TASK_COMMAND, Once

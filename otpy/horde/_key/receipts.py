@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._singleton.handover import decline
 from otpy.distribution.codec import DecodeError, decode
-from otpy.horde._hosting._machines.life import MAX_SNAPSHOTS
-from otpy.horde._hosting.held_reply import HeldFailure, HeldReply
+from otpy.horde._key._machines.life import MAX_SNAPSHOTS
+from otpy.horde._key.held_reply import HeldFailure, HeldReply
 from otpy.horde._routing.repeats import (
     DELETING,
     ID_REUSED,
@@ -41,7 +41,7 @@ from otpy.terms.handover import Failure, Unhandled
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
-    from otpy.horde._hosting.durable_loop import DurableLoop
+    from otpy.horde._key.durable_loop import DurableLoop
 
 MAX_IN_ROW = 16  # when a row holds this many receipts, they move to the archive
 MAX_BYTES_IN_ROW = 2**14  # receipts also move to the archive when their replies reach this size

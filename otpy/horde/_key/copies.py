@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from otpy.behaviours._methods import MethodCall
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied, is_named_instance
-from otpy.horde._hosting.loop import KeyLoop
+from otpy.horde._key.loop import KeyLoop
 from otpy.horde._routing.repeats import ONCE_ONLY
 from otpy.runtime.process_state import Call, From
 from otpy.terms.values import type_of

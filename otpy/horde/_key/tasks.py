@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from otpy.distribution.codec import DecodeError, decode_exact
 from otpy.distribution.codec._copying import copied
-from otpy.horde._hosting.graceful_stop import may_begin_function
-from otpy.horde._hosting.loop import Step
-from otpy.horde._hosting.saving import LOG
+from otpy.horde._key.graceful_stop import may_begin_function
+from otpy.horde._key.loop import Step
+from otpy.horde._key.saving import LOG
 from otpy.horde._key_values import DELETED
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.trouble import log_dropped
@@ -27,7 +27,7 @@ from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
-    from otpy.horde._hosting.durable_loop import DurableLoop
+    from otpy.horde._key.durable_loop import DurableLoop
 
 TIMER_SLACK = 0.001  # seconds; rounding must not make a timer fire before its task is due
 
