@@ -33,7 +33,7 @@ from otpy import telemetry
 from otpy.cron.database import Database
 from otpy.election import StoreElection
 from otpy.gen_stage._machine import Dispatcher
-from otpy.horde import _callbacks as callbacks
+from otpy.horde._api import callbacks
 from otpy.metrics._collector import METRICS
 from otpy.ra import Machine
 from otpy.terms.values import Duration

@@ -7,10 +7,17 @@ from otpy.aio import _functions
 from otpy.aio._run import own_process, process
 from otpy.behaviours._requests import Request, Untyped
 from otpy.behaviours._singleton.departure import Departures
+from otpy.horde._api.requests import (
+    TIMEOUT,
+    Timeout,
+    as_sent,
+    find_and_call,
+    known_process,
+    new_request,
+)
+from otpy.horde._api.requests import call as sync_call
 from otpy.horde._children.member import Name
-from otpy.horde._key_values import KeyedChild
-from otpy.horde._keys import TIMEOUT, Timeout, as_sent, find_and_call, known_process, new_request
-from otpy.horde._keys import call as sync_call
+from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._routing.request import ONCE
 from otpy.horde._storage.turns import LENDABLE_TURN
 from otpy.horde._tasks.request_ids import Id, call_with_id

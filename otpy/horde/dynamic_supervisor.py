@@ -47,12 +47,12 @@ from otpy.crdt.values import stored_key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.dynamic_supervisor import _check_child, _check_pid
 from otpy.horde import registry
+from otpy.horde._api.elixir_options import check_members, check_ported
 from otpy.horde._children._machines.entries import FINAL, claim
 from otpy.horde._children.choosing import Function as Choose
 from otpy.horde._children.member import Name, Options
 from otpy.horde._children.runner import handed_over
 from otpy.horde._children.starting import add_child, started
-from otpy.horde._elixir_options import check_members, check_ported
 from otpy.horde._hosting.gateway import Gateway
 from otpy.horde._hosting.listing import keys_everywhere
 from otpy.horde._hosting.server import HordeServer

@@ -46,9 +46,9 @@ from otpy import gen_server, process
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords
 from otpy.crdt.values import loaded, stored, stored_key
 from otpy.distribution.codec import DecodeError
+from otpy.horde._api.elixir_options import check_members, check_ported
 from otpy.horde._children._machines.entries import claim
 from otpy.horde._children.local_child import ChildName, local_child_of
-from otpy.horde._elixir_options import check_members, check_ported
 from otpy.horde._registry.server import (
     Name,
     Registries,

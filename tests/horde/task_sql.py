@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 from otpy import GenServer
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage import archive, task_rows
 from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.archive import HOLD_TIME, RETENTION, Hold

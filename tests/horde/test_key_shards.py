@@ -29,8 +29,8 @@ from otpy.horde._hosting import answers, host
 from otpy.horde._hosting import start as key_start
 from otpy.horde._hosting.eviction import Eviction
 from otpy.horde._key.horde import find
-from otpy.horde._key_values import identity
 from otpy.horde._routing._machines.directory import owners_among, shard_of
+from otpy.horde._routing.key_values import identity
 from otpy.horde._routing.targets import MAX_KNOWN, Targets
 from otpy.terms.pid import Pid
 from otpy.testing import ClusterSimulation, eventually

@@ -14,7 +14,7 @@ import pytest
 
 from otpy import GenServer, formerly, horde
 from otpy.distribution.codec import encode_stored
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage import archive, browsing
 from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import PROOF, new_proof, remove_leftovers

@@ -29,7 +29,7 @@ from otpy import (
     task,
 )
 from otpy.horde import dynamic_supervisor, registry
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._routing.targets import Targets
 from tests.distribution.releases import release
 from tests.horde.carts import (

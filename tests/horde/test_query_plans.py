@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import otpy
 from otpy import GenServer, horde
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage import archive, browsing, refresh, task_rows
 from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import remove_leftovers

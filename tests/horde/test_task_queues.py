@@ -17,7 +17,7 @@ from otpy.horde._hosting import start as key_start
 from otpy.horde._hosting.starts import MAX_STARTS
 from otpy.horde._hosting.waker import PAGE
 from otpy.horde._key.horde import Hordes
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage import row_names
 from otpy.horde._storage.table import Table

@@ -7,7 +7,7 @@ import pytest
 
 from otpy import MaybeHandled, NotHandled, NotSendable, Ok, gen_server, horde, process, task
 from otpy.horde import KeyDeleted
-from otpy.horde._watching import PATIENCE
+from otpy.horde._api.watching import PATIENCE
 from tests.horde.carts import Store
 from tests.horde.key_shop import NODES, A, B, C
 from tests.horde.meters import READS, AsyncMeter, Meter, Reading, ThreadMeter, meters

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from otpy import horde
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import renamed

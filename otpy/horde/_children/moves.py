@@ -35,7 +35,7 @@ from otpy.distribution.codec import encode_stored
 from otpy.horde._children.local_child import LocalChild, callback, is_standby
 from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, Reports
-from otpy.horde._unsendable import explained
+from otpy.horde._children.unsendable import explained
 from otpy.runtime._current import current, ends_caller
 from otpy.runtime.process_state import Leave
 from otpy.runtime.reports import reason_of, shown_reason

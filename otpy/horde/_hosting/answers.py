@@ -20,7 +20,6 @@ from otpy.horde._key._machines.failed_starts import FailedStarts
 from otpy.horde._key._machines.life import Reason
 from otpy.horde._key.horde import Horde
 from otpy.horde._key.local_key import LocalKey
-from otpy.horde._key_values import IGNORED
 from otpy.horde._routing._machines.search import (
     ABSENT,
     CRASHED,
@@ -30,6 +29,7 @@ from otpy.horde._routing._machines.search import (
     Start,
     tick_interval,
 )
+from otpy.horde._routing.key_values import IGNORED
 from otpy.runtime.process_state import From
 from otpy.terms.errors import CallExit, ChildError, StartError, StoreError
 from otpy.terms.pid import Pid, Ref

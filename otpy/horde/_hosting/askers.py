@@ -6,8 +6,8 @@ from typing import Any
 
 from otpy.behaviours._supervision.children import start_error
 from otpy.gen_server import reply
-from otpy.horde._key_values import IGNORED, LOAD_FAILED
 from otpy.horde._routing._machines.search import ABSENT, CRASHED, Answer, Start
+from otpy.horde._routing.key_values import IGNORED, LOAD_FAILED
 from otpy.runtime.process_state import From
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_word

@@ -39,7 +39,7 @@ from otpy.horde._key._machines.key_rows import Moved
 from otpy.horde._key._machines.life import Reason
 from otpy.horde._key.horde import Horde
 from otpy.horde._key.local_key import LocalKey
-from otpy.horde._key_values import LOAD_FAILED, KeyedChild
+from otpy.horde._routing.key_values import LOAD_FAILED, KeyedChild
 from otpy.horde._routing.router import router
 from otpy.inspection.answers import Subjects
 from otpy.runtime._current import current

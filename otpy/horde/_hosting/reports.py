@@ -8,7 +8,7 @@ from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._children.reports import LOG, Reports, counted
 from otpy.horde._children.shutdown import Shutdown
 from otpy.horde._key.horde import Horde
-from otpy.horde._key_values import (
+from otpy.horde._routing.key_values import (
     HAND_OFF,
     KeyedChild,
     described,

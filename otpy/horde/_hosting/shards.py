@@ -14,9 +14,9 @@ from otpy.horde._children.reports import LOG
 from otpy.horde._hosting.duplicates import Contest, Copies, contests, drop_losers, own_copies
 from otpy.horde._hosting.host import KeyHost
 from otpy.horde._key._machines.key_rows import ACTIVE, TIMED, Moved
-from otpy.horde._key_values import is_identity
 from otpy.horde._members._machines.liveness import GONE
 from otpy.horde._routing._machines.directory import Claim, Grant, Identities, Release, shard_of
+from otpy.horde._routing.key_values import is_identity
 from otpy.terms.node_messages import NodeMessage, by_tag, from_tuple
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import is_shutdown

@@ -14,7 +14,7 @@ from otpy.horde._hosting.starts import Starts
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
 from otpy.horde._key.graceful_stop import graceful_stop
 from otpy.horde._key.horde import Horde
-from otpy.horde._key_values import Displaced
+from otpy.horde._routing.key_values import Displaced
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage.row_body import BEGINNING
 from otpy.horde._storage.row_names import RowNames, name_in

@@ -43,8 +43,15 @@ from otpy.horde._key.saving import LOG, Release, Saving
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
 from otpy.horde._key.watchers import KeyWatchers
-from otpy.horde._key_values import DELETED, LOAD_FAILED, NO_ROW, UNREADABLE, Displaced, Posted
 from otpy.horde._routing._machines.routes import REMINDER
+from otpy.horde._routing.key_values import (
+    DELETED,
+    LOAD_FAILED,
+    NO_ROW,
+    UNREADABLE,
+    Displaced,
+    Posted,
+)
 from otpy.horde._routing.repeats import FAIL_TASK, ONCE_ONLY, OWNER, TASK_COMMAND, Once
 from otpy.horde._routing.watch_calls import WATCH, Seen
 from otpy.horde._storage._machines.gate import Waiters

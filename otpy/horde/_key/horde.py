@@ -9,9 +9,9 @@ from weakref import WeakValueDictionary
 from otpy.horde._children.member import Member, Name, Options
 from otpy.horde._key._machines.key_rows import KeyRows, Moved
 from otpy.horde._key.local_key import LocalKey
-from otpy.horde._key_values import is_identity
 from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing._machines.directory import Directory
+from otpy.horde._routing.key_values import is_identity
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.table import Table
 from otpy.horde._tasks.runner import Runner

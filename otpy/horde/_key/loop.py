@@ -22,6 +22,7 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.results import Ignore, Ok, Stop
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
 from otpy.horde._children.local_child import ChildLoop, Report, callback
+from otpy.horde._children.unsendable import explained
 from otpy.horde._key import state_warnings
 from otpy.horde._key._machines.life import Ending, Life
 from otpy.horde._key.attributes import AttributeWatch, check_first_state
@@ -29,9 +30,16 @@ from otpy.horde._key.first_state import own_first_state
 from otpy.horde._key.horde import Horde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
-from otpy.horde._key_values import DELETED, HAND_OFF, IGNORED, TAKEN, Displaced, Posted, key_text
+from otpy.horde._routing.key_values import (
+    DELETED,
+    HAND_OFF,
+    IGNORED,
+    TAKEN,
+    Displaced,
+    Posted,
+    key_text,
+)
 from otpy.horde._rows.row import ClassRows, check_rows_of
-from otpy.horde._unsendable import explained
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.mailbox import hold, queue_length, unread
 from otpy.runtime.marks import handles_message

@@ -11,7 +11,7 @@ from otpy.distribution.codec import decode, encode_stored
 from otpy.horde._key._machines.life import SavedLife
 from otpy.horde._key.held_reply import HeldReply, has_waiting_caller
 from otpy.horde._key.shared_attributes import SharedAttributes
-from otpy.horde._key_values import HAND_OFF, KeyedChild, described
+from otpy.horde._routing.key_values import HAND_OFF, KeyedChild, described
 from otpy.horde._storage._machines.gate import Snapshot, Waiters
 from otpy.horde._storage.early_write import EarlyWrite
 from otpy.horde._storage.shared import Storage

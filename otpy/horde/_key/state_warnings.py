@@ -3,10 +3,10 @@
 from typing import Any
 
 from otpy.distribution.codec import encode_stored
+from otpy.horde._children.unsendable import explained
 from otpy.horde._key.horde import Horde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
-from otpy.horde._unsendable import explained
 from otpy.runtime._mistakes import warn_once
 from otpy.terms.errors import NotSendable
 from otpy.terms.plain import class_name

@@ -10,7 +10,7 @@ from otpy.distribution.codec._copying import copied
 from otpy.horde._key.graceful_stop import may_begin_function
 from otpy.horde._key.loop import Step
 from otpy.horde._key.saving import LOG
-from otpy.horde._key_values import DELETED
+from otpy.horde._routing.key_values import DELETED
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks._machines.pool import Need, waits_of

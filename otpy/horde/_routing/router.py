@@ -13,7 +13,6 @@ from otpy import gen_server, process
 from otpy.behaviours._internal_server import InternalServer, as_request
 from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.crdt.replica import yield_between_steps
-from otpy.horde._key_values import TAKEN, Posted, described, has_callbacks
 from otpy.horde._routing._machines.routes import (
     NO_LIMIT,
     REMINDER,
@@ -32,6 +31,7 @@ from otpy.horde._routing._machines.routes import (
 )
 from otpy.horde._routing._machines.search import STARTING, tick_interval
 from otpy.horde._routing.addresses import GATEWAY, ROUTER, start_on_demand
+from otpy.horde._routing.key_values import TAKEN, Posted, described, has_callbacks
 from otpy.horde._routing.targets import CASTS, Targets, limit_of_class
 from otpy.runtime._current import current
 from otpy.runtime.limits import REPORT_INTERVAL

@@ -4,7 +4,7 @@ from collections import ChainMap
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from otpy.horde._key_values import has_callbacks
+from otpy.horde._routing.key_values import has_callbacks
 from otpy.horde._rows.models import model_of
 from otpy.horde._rows.returns import warn_of_missing_return
 from otpy.runtime.signatures import signature

@@ -12,8 +12,8 @@ from typing import Any
 
 from otpy import gen_server, process
 from otpy.distribution.codec import decode, encode_stored
-from otpy.horde._key_values import KeyedChild
 from otpy.horde._members._machines.liveness import Liveness
+from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._storage._machines.gate import NO_ALARM, Snapshot
 from otpy.horde._storage.store import (
     Known,

@@ -17,7 +17,7 @@ from operator import methodcaller
 from typing import Any, NamedTuple
 
 from otpy import process
-from otpy.horde._key_values import identity, plain_child
+from otpy.horde._routing.key_values import identity, plain_child
 from otpy.horde._rows.row import Row
 from otpy.horde._rows.user_table import UserTable
 from otpy.horde._storage import browsing

@@ -19,7 +19,7 @@ from otpy.distribution.codec._renaming import with_modules
 from otpy.distribution.codec.format import NAMED, read, write
 from otpy.distribution.codec.naming import former_modules, loaded, module_name
 from otpy.horde._children.reports import LOG
-from otpy.horde._key_values import KeyedChild
+from otpy.horde._routing.key_values import KeyedChild
 from otpy.horde._storage.row_body import Body, converted, unpacked
 from otpy.horde._storage.scripts import (
     MAIN,

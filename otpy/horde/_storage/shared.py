@@ -2,8 +2,8 @@
 
 from math import inf
 
-from otpy.horde._key_values import KeyedChild, has_callbacks
 from otpy.horde._members._machines.liveness import Liveness
+from otpy.horde._routing.key_values import KeyedChild, has_callbacks
 from otpy.horde._storage.callback_store import CallbackStore
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_checks import RowChecks

@@ -14,7 +14,7 @@ from otpy.behaviours._methods import MethodCall, request_name
 from otpy.behaviours._requests import RequestId
 from otpy.behaviours._singleton.handover import call_waiting, is_connected
 from otpy.distribution.codec import DecodeError, decode_exact, encode_stored
-from otpy.horde._key_values import KeyedChild, identity
+from otpy.horde._routing.key_values import KeyedChild, identity
 from otpy.horde._routing.repeats import (
     DELETING,
     OUT_OF_ORDER,

@@ -8,8 +8,8 @@ from typing import Any
 
 from otpy.distribution.codec.naming import find
 from otpy.gen_server import GenServer
+from otpy.horde._api.requests import TIMEOUT
 from otpy.horde._key.saving import LOG
-from otpy.horde._keys import TIMEOUT
 from otpy.horde._routing.table_questions import REFRESH_ROWS, ask_table
 from otpy.horde._rows.row import row_of
 from otpy.horde._storage.refresh import Step

@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 
 from otpy import task
 from otpy.behaviours._methods import MethodCall
+from otpy.horde._api.requests import call
 from otpy.horde._key.saving import LOG
-from otpy.horde._key_values import KeyedChild, described
-from otpy.horde._keys import call
+from otpy.horde._routing.key_values import KeyedChild, described
 from otpy.horde._routing.repeats import FAIL_TASK, OWNER, TASK_COMMAND, word_of
 from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.row_names import RowNames

@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from otpy.distribution.codec import decode, encode_stored
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sql import Postgres
 from otpy.horde._storage.table import Table

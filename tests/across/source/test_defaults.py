@@ -51,7 +51,7 @@ def test_the_limits_that_users_notice_keep_their_values():
         "horde._children.runner:ANSWER_TIMEOUT": 5,
         "horde._hosting.watched_keys:CHECK_INTERVAL": 1.5,
         "horde._registry.server:DECISION_TIMEOUT": 5,
-        "horde._watching:POLL_INTERVAL": 0.5,
+        "horde._api.watching:POLL_INTERVAL": 0.5,
         "presence._machine:ABSENCE_GRACE": 5,
         "presence._machine:ABSENCE_TIMEOUT": 600,
         "pubsub._server:MAX_BACKLOG": 64 * 2**20,

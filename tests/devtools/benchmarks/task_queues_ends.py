@@ -15,7 +15,7 @@ import otpy
 from otpy import GenServer, Ok, OtpyError, gen_server, horde, supervisor
 from otpy.distribution.codec import encode_stored
 from otpy.horde._key.horde import Hordes
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.table import Row, Write, table_at

@@ -40,7 +40,7 @@ from otpy import (
 from otpy._stores.mysql import mysql_url
 from otpy.django import DatabaseElection, DatabaseLedger, DatabaseStore
 from otpy.django._databases import _mysql_url
-from otpy.horde._key_values import identity
+from otpy.horde._routing.key_values import identity
 from otpy.horde._storage.table import Row, Write, table_at
 from otpy.testing import assert_receive, eventually, suites
 from tests.horde import task_sql

@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from otpy import gen_server
+from otpy.horde._api.requests import TIMEOUT, Timeout, checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._children.reports import LOG
-from otpy.horde._keys import TIMEOUT, Timeout, checked_key
 from otpy.horde._routing.table_questions import REFRESH_ROWS, ask_table
 from otpy.horde._rows.row import row_of
 from otpy.horde._storage.refresh import Step

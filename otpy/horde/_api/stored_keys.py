@@ -6,10 +6,10 @@ from typing import Any
 
 from otpy import gen_server
 from otpy.distribution.codec import decode
+from otpy.horde._api.requests import TIMEOUT, Timeout, check_stored, checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._key.horde import Hordes
-from otpy.horde._key_values import KeyedChild, identity
-from otpy.horde._keys import TIMEOUT, Timeout, check_stored, checked_key
+from otpy.horde._routing.key_values import KeyedChild, identity
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._storage.browsing import Columns
 from otpy.horde._storage.row_names import RowNames

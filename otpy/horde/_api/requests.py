@@ -12,8 +12,8 @@ from otpy.horde._key.copies import copy_of_request
 from otpy.horde._key.durable_loop import DurableLoop
 from otpy.horde._key.horde import Hordes, find
 from otpy.horde._key.loop import KeyLoop
-from otpy.horde._key_values import DELETED, KeyedChild, has_callbacks, identity, plain_child
 from otpy.horde._routing._machines.routes import Key
+from otpy.horde._routing.key_values import DELETED, KeyedChild, has_callbacks, identity, plain_child
 from otpy.horde._routing.request import ONCE, KeyCrashed, KeyRequest
 from otpy.horde._routing.router import router
 from otpy.horde._routing.table_questions import ask_table

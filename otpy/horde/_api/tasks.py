@@ -12,14 +12,14 @@ from otpy.behaviours._methods import MethodCall, request_name
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import decode, encode_stored
 from otpy.distribution.codec._copying import copied
+from otpy.horde._api.alarms import timestamp
+from otpy.horde._api.requests import checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._key.durable_loop import DurableLoop
 from otpy.horde._key.horde import Horde, Hordes
 from otpy.horde._key.loop import KeyLoop
 from otpy.horde._key.saving import LOG
-from otpy.horde._key_alarms import timestamp
-from otpy.horde._key_values import KeyedChild, has_callbacks
-from otpy.horde._keys import checked_key
+from otpy.horde._routing.key_values import KeyedChild, has_callbacks
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.row_names import name_in, renamed
 from otpy.horde._storage.store import digest_of

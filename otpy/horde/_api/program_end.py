@@ -15,18 +15,18 @@ from functools import partial
 from importlib import import_module
 from math import inf
 
+from otpy.horde._api.stored_keys import stored_keys
 from otpy.horde._hosting.reports import NAMED_KEYS
 from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, saved_loops
 from otpy.horde._key.durable_loop import DurableLoop
 from otpy.horde._key.horde import Hordes
 from otpy.horde._key.loop import Step
 from otpy.horde._key.saving import LOG
-from otpy.horde._key_values import KeyedChild, described, has_callbacks
 from otpy.horde._routing._machines.routes import Key
 from otpy.horde._routing.addresses import ROUTER, possible_hosts
+from otpy.horde._routing.key_values import KeyedChild, described, has_callbacks
 from otpy.horde._routing.router import cause
 from otpy.horde._routing.targets import Targets
-from otpy.horde._stored_keys import stored_keys
 from otpy.runtime.node import Node, running_nodes
 from otpy.terms.errors import BadArgument, OtpyError
 
