@@ -27,7 +27,7 @@ from otpy.horde._children import supervision
 from otpy.horde._children.local_child import ChildTerm
 from otpy.horde._hosting import answers, host
 from otpy.horde._hosting import start as key_start
-from otpy.horde._hosting.eviction import Eviction
+from otpy.horde._hosting.host import Eviction
 from otpy.horde._key.horde import find
 from otpy.horde._routing._machines.directory import owners_among, shard_of
 from otpy.horde._routing.key_values import identity

@@ -11,7 +11,7 @@ from uuid import UUID
 
 import pytest
 
-from otpy.horde._tools.json_form import JsonForm
+from otpy.horde._tools.views import JsonForm
 from otpy.inspection._key_labels import key_from, label_of
 
 

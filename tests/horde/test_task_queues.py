@@ -14,8 +14,8 @@ from otpy.distribution.codec import DecodeError
 from otpy.horde._children import supervision
 from otpy.horde._hosting import answers, host, table_watch
 from otpy.horde._hosting import start as key_start
-from otpy.horde._hosting.starts import MAX_STARTS
 from otpy.horde._hosting.waker import PAGE
+from otpy.horde._hosting.waking import MAX_STARTS
 from otpy.horde._key.horde import Hordes
 from otpy.horde._routing.key_values import identity
 from otpy.horde._routing.request import KeyRequest

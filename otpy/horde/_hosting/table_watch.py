@@ -5,21 +5,25 @@ errors affect the waker.
 """
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 
 from otpy import process
 from otpy.horde._key._machines.life import ALARM_PAUSES
 from otpy.horde._key.horde import Horde
 from otpy.horde._key.saving import LOG
+from otpy.horde._routing.table_questions import ask_table
+from otpy.horde._storage import archive
+from otpy.horde._storage._machines.books import Sender
 from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.table import Due
 from otpy.horde._storage.task_rows import first_troubled
 from otpy.horde._storage.trouble import trouble_text
-from otpy.horde._tasks.expiry import expire_receipts
+from otpy.runtime._current import current
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.problems import Problem
-from otpy.terms.errors import StoreError
+from otpy.terms.errors import OtpyError, StoreError
 from otpy.terms.pid import Pid
 
 # Seconds between two searches after a task's failure was saved, or while an alarm is failing.
@@ -34,6 +38,8 @@ UNSEARCHED = (
     "queries. So the node's report of such tasks, horde_tasks, may be missing or out of date. Run "
     "'otpy tasks' to list them"
 )
+EXPIRED_AT_ONCE = 500  # the maximum number of receipts that one query removes or renews
+QUESTION_TIME = 5.0  # seconds in which the horde of a sender must answer
 
 
 def _failing_text(alarm: str) -> str:
@@ -141,3 +147,40 @@ class TableWatch:
             self.expires_at = now + EXPIRY_INTERVAL
             if self.horde.pid == min(self.horde.members()):
                 self.expiry = process.spawn_link(expire_receipts, queue, green=True)
+
+
+def expire_receipts(queue: TableQueue) -> None:
+    """Delete or renew all expired receipts. After a database error, the next call does the rest.
+
+    The receipt of a saved request must last however long its sender is down. So it begins to expire
+    only when the sender's row, which may be in another database, no longer has that request.
+    """
+    wall = queue.node.clock.wall()
+    count = EXPIRED_AT_ONCE
+    with suppress(StoreError):
+        while count == EXPIRED_AT_ONCE:
+            count, holds = queue.query(partial(archive.expire, wall=wall, limit=EXPIRED_AT_ONCE))
+            pending = _pending(hold.sender for hold in holds.values() if hold)
+            released = [
+                row
+                for row, hold in holds.items()
+                if hold and hold.sender in pending and hold.request_id not in pending[hold.sender]
+            ]
+            held = sorted(holds.keys() - released)
+            if holds:
+                queue.query(partial(archive.renew, wall=wall, held=held, released=released))
+
+
+def _pending(senders: Iterable[Sender]) -> dict[Sender, list[str]]:
+    """Return the ids of each sender's pending requests, omitting senders that cannot be read."""
+    by_horde: dict[str, list[bytes]] = {}
+    for horde, identity in dict.fromkeys(senders):
+        by_horde.setdefault(horde, []).append(identity)
+    pending: dict[Sender, list[str]] = {}
+    for horde, identities in by_horde.items():
+        with suppress(OtpyError):
+            found = ask_table(current(), horde, QUESTION_TIME, "request_ids", identities)
+            for identity, ids in zip(identities, found, strict=True):
+                if ids is not None:
+                    pending[horde, identity] = ids
+    return pending

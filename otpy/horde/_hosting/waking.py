@@ -4,13 +4,16 @@ If the due tasks must wait because of a concurrency limit, the key stays stopped
 holds the key's position in the queue.
 """
 
+import threading
+from collections import deque
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 from typing import NamedTuple
 
 from otpy import process
 from otpy.distribution.codec import DecodeError
-from otpy.horde._hosting.starts import Starts
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
 from otpy.horde._key.graceful_stop import graceful_stop
 from otpy.horde._key.horde import Horde
@@ -21,15 +24,20 @@ from otpy.horde._storage.row_names import RowNames, name_in
 from otpy.horde._storage.table import Due, Row
 from otpy.horde._tasks._machines.pool import Need, Wait, waits_of
 from otpy.horde._tasks.room import need_of
+from otpy.runtime.node import Node
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import CallTimeout, OtpyError, StoreError
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import KILL
 from otpy.terms.texts import text_of
 
 PAUSES = Backoff(1.0, 60.0)  # seconds between the attempts to wake a key whose row stays due
 START_TIME = 30.0  # seconds for which the waker waits for a key to start
 PROBE_INTERVAL = 60.0  # seconds between two checks that another node can start its waiting keys
 Share = tuple[str, Pid | None]  # a group of keys: their class's digest and their shard's owner
+# The maximum number of keys that one queue of starts (a ``Lane``) starts at the same time.
+MAX_STARTS = 100
+Start = Callable[[], None]
 
 
 class Plan(NamedTuple):
@@ -295,3 +303,68 @@ class Wakings:
         if pid is not None and has_run:
             process.send(pid, Displaced(0, None))
         return pid
+
+
+# The limit on how many keys start at once, which lets the node go on answering requests.
+
+
+@dataclass(slots=True)
+class Lane:
+    """A queue of key starts, served by at most ``MAX_STARTS`` worker processes."""
+
+    waiting: deque[Start] = field(default_factory=deque[Start])
+    workers: list[Pid] = field(default_factory=list[Pid])
+
+
+class Starts:
+    """Starts keys through separate named queues. Any process of the node may call the methods."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.lock = threading.RLock()
+        self.lanes: dict[Hashable, Lane] = {}
+        self.is_closed = False
+
+    def is_full(self, name: Hashable) -> bool:
+        """Return whether the queue ``name`` holds at least twice as many starts as run at once."""
+        lane = self.lanes.get(name)
+        return lane is not None and len(lane.waiting) >= 2 * MAX_STARTS
+
+    def add(self, name: Hashable, start: Start) -> None:
+        """Add the function ``start`` to the queue ``name``, for the next free worker to call."""
+        with self.lock:
+            if self.is_closed:
+                return
+            lane = self.lanes.setdefault(name, Lane())
+            lane.waiting.append(start)
+            if len(lane.workers) < MAX_STARTS:
+                worker = self.node.make("green", self._work, (name, lane))
+                lane.workers.append(worker.pid)
+                worker.start()
+
+    def _work(self, name: Hashable, lane: Lane) -> None:
+        me = process.self_pid()
+        try:
+            while True:
+                with self.lock:
+                    if not lane.waiting:
+                        return self._leave(name, lane, me)
+                    start = lane.waiting.popleft()
+                start()
+        except BaseException:
+            self._leave(name, lane, me)
+            raise
+
+    def _leave(self, name: Hashable, lane: Lane, worker: Pid) -> None:
+        with self.lock:
+            lane.workers.remove(worker)
+            if not (lane.workers or lane.waiting):
+                del self.lanes[name]
+
+    def close(self) -> None:
+        """Give up all starts, because the horde stops."""
+        with self.lock:
+            self.is_closed = True
+            workers = list(pid for lane in self.lanes.values() for pid in lane.workers)
+        for pid in workers:
+            process.exit(pid, KILL)

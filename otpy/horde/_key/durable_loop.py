@@ -29,7 +29,6 @@ from otpy.behaviours._methods import MethodCall, call_method, cast_method
 from otpy.behaviours.results import UNSET, NoReply, Reply, Stop
 from otpy.distribution.codec import PLAIN, decode_exact
 from otpy.horde._children.local_child import callback
-from otpy.horde._key import state_warnings
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
 from otpy.horde._key.copies import copy_of_reply, copy_plain_call
 from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
@@ -37,9 +36,13 @@ from otpy.horde._key.horde import Horde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, Step, waits
 from otpy.horde._key.overload import Overload
-from otpy.horde._key.reads import FirstRead, TrustedReads
 from otpy.horde._key.receipts import KeyReceipts
 from otpy.horde._key.saving import LOG, Release, Saving
+from otpy.horde._key.state_warnings import (
+    FirstRead,
+    TrustedReads,
+    warn_of_unread_part,
+)
 from otpy.horde._key.task_replies import TaskReplies
 from otpy.horde._key.tasks import KeyTasks, TaskStep
 from otpy.horde._key.watchers import KeyWatchers
@@ -255,7 +258,7 @@ class DurableLoop(KeyLoop):
         except Exception as error:  # noqa: BLE001 - if ``hand_off`` raises, the start fails
             self._init_failed(error)
         if type(kept) is not type(self.state) and not self.init_reads_state:
-            state_warnings.warn_of_unread_part(self.horde, self.child[0])
+            warn_of_unread_part(self.horde, self.child[0])
         self.is_blank |= life.reason == "recovery"
         self.local.has_had_row = self.has_row()
         if not self.has_table:

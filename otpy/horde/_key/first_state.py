@@ -16,7 +16,7 @@ from typing import Any
 from otpy.behaviours.results import UNSET, Ok
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
-from otpy.horde._key.attributes import attributes_of, own_classes
+from otpy.horde._key.state_warnings import attributes_of, own_classes
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process

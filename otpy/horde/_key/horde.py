@@ -78,7 +78,7 @@ class Horde(Member):
         self.changed_keys: deque[bytes] = deque()
         # For each class, how many states have been test-encoded to check that they are sendable.
         self.checked_states: dict[type, int] = {}
-        # By class, how many requests ``attributes.py`` has checked for changes to ``self``.
+        # By class, how many requests ``AttributeWatch`` has checked for changes to ``self``.
         self.watched_requests: dict[type, int] = {}
         self.watched: dict[Pid, None] = {}  # the keys at which calls of ``horde.watch`` wait
         self.task_replies_lock = threading.RLock()

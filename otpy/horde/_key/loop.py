@@ -23,13 +23,18 @@ from otpy.behaviours.results import Ignore, Ok, Stop
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
 from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
-from otpy.horde._key import state_warnings
 from otpy.horde._key._machines.life import Ending, Life
-from otpy.horde._key.attributes import AttributeWatch, check_first_state
 from otpy.horde._key.first_state import own_first_state
 from otpy.horde._key.horde import Horde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
+from otpy.horde._key.state_warnings import (
+    AttributeWatch,
+    check_first_state,
+    check_movable,
+    check_taken_over,
+    is_checked,
+)
 from otpy.horde._routing.key_values import (
     DELETED,
     HAND_OFF,
@@ -169,7 +174,7 @@ class KeyLoop(ChildLoop):
         self.is_blank = not inherited
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
-            state_warnings.check_taken_over(self.horde, self.child[0], inherited[0], self.state)
+            check_taken_over(self.horde, self.child[0], inherited[0], self.state)
         if (saving := self.local.saving) is not None:
             is_in_self = self._check_attributes(given.state)
             is_new = not inherited or self.state is not inherited[0]
@@ -220,11 +225,11 @@ class KeyLoop(ChildLoop):
     def _is_checked(self) -> bool:
         # Do not test whether the state can be encoded if the class has ``hand_off``. The test would
         # have to call that callback, which may expect to run only when the process ends.
-        return state_warnings.is_checked(self.horde, self.child[0]) or self.has_hand_off
+        return is_checked(self.horde, self.child[0]) or self.has_hand_off
 
     def _check_state(self) -> None:
         if not self._is_checked():
-            state_warnings.check_movable(self.horde, self.local, self.state)
+            check_movable(self.horde, self.local, self.state)
 
     def _check_request(self) -> None:
         self._check_state()

@@ -20,7 +20,6 @@ from typing import Any, Literal, TypeVar
 from otpy import process
 from otpy.horde._storage import archive
 from otpy.horde._storage.job import Job
-from otpy.horde._storage.loan import Loan
 from otpy.horde._storage.table import MAX_STATE, Table
 from otpy.runtime._current import current
 from otpy.runtime._ending.deadline import RECORDING
@@ -47,6 +46,32 @@ BATCHES: dict[Kind, int] = {
 CLOSE_TIME = 2.0
 FAILURE_TIME = 0.05  # seconds after a failed batch in which new jobs get the same error at once
 WORKER_ENDED = StoreError("the horde's database thread has ended")  # each job raises a copy
+
+
+class Loan:
+    """A worker's connection, which a durable server borrows by holding ``lock``.
+
+    The server can then check its own row, which saves two thread switches. The server accepts only
+    a prompt and successful answer, and otherwise leaves the check to the worker. The server thus
+    never has to connect or report an error.
+
+    A server acquires ``lock`` only while the worker is marked as idle, and the worker calls
+    ``reclaim`` whenever it has become busy. The two therefore never use the connection at the same
+    time.
+    """
+
+    __slots__ = ("lock", "table", "unfinished")
+
+    def __init__(self, table: Table) -> None:
+        self.table = table
+        self.lock = threading.Lock()
+        self.unfinished: Job | None = None
+
+    def reclaim(self) -> Job | None:
+        """Wait for the connection's return, and return the borrower's unfinished check, if any."""
+        with self.lock:
+            job, self.unfinished = self.unfinished, None
+        return job
 
 
 class TableQueue:
