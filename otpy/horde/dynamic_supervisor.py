@@ -56,7 +56,7 @@ from otpy.horde._children.starting import add_child, started
 from otpy.horde._hosting.gateway import Gateway
 from otpy.horde._hosting.listing import keys_everywhere
 from otpy.horde._hosting.server import HordeServer
-from otpy.horde._key.horde import Horde, KeyOptions, find
+from otpy.horde._key.horde import KeyOptions, LocalHorde, find
 from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing.addresses import GATEWAY, start_on_demand
 from otpy.horde._storage.table import FrameworkStore, table_at
@@ -465,7 +465,7 @@ def start_child(
         raise with_request(error, called) from None
 
 
-def _running(node: Node, horde: Name) -> Horde:
+def _running(node: Node, horde: Name) -> LocalHorde:
     """Return this node's part of a horde. Raises ``ChildError`` if that part is stopping."""
     found = find(node, horde)
     if found.is_leaving:
@@ -514,7 +514,7 @@ def restart_child(
     return started(me.node, *gen_server.call(found.pid, request, timeout=timeout))
 
 
-def _key_of(found: Horde, child: Pid | Via | FailingChild, timeout: float | None) -> Any:
+def _key_of(found: LocalHorde, child: Pid | Via | FailingChild, timeout: float | None) -> Any:
     """Return a child's key in the replicated map. Raises ``ChildError`` and ``BadArgument``."""
     if isinstance(child, FailingChild):
         return child.id
@@ -592,7 +592,7 @@ def which_children(horde: Name) -> list[ChildInfo]:
     return rows
 
 
-def _with_entries(found: Horde) -> list[ChildInfo]:
+def _with_entries(found: LocalHorde) -> list[ChildInfo]:
     """Return a row for each child in the replicated map, which lacks the servers of most keys."""
     rows: list[ChildInfo] = []
     for key, (_, entry) in list(found.children.entries.items()):

@@ -50,6 +50,7 @@ from otpy.horde._api.elixir_options import check_members, check_ported
 from otpy.horde._children._machines.entries import claim
 from otpy.horde._children.local_child import ChildName, local_child_of
 from otpy.horde._registry.server import (
+    LocalRegistry,
     Name,
     Registries,
     RegistryServer,
@@ -57,7 +58,6 @@ from otpy.horde._registry.server import (
     find,
     is_election,
 )
-from otpy.horde._registry.server import Registry as _Table
 from otpy.registry._server import options as checked_options
 from otpy.runtime._current import current, current_for_blocking
 from otpy.runtime.arguments import check_function
@@ -227,7 +227,7 @@ def register(registry: Name, key: Any, value: Any) -> Pid:
 def _register(
     node: Node,
     registries: Registries,
-    found: _Table,
+    found: LocalRegistry,
     key: Any,
     value: Any,
     pid: Pid,
@@ -246,8 +246,8 @@ def _register(
     registry = local_key(found.name)
     name = ChildName(registry, made, claim(registry, made), via)
     holder: Pid | None
-    if local.table.is_reserved(name.claim, local.key):
-        holder = registries.whereis(node, registry, made) or local.table.me
+    if local.index.is_reserved(name.claim, local.key):
+        holder = registries.whereis(node, registry, made) or local.index.me
     else:
         holder = _put(node, registries, found, made, kept, pid, local.name_epoch)
     if holder is not None:
@@ -258,7 +258,13 @@ def _register(
 
 
 def _put(
-    node: Node, registries: Registries, found: _Table, key: Any, value: Any, pid: Pid, epoch: int
+    node: Node,
+    registries: Registries,
+    found: LocalRegistry,
+    key: Any,
+    value: Any,
+    pid: Pid,
+    epoch: int,
 ) -> Pid | None:
     with found.replica.lock:
         holder = found.names.register(
@@ -322,11 +328,11 @@ def lookup(registry: Name | Via, key: Any = MISSING) -> list[Entry]:
         name, key = _via(registry.key)[:2]
     node = current().node
     registries, found = find(node, name)
-    row = found.names.rows.get(key if type(key) is str else stored_key(key))
-    if row is None or not registries.deaths.reaches(node, row[0]):
+    record = found.names.records.get(key if type(key) is str else stored_key(key))
+    if record is None or not registries.deaths.reaches(node, record[0]):
         return []
-    value = row[1]
-    return [(row[0], loaded(value) if type(value) is tuple else value)]
+    value = record[1]
+    return [(record[0], loaded(value) if type(value) is tuple else value)]
 
 
 def keys(registry: Name, pid: Pid) -> list[Any]:
@@ -342,7 +348,7 @@ def keys(registry: Name, pid: Pid) -> list[Any]:
     return [key for one in held if (key := _readable(found, one, one)) is not MISSING]
 
 
-def _readable(found: _Table, key: Any, part: Any) -> Any:
+def _readable(found: LocalRegistry, key: Any, part: Any) -> Any:
     """Decode an entry's key or value. If that fails, record the failure and return ``MISSING``."""
     try:
         return loaded(part)
@@ -367,7 +373,7 @@ def count_match(registry: Name, key: Any, pattern: Pattern, guards: Guards = ())
 
 def count(registry: Name) -> int:
     """Return the number of keys of all nodes within reach: ``Horde.Registry.count/1``."""
-    return sum(1 for _ in _rows(registry))
+    return sum(1 for _ in _records(registry))
 
 
 def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[Any]]]) -> list[Any]:
@@ -379,28 +385,28 @@ def select(registry: Name, spec: Sequence[tuple[Pattern, RowGuards, CalledBack[A
     made = clauses("horde.registry.select", spec, 3, 3)
     _, found = find(current().node, registry)
     results: list[Any] = []
-    for key, pid, value in _rows(registry):
-        row = (_readable(found, key, key), pid, _readable(found, key, value))
-        whole = row[0] is not MISSING and row[2] is not MISSING
-        results += selected(made, row) if whole else _selected_in_part(made, row)
+    for key, pid, value in _records(registry):
+        record = (_readable(found, key, key), pid, _readable(found, key, value))
+        whole = record[0] is not MISSING and record[2] is not MISSING
+        results += selected(made, record) if whole else _selected_in_part(made, record)
     return results
 
 
-def _selected_in_part(made: list[Clause], row: tuple[Any, Pid, Any]) -> tuple[Any, ...]:
-    """Apply the clauses to a row with ``MISSING`` parts; return () if they need such a part."""
-    missing = [at for at, part in enumerate(row) if part is MISSING]
+def _selected_in_part(made: list[Clause], record: tuple[Any, Pid, Any]) -> tuple[Any, ...]:
+    """Apply the clauses to a record with ``MISSING`` parts; return () if they need such a part."""
+    missing = [at for at, part in enumerate(record) if part is MISSING]
     for clause in made:
         if clause.reads(missing):
             return ()
-        if result := selected([clause], row):
+        if result := selected([clause], record):
             return result
     return ()
 
 
-def _rows(registry: Name) -> Iterator[tuple[Any, Pid, Any]]:
+def _records(registry: Name) -> Iterator[tuple[Any, Pid, Any]]:
     node = current().node
     registries, found = find(node, registry)
-    for key, (pid, value, _) in found.names.rows.copy().items():
+    for key, (pid, value, _) in found.names.records.copy().items():
         if registries.deaths.reaches(node, pid):
             yield key, pid, value
 
@@ -492,8 +498,8 @@ def whereis_name(name: tuple[Any, ...]) -> Pid | None:
     registry, key, _ = _via(name)
     node = current().node
     registries, found = find(node, registry)
-    row = found.names.rows.get(stored_key(key))
-    return row[0] if row is not None and registries.deaths.reaches(node, row[0]) else None
+    record = found.names.records.get(stored_key(key))
+    return record[0] if record is not None and registries.deaths.reaches(node, record[0]) else None
 
 
 def send(name: tuple[Any, ...], message: Any) -> Pid:

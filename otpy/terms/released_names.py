@@ -135,8 +135,8 @@ RENAMED = {
     "otpy.horde._api.tasks": "otpy.horde._key_tasks",
     "otpy.horde._api.watching": "otpy.horde._watching",
     "otpy.horde._children._machines.entries": "otpy.horde._machines.entries",
+    "otpy.horde._children._machines.entry_index": "otpy.horde._machines.table",
     "otpy.horde._children._machines.supervisor": "otpy.machines.horde_supervisor",
-    "otpy.horde._children._machines.table": "otpy.horde._machines.table",
     "otpy.horde._children.choosing": "otpy.horde._choosing",
     "otpy.horde._children.events": "otpy.horde._events",
     "otpy.horde._children.local_child": "otpy.horde._tenure",
@@ -426,6 +426,7 @@ MOVED: tuple[tuple[str, str, str], ...] = (
 RENAMED_MEMBERS = (
     (("otpy.ets._listing", "_info"), ("otpy.ets._server", "info_of")),
     (("otpy.horde._key_locator", "Locator"), ("otpy.horde._hosting.gateway", "Gateway")),
+    (("otpy.horde._registry_server", "Registry"), ("otpy.horde._registry.server", "LocalRegistry")),
     (("otpy.horde._replica", "let_others_run"), ("otpy.crdt.replica", "yield_between_steps")),
     (("otpy.ra._store", "Birth"), ("otpy.ra._store", "MemberConfig")),
 )

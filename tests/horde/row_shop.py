@@ -10,7 +10,7 @@ from otpy import GenServer, MaybeHandled, Ok, gen_server, horde, task
 from otpy.distribution.codec import encode_stored
 from otpy.horde._routing.key_values import identity
 from otpy.horde._rows.row import row_of
-from otpy.horde._storage.table import Row, Write
+from otpy.horde._storage.table import StateRow, Write
 
 PATIENCE = 60.0  # seconds
 NEW = {"status": "new", "cents": 0, "coupon": None, "customer": None}
@@ -127,7 +127,7 @@ def states(cls=Order):
 def save_of(key, state, cls=Order, expected=None, tag="1"):
     """Return the write of a state as older code makes it, without a row."""
     return Write(
-        identity((cls, key)), (cls, key), expected, Row(encode_stored(state), tag, None, 0)
+        identity((cls, key)), (cls, key), expected, StateRow(encode_stored(state), tag, None, 0)
     )
 
 

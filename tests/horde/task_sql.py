@@ -10,7 +10,7 @@ from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.archive import HOLD_TIME, RETENTION, Hold
 from otpy.horde._storage.browsing import first_rows
 from otpy.horde._storage.row_body import Body, packed
-from otpy.horde._storage.table import LAST_TIME, Row, Write
+from otpy.horde._storage.table import LAST_TIME, StateRow, Write
 
 
 class Account(GenServer):
@@ -37,7 +37,7 @@ def found(table, *ids):
 
 
 def save(table, expected, tag, books, alarm):
-    row = Row(packed(Body(b"state", None, books)), tag, alarm, 0)
+    row = StateRow(packed(Body(b"state", None, books)), tag, alarm, 0)
     is_troubled = any(task.is_troubled for task in books.tasks.values())
     assert table.write([Write(ANN, (Account, "ann"), expected, row, is_troubled)]) == [True]
 

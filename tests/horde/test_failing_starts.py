@@ -358,7 +358,7 @@ def test_no_node_remembers_the_timer_of_a_key_that_has_ended(shop, options):
     s = shop(Poller, idle_timeout=IDLE, **options)
     s.call(A, 1)
     s.sim.let_pass(2)
-    rows = [find(node, "carts").rows for node in s.sim.nodes.values()]
+    rows = [find(node, "carts").records for node in s.sim.nodes.values()]
     assert all(one.timed for one in rows)
     s.sim.call(A, horde.stop, "carts", (Poller, "ann"))
     s.sim.let_pass(2)

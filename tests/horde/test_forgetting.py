@@ -5,7 +5,7 @@ import pytest
 from otpy import process
 from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.horde import registry
-from otpy.horde._children._machines.table import REMEMBERED_TIME
+from otpy.horde._children._machines.entry_index import REMEMBERED_TIME
 from otpy.horde._registry import server as registry_server
 from tests.horde.shop import A, B, C, running
 
@@ -49,7 +49,7 @@ def test_a_dead_node_leaves_nothing_behind_even_on_nodes_that_never_met_it(shop)
     children = sim.children_of(C)
     names = registry_server.find(sim.nodes[C], "users")[1].names
     assert not children.entries
-    assert not names.rows
+    assert not names.records
     assert {pid.node for pid in (*children.joined, *children.map.vector, *names.map.vector)} == {C}
 
 

@@ -22,7 +22,7 @@ from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
 from otpy.horde._storage.sql import Locked, MySQL, Postgres
 from otpy.horde._storage.sqlite import Sqlite
-from otpy.horde._storage.table import LAST_TIME, MAX_STATE, Row, RowRefused, Write, table_at
+from otpy.horde._storage.table import LAST_TIME, MAX_STATE, RowRefused, StateRow, Write, table_at
 from otpy.horde._storage.task_rows import COUNTED_BYTES, first_troubled
 from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tools import views
@@ -53,7 +53,7 @@ def of(key, cls=Cart):
 
 
 def put(key, expected=None, tag="1", state=b"state", alarm=None, cls=Cart):
-    return Write(of(key, cls), (cls, key), expected, tag and Row(state, tag, alarm, 0))
+    return Write(of(key, cls), (cls, key), expected, tag and StateRow(state, tag, alarm, 0))
 
 
 def kinds(results):
@@ -208,7 +208,7 @@ def test_a_write_changes_only_a_row_with_the_expected_tag(table):
     wrong = [put("c", None, "2"), put("d", "0", "2"), put("e", "0", None)]
     missing = [put("g", "1", "2"), put("h", "1", None), put("i", None, None)]
     assert table.write(right + wrong + missing) == [True] * 3 + [False] * 6
-    rows = [Row(b"", "2", None, 0), None, *[put("c").row] * 4, None, None, None]
+    rows = [StateRow(b"", "2", None, 0), None, *[put("c").row] * 4, None, None, None]
     assert table.load([of(key) for key in "abcdefghi"]) == rows
     table.remove(of("a"))
     assert table.load([of("a"), of("c"), of("c")]) == [None, rows[2], rows[2]]
@@ -334,7 +334,7 @@ def test_alarms_come_in_pages_in_order_and_never_early(db, table):
 
 
 def test_an_alarm_with_many_attempts_is_found(table):
-    table.write([put(n)._replace(row=Row(b"state", "1", 100.0 * n, n)) for n in range(4)])
+    table.write([put(n)._replace(row=StateRow(b"state", "1", 100.0 * n, n)) for n in range(4)])
     assert table.failing(300.0, 3) == f"{__name__}.Cart 3, with 3 attempts"
     assert table.failing(299.0, 3) is table.failing(999.0, 4) is None
 
@@ -371,7 +371,7 @@ def test_a_row_that_a_trigger_or_a_constraint_refuses_fails_alone(db, table):
 def test_a_damaged_row_fails_alone_and_can_be_removed(db, table, damage):
     table.write([put(key, alarm=1.0) for key in "ab"])
     db.sql(f"UPDATE otpy_keys SET {damage} WHERE key_text = 'a'")
-    assert kinds(table.load([of("a"), of("b")])) == [RowRefused, Row]
+    assert kinds(table.load([of("a"), of("b")])) == [RowRefused, StateRow]
     (first,) = table.due(2.0, None, 1)
     assert of("b") in [one.identity for one in (first, *table.due(2.0, first, 1))]
     table.remove(of("a"))
@@ -517,7 +517,7 @@ def test_the_manual_has_the_statements_that_create_the_table():
 def test_a_table_of_format_1_opens_whole(db, table):
     name = f"otpy-keys-{db.kind.replace('mariadb', 'mysql')}-1.sql"
     db.sql(*(FORMATS / name).read_text().split(";")[:-1])
-    assert table.load([of("ann")]) == [Row(b"\x07", "5e" * 16, 1_800_000_000.25, 2)]
+    assert table.load([of("ann")]) == [StateRow(b"\x07", "5e" * 16, 1_800_000_000.25, 2)]
     assert table.keys(Cart, None, 9) == [of("ann")]
     assert [one.identity for one in table.due(2e9, None, 9)] == [of("ann")]
     assert table.write([put("ann", "5e" * 16)]) == [True]

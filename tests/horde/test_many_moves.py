@@ -6,7 +6,7 @@ from otpy import Exit, process
 from otpy.crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._children import moves
 from otpy.horde._hosting.host import KeyHost
-from otpy.horde._key._machines.key_rows import KeyRows, Moved
+from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._routing._machines.directory import shard_of
 from tests.helpers.work import counted
 from tests.horde.carts import Cart, processes
@@ -62,7 +62,7 @@ def test_keys_that_stop_one_after_another_are_passed_on_in_batches(shop, monkeyp
 
 def rows_with(*identities):
     """Return rows with one parcel for each key."""
-    rows = KeyRows(ReplicatedMap(process.self_pid()))
+    rows = KeyRecords(ReplicatedMap(process.self_pid()))
     for identity in identities:
         rows.pack(Moved(identity, None, False, None))
         rows.write(process.make_ref)

@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import StartError, process
-from otpy.horde._children._machines.table import LEAVING
+from otpy.horde._children._machines.entry_index import LEAVING
 from tests.horde.shop import A, B, C, open_shop
 
 

@@ -18,7 +18,7 @@ from otpy.horde._storage._machines.books import Books, Receipt, Task
 from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import RowNames, renamed
-from otpy.horde._storage.table import LAST_TIME, Row, Write
+from otpy.horde._storage.table import LAST_TIME, StateRow, Write
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
 from tests.horde.query_plans import Recorder, plans
@@ -54,12 +54,14 @@ def of(key):
 
 
 def put(key, expected=None, tag="1", alarm=None, cls=Cart):
-    return Write(identity((cls, key)), (cls, key), expected, tag and Row(b"state", tag, alarm, 0))
+    return Write(
+        identity((cls, key)), (cls, key), expected, tag and StateRow(b"state", tag, alarm, 0)
+    )
 
 
 def with_task(key, at, **fields):
     task = Task("1", "charge", b"", None, None, at, **fields)
-    row = Row(packed(Body(b"state", None, Books({task.id: task}))), "1", at or LAST_TIME, 0)
+    row = StateRow(packed(Body(b"state", None, Books({task.id: task}))), "1", at or LAST_TIME, 0)
     return Write(of(key), (Cart, key), None, row, task.is_troubled)
 
 

@@ -149,7 +149,7 @@ def test_the_key_of_a_process_that_had_ended_before_is_free(sim):
         sim.call(A, process.exit, pid, "kill")
         sim.call(node, registry.register_name, ("users", "x"), pid)
         sim.let_pass(SOON)
-        found = [sim.call(node, lambda: len(_table("users").names.rows)) for node in NODES]
+        found = [sim.call(node, lambda: len(_table("users").names.records)) for node in NODES]
         assert found == [0, 0, 0]
 
 
@@ -435,7 +435,7 @@ def test_names_of_a_killed_node_are_removed_when_it_is_back(sim):
     sim.wait(sim.meshed)
     sim.let_pass(5.0)
     assert [sim.call(node, registry.count, "users") for node in NODES] == [0, 0, 0]
-    found = sim.call(A, lambda: dict(_table("users").names.rows))
+    found = sim.call(A, lambda: dict(_table("users").names.records))
     assert found == {}
 
 

@@ -458,7 +458,7 @@ def test_a_key_that_waits_for_its_deletion_answers_its_tasks_and_repeats(worksho
 
 
 def loses_its_run():
-    (run,) = current().node.own(Hordes).table["carts"].runner.runs.values()
+    (run,) = current().node.own(Hordes).by_name["carts"].task_runner.runs.values()
     process.exit(run.pids[0], "kill")
     work("orphan", 0.01)
 

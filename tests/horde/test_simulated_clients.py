@@ -14,8 +14,8 @@ import pytest
 
 from otpy import CallExit, ChildError, NotRegistered, StartError, gen_server, process
 from otpy.horde import dynamic_supervisor
+from otpy.horde._children._machines.entry_index import EntryIndex
 from otpy.horde._children._machines.supervisor import Children
-from otpy.horde._children._machines.table import Table
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.horde._registry import server as registry_server
 from otpy.horde._registry._machines.names import Names
@@ -195,7 +195,9 @@ def a_name_is_freed_by_anybody(monkeypatch):
             self._set(key, None)
 
     monkeypatch.setattr(Names, "pid_down", pid_down)
-    monkeypatch.setattr(Names, "_row_changed", lambda self, key: self._set(key, self._winner(key)))
+    monkeypatch.setattr(
+        Names, "_record_changed", lambda self, key: self._set(key, self._winner(key))
+    )
 
 
 def a_lost_name_is_no_reason_to_end(monkeypatch):
@@ -211,7 +213,7 @@ def test_a_search_finds_a_mistake_of_the_registry(monkeypatch, quiet_log, mistak
 
 @pytest.mark.long
 def test_a_search_finds_it_if_no_name_is_kept(monkeypatch, caplog):
-    monkeypatch.setattr(Table, "is_reserved", lambda self, name, key: False)
+    monkeypatch.setattr(EntryIndex, "is_reserved", lambda self, name, key: False)
     assert breaks_within(20, without_a_kill(caplog))
 
 

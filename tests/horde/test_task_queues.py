@@ -61,7 +61,7 @@ def begun():
 
 
 def running_keys(s):
-    hordes = [node.own(Hordes).table.get("carts") for node in s.sim.nodes.values()]
+    hordes = [node.own(Hordes).by_name.get("carts") for node in s.sim.nodes.values()]
     return sum(len(one.keys) for one in hordes if one is not None)
 
 

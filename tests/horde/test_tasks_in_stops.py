@@ -192,7 +192,7 @@ def test_a_tree_that_ends_with_its_starter_waits_for_no_task():
 
 def finish_in_stop():
     """End once the horde has waited for a while. Only a wait lets this key start."""
-    runner = find(current().node, "carts").runner
+    runner = find(current().node, "carts").task_runner
     eventually(lambda: runner.is_stopping, 60)
     World.finished.append(horde.call("carts", (Worker, "new"), Worker.note(1)))
 

@@ -12,7 +12,7 @@ from otpy.horde._routing.key_values import identity
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed
 from otpy.horde._storage.row_names import renamed
-from otpy.horde._storage.table import LAST_TIME, Row, Write, table_at
+from otpy.horde._storage.table import LAST_TIME, StateRow, Write, table_at
 from tests.helpers.waiting import until
 from tests.tools import mail_shop
 
@@ -103,7 +103,7 @@ def write_backlog(url):
         for key, (name, at, unfinished) in enumerate([*kinds, ("charge", now + 9000, 1)]):
             ids = [f"{key}-{n}" for n in range(100)]
             tasks = {x: Task(x, name, b"", None, None, at, unfinished=unfinished) for x in ids}
-            row = Row(packed(Body(b"", None, Books(tasks))), "1", at or LAST_TIME, 0)
+            row = StateRow(packed(Body(b"", None, Books(tasks))), "1", at or LAST_TIME, 0)
             child = mail_shop.User, key
             missing = renamed(identity(child), "former:User")
             assert table.write([Write(missing, child, None, row, at is None)]) == [True]

@@ -499,7 +499,7 @@ OWN_WORK = {
     *("ra._system.SystemState.join", "ra._system.SystemState.start"),
     "ra._system.System.handle_info",
     *("horde._hosting.table_watch.TableWatch._expire_receipts", "horde._hosting.waker.Waker._run"),
-    *("horde._hosting.waking.Starts.add", "horde._tasks.runner.Runner.open"),
+    *("horde._hosting.waking.Starts.add", "horde._tasks.runner.TaskRunner.open"),
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),
     *("horde._hosting.waker.Waker.start", "horde._storage.queue.TableQueue._employ"),
     *("horde._hosting.gateway.Gateway.handle_call", "horde._children.moves.Moves._child_ended"),

@@ -62,7 +62,7 @@ def _finish(is_last: bool) -> None:
         progress = node.own(_Progress)
         if ROUTER not in node.names.table or node.owner is not None or progress.is_reported:
             continue
-        work = _LastWork(node)
+        work = _WorkBeforeExit(node)
         is_done = False
         try:
             is_done = work.wait(began + min(EXIT_TIME, began - progress.timed_out_at))
@@ -74,7 +74,7 @@ def _finish(is_last: bool) -> None:
                 work.report()
 
 
-class _LastWork:
+class _WorkBeforeExit:
     """The unfinished casts and unsaved changes for which a node waits at the program's exit."""
 
     def __init__(self, node: Node) -> None:

@@ -9,7 +9,7 @@ from otpy.horde._children.member import Name
 from otpy.horde._children.reports import LOG
 from otpy.horde._routing.table_questions import REFRESH_ROWS, ask_table
 from otpy.horde._rows.row import row_of
-from otpy.horde._storage.refresh import Step
+from otpy.horde._storage.refresh import RefreshedPage
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_timeout
 from otpy.terms.errors import BadArgument
@@ -63,7 +63,7 @@ def refresh_rows(
     orphans: list[Any] = []
     cursor = None
     while True:
-        step = Step(*ask_table(me, horde, timeout, REFRESH_ROWS, cls, cursor))
+        step = RefreshedPage(*ask_table(me, horde, timeout, REFRESH_ROWS, cls, cursor))
         refreshed += step.refreshed
         without_row += step.without_row
         failed.update(step.failed)

@@ -332,7 +332,7 @@ def checked_key(me: Process, horde: Name, child: KeyedChild) -> Key:
     if me.node.router is None:
         find(me.node, horde)  # without a cluster, this node must run the horde itself
     if rows := me.node.own(ClassRows)[child[0]]:
-        hosted = me.node.own(Hordes).table.get(key[0])
+        hosted = me.node.own(Hordes).by_name.get(key[0])
         lacks_store = hosted and hosted.pid in me.node.procs and hosted.storage.queue is None
         check_rows_of(child[0], rows, key[0] if lacks_store else None)
     return key

@@ -79,7 +79,7 @@ def stored_pages(
     me = current_for_blocking("horde.stored_states")
     name, _ = checked_key(me, horde, (cls, None))
     check_stored("stored_states", cls)
-    hosted = me.node.own(Hordes).table.get(name)
+    hosted = me.node.own(Hordes).by_name.get(name)
     names = RowNames(name) if hosted is None else hosted.storage.names
     return _decoded(names, cls, _pages(horde, cls, timeout))
 

@@ -16,7 +16,7 @@ from otpy.horde._api.alarms import timestamp
 from otpy.horde._api.requests import checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._key.durable_loop import DurableLoop
-from otpy.horde._key.horde import Horde, Hordes
+from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import KeyLoop
 from otpy.horde._key.saving import LOG
 from otpy.horde._routing.key_values import KeyedChild, has_callbacks
@@ -248,7 +248,7 @@ def tell(
     why = why_unknown(cls, request) if type(request) is MethodCall else None
     if method_of(cls, request) is not None:
         why = f"call {request.__qualname__}(...) to make its request"
-    if why := why or _why_unsaved(cls, loop.proc.node.own(Hordes).table.get(name)):
+    if why := why or _why_unsaved(cls, loop.proc.node.own(Hordes).by_name.get(name)):
         raise BadArgument(f"horde.tell cannot send this to {cls.__qualname__}: {why}")
     title = f"{request_name(request)} to {shown(key, MAX_NAME // 2)}"
     work = encode_stored((name, child, request), f"the request {title}")
@@ -362,7 +362,7 @@ def _loop(function: str) -> DurableLoop:
     return loop
 
 
-def _why_unsaved(cls: type, horde: Horde | None) -> str | None:
+def _why_unsaved(cls: type, horde: LocalHorde | None) -> str | None:
     """Return why a class's servers can save neither tasks nor receipts, or None if they may.
 
     ``horde`` is None if this node does not run the horde, whose options are then unknown.

@@ -15,7 +15,7 @@ from otpy.behaviours._machines.supervision import wants_restart
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.crdt._machines.replicated_map import Key
-from otpy.horde._children._machines.table import Table
+from otpy.horde._children._machines.entry_index import EntryIndex
 from otpy.runtime._current import THREAD, current
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._ending.term import Term
@@ -51,7 +51,7 @@ class LocalChild:
 
     key: Key
     spec: ChildSpec
-    table: Table = field(repr=False)
+    index: EntryIndex = field(repr=False)
     name_epoch: int
     data: bytes | None = field(repr=False)  # the encoded hand-off, until the child has started
     handed_over: Any = field(repr=False)  # the decoded form of ``data``

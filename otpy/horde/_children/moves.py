@@ -380,7 +380,7 @@ def _stop(move: Move) -> None:
     elif proc is None:
         process.exit(local.pid, SHUTDOWN)
     else:
-        parent = local.runner or local.table.me
+        parent = local.runner or local.index.me
         proc.submit(Leave(parent, local.pid, SHUTDOWN, local.spec.shutdown_timeout))
 
 

@@ -39,7 +39,7 @@ class ChildNames:
 
     def _held_by(self, pid: Pid) -> tuple[bytes, ...]:
         names: list[bytes] = []
-        for name, registry in list(self.registries.table.items()):
+        for name, registry in list(self.registries.by_name.items()):
             with registry.replica.lock:
                 keys = registry.names.keys_of(pid)
             names += [claim(name, key) for key in keys]
@@ -50,8 +50,8 @@ class ChildNames:
 
         Called once per second.
         """
-        tables = list(self.registries.table.values())
-        unregistered = sum(one.names.unregistered for one in tables)
+        registries = list(self.registries.by_name.values())
+        unregistered = sum(one.names.unregistered for one in registries)
         before, self.suspects = self.suspects, {}
         if before or unregistered != self.unregistered:
             self._check_own(local_children, before)

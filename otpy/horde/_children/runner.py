@@ -239,7 +239,7 @@ class Runner(InternalServer[Running]):
         local = state.local
         if (name := local.refused) is not None:
             if _holder(name) is None:
-                if local.table.is_reserved(name.claim, local.key):
+                if local.index.is_reserved(name.claim, local.key):
                     return self._wait_for_name(state)
             elif state.has_run:
                 return self._wait_for_name(state)
@@ -258,7 +258,7 @@ class Runner(InternalServer[Running]):
             if holder != state.watched:
                 state.watched = holder
                 process.monitor(holder)
-            other = local.table.holder_of(name.claim, holder)
+            other = local.index.holder_of(name.claim, holder)
             if other is not None and other != local.key:
                 state.report("contests", other)
         if state.has_run and state.checks == MAX_QUIET_CHECKS:
@@ -288,7 +288,7 @@ class Runner(InternalServer[Running]):
             # child, marking the shared entry as ended would stop that copy too.
             process.send_after(process.self_pid(), ("$finish",), VERDICT_TIMEOUT)
             if local.refused is not None:
-                other = local.table.holder_of(local.refused.claim, reason[3])
+                other = local.index.holder_of(local.refused.claim, reason[3])
                 if other is not None and other != local.key:
                     state.report("contests", other)
             return None

@@ -29,7 +29,7 @@ from otpy.distribution.codec import DecodeError, decode_exact, encode
 from otpy.gen_server import reply
 from otpy.horde._children import events
 from otpy.horde._children._machines.entries import Entry, name_epoch
-from otpy.horde._children._machines.supervisor import Choose, Dropped, Gone, Start, Stop
+from otpy.horde._children._machines.supervisor import Choose, Gone, HandOffDropped, Start, Stop
 from otpy.horde._children.callers import Callers, NewChild, encoded_failure
 from otpy.horde._children.choosing import Choosing, Question
 from otpy.horde._children.local_child import ChildName, LocalChild, Report
@@ -374,7 +374,7 @@ class Supervision:
                     self._stop(key, why)
                 case Choose(key, nodes):
                     questions += self._question(key, nodes)
-                case Dropped(key, why):
+                case HandOffDropped(key, why):
                     self.reports.lost(key, why, logging.WARNING)
         self._ask(questions)
         self.moves.advance()

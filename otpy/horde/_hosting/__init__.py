@@ -7,16 +7,16 @@ Processes:
 
 - The *horde server* is the supervisor that a horde runs on each node. The horde servers that can
   reach each other are the *members*.
-- A *runner* is a helper process that starts and restarts one child. (``Horde.runner`` is something
-  else: it runs saved tasks, whose words ``_tasks/__init__.py`` explains.)
+- A *runner* is a helper process that starts and restarts one child.
 - A node's *router* delivers the casts of ``horde.cast``, each as a numbered *post*. An *asker* is a
   process that has asked a horde server where a key runs.
 - The *waker* polls the database, and starts the keys whose alarms or saved tasks are due.
 
 Placement:
 
-- The members share a *replicated map*. An *entry* is a child's full record in that map. Entries are
-  costly, so most keys have none; ``host.py`` lists the exceptions.
+- The members share a *replicated map*. An *entry* describes a child fully in that map. Entries are
+  costly, so most keys have none; ``host.py`` lists the exceptions. The map holds at most a few
+  small *records* for such a key, which ``_key/_machines/key_records.py`` describes.
 - Each key belongs to a *shard*, and only the member that *owns* the shard may start the key. The
   *directory* tracks the owners. A shard is *ready* once the other members have accepted its owner.
 - In a *move*, a key stops on one node and starts on another. Its *hand-off* is the encoded state

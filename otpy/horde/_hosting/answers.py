@@ -18,7 +18,7 @@ from otpy.horde._hosting.host import KeyHost
 from otpy.horde._hosting.start import encoded_spec, key_spec
 from otpy.horde._key._machines.failed_starts import FailedStarts
 from otpy.horde._key._machines.life import Reason
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._routing._machines.search import (
     ABSENT,
@@ -228,7 +228,7 @@ class Answers:
         self.check(identity)
 
 
-def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
+def _add(horde: LocalHorde, identity: bytes, reason: Reason) -> None:
     """Start a key by adding its entry to the replicated map.
 
     This runs in a helper process, whose exit reason carries the answer for the askers, or None if
@@ -254,7 +254,7 @@ def _add(horde: Horde, identity: bytes, reason: Reason) -> None:
     process.exit((SHUTDOWN, answer))
 
 
-def _add_entry(horde: Horde, identity: bytes) -> Pid | None:
+def _add_entry(horde: LocalHorde, identity: bytes) -> Pid | None:
     try:
         child = decode(identity)
     except DecodeError:

@@ -14,7 +14,7 @@ from otpy.behaviours.results import NoReply, Ok, Reply
 from otpy.distribution._outdated import refusal
 from otpy.gen_server import reply
 from otpy.horde._hosting.listing import keys_here
-from otpy.horde._key.horde import Horde, Hordes
+from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import loop_of
 from otpy.horde._key.saving import LOG
 from otpy.horde._routing._machines.search import NO_ANSWER, Search
@@ -108,12 +108,12 @@ class Gateway(InternalServer[Errands]):
         return None
 
 
-def _running(name: str) -> Horde | None:
-    horde = current().node.own(Hordes).table.get(name)
+def _running(name: str) -> LocalHorde | None:
+    horde = current().node.own(Hordes).by_name.get(name)
     return horde if horde is not None and horde.pid in horde.node.procs else None
 
 
-def _hosted(name: str, asker: From) -> Horde | None:
+def _hosted(name: str, asker: From) -> LocalHorde | None:
     horde = _running(name)
     return None if horde is None or horde.is_leaving or asker.pid.node in horde.barred else horde
 

@@ -35,9 +35,9 @@ from otpy.horde._children.move import Move
 from otpy.horde._children.supervision import Supervision
 from otpy.horde._hosting.askers import Askers
 from otpy.horde._hosting.start import KeyClass, encoded_spec, start_directly
-from otpy.horde._key._machines.key_rows import Moved
+from otpy.horde._key._machines.key_records import Moved
 from otpy.horde._key._machines.life import Reason
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, loop_of
 from otpy.horde._routing.key_values import LOAD_FAILED, KeyedChild
@@ -65,14 +65,14 @@ SORT_PAUSE_PER_KEY = 1e-5
 class KeyHost:
     """Manages the keys on this node. Only the horde server's process calls the methods."""
 
-    def __init__(self, server: Supervision, horde: Horde) -> None:
+    def __init__(self, server: Supervision, horde: LocalHorde) -> None:
         self.server = server
         self.horde = horde
         self.me = current()
         self.node = horde.node
         self.keys = horde.keys
         self.resting = horde.resting
-        self.rows = horde.rows
+        self.records = horde.records
         # All keys that run here, with or without an entry.
         self.local_keys: dict[Key, LocalKey] = {}
         self.without_runner: dict[Pid, LocalKey] = {}
@@ -114,7 +114,7 @@ class KeyHost:
             key=identity,
             identity=identity,
             spec=of_class.spec_of(child),
-            table=self.horde.children,
+            index=self.horde.children,
             name_epoch=name_epoch(identity, self.me.pid.node, born),
             data=data,
             handed_over=None if data is None else decode_exact(data),
@@ -123,8 +123,8 @@ class KeyHost:
             is_requested=any(one.has_request for one in self.askers.get(identity, ())),
             starts_on_thread=of_class.starts_on_thread,
             idle_timeout=self.horde.key_options.idle_timeout,
-            has_timer=identity in self.rows.timed and identity in self.rows.active,
-            has_had_row=self.rows.active.get(identity, False),
+            has_timer=identity in self.records.timed and identity in self.records.active,
+            has_had_row=self.records.active.get(identity, False),
         )
         self.keys[identity] = local
         self.local_keys[identity] = local
@@ -159,7 +159,7 @@ class KeyHost:
         A start is retried if the key has brought a state from an earlier process, or is marked in
         the replicated map as a key that must keep running.
         """
-        return local.data is not None or local.identity in self.rows.active
+        return local.data is not None or local.identity in self.records.active
 
     def started(self, local: LocalKey, pid: Pid) -> bool:
         """Handle the start of a key; return whether other nodes must learn of it."""
@@ -176,21 +176,21 @@ class KeyHost:
         self.eviction.check()
         if local.names:
             self.enter(local)  # an entry keeps the key's registered names reserved during a move
-        is_news = local.identity not in self.keys or self.update_row(local)
-        return self.update_timer_row(local) or is_news
+        is_news = local.identity not in self.keys or self.update_record(local)
+        return self.update_timer_record(local) or is_news
 
-    def update_row(self, local: LocalKey) -> bool:
+    def update_record(self, local: LocalKey) -> bool:
         """Publish whether a key restarts if this node is lost; return whether the map changed."""
         if self.horde.key_options.recover_keys or local.spec.restart != "temporary":
-            return self.rows.set_active(local.identity, local.has_had_row)
-        return self.rows.clear_active(local.identity)
+            return self.records.set_active(local.identity, local.has_had_row)
+        return self.records.clear_active(local.identity)
 
-    def update_timer_row(self, local: LocalKey) -> bool:
+    def update_timer_record(self, local: LocalKey) -> bool:
         """Publish whether a timer keeps a key running; return True if that is new."""
         identity = local.identity
-        if local.has_timer and (identity in self.rows.active or identity not in self.keys):
-            return self.rows.set_timed(identity)
-        return self.rows.clear_timed(identity)
+        if local.has_timer and (identity in self.records.active or identity not in self.keys):
+            return self.records.set_timed(identity)
+        return self.records.clear_timed(identity)
 
     def tick(self) -> None:
         """Evict surplus keys, and publish what has changed about keys. This runs once a second."""
@@ -199,9 +199,9 @@ class KeyHost:
             local = self.local_keys.get(self.horde.changed_keys.popleft())
             if local is None or local.is_dismissed:
                 continue
-            if local.identity in self.keys and local.identity in self.rows.active:
-                self.update_row(local)
-            self.update_timer_row(local)
+            if local.identity in self.keys and local.identity in self.records.active:
+                self.update_record(local)
+            self.update_timer_record(local)
 
     def _start_failed(self, local: LocalKey, exit_reason: Any) -> None:
         """Retry or give up when a direct child of the horde server ends during its start."""
@@ -245,7 +245,7 @@ class KeyHost:
         children.local[identity] = identity in self.server.moves.all
         if local.started_as is not None:
             children.started(identity, local.started_as, tuple(x.claim for x in local.names))
-        self.rows.clear_active(identity)
+        self.records.clear_active(identity)
         self._release(identity)
 
     def enter_some(self) -> bool:
@@ -285,8 +285,8 @@ class KeyHost:
         # If this process was stopped as a duplicate, the key still runs on another node, so the
         # replicated map must keep the key's "active" and "timed" marks.
         if not local.is_dismissed:
-            self.rows.clear_active(local.identity)
-            self.rows.clear_timed(local.identity)
+            self.records.clear_active(local.identity)
+            self.records.clear_timed(local.identity)
 
     def not_started(self, local: LocalKey, error: Any) -> None:
         """Forget a key that did not start, and tell the processes that wait for it."""
@@ -337,12 +337,12 @@ class KeyHost:
         """
         if self.horde.needs_entries:
             self.enter(local)
-        self.update_timer_row(local)
+        self.update_timer_record(local)
         if local.identity not in self.keys:
             if not self._may_drop_entry(move):
                 return False
             self.horde.children.finished(local.key)
-            self.update_row(local)
+            self.update_record(local)
         if move.finished:
             self.finished(local)
             return True
@@ -351,7 +351,7 @@ class KeyHost:
         is_unsaved = data is not None and local.saving is not None
         held_by = self.node.name if move.why == "no_quorum" else None
         origin = None if held_by else (self.node.name, why)
-        self.rows.pack(Moved(local.identity, data, is_unsaved, origin, held_by))
+        self.records.pack(Moved(local.identity, data, is_unsaved, origin, held_by))
         self.server.forget(local.key)
         return True
 
@@ -369,7 +369,7 @@ class KeyHost:
         """Pass on the keys that wait for their start here, because this node may not run keys."""
         held_by = self.node.name if self.server.may == "stop" else None
         for moved in list(self.resting.values()):
-            self.rows.pack(replace(moved, held_by=held_by))
+            self.records.pack(replace(moved, held_by=held_by))
             self._release(moved.identity)
 
     def receive(self, moved: Moved) -> None:
@@ -380,7 +380,7 @@ class KeyHost:
             self.drop(moved)
             return
         self.resting[identity] = moved
-        if moved.is_unsaved or (identity in self.rows.active and self._has_room()):
+        if moved.is_unsaved or (identity in self.records.active and self._has_room()):
             self.urgent[identity] = None
         # Another node is listed for the key too. Usually that is its previous node, whose
         # ``Release`` message has not arrived yet.
@@ -413,7 +413,7 @@ class KeyHost:
         spec, named = encoded_spec(self.horde.name, identity)
         origin = moved.origin or (self.node.name, "node_lost")
         self.horde.children.adopt(identity, spec, named, self.node.clock.wall(), moved.data, origin)
-        self.rows.clear_active(identity)
+        self.records.clear_active(identity)
         self._release(identity)
 
     def wake_some(self) -> bool:
@@ -436,7 +436,9 @@ class KeyHost:
                 continue
             if self.horde.directory.hosts(identity):
                 self.resting.move_to_end(identity)
-            elif self.eviction.is_full and moved.data is None and identity not in self.rows.active:
+            elif (
+                self.eviction.is_full and moved.data is None and identity not in self.records.active
+            ):
                 self._release(identity)
             else:
                 self.wake(identity)

@@ -83,7 +83,7 @@ class KeyMove(Move):
         self.saves_after_kill = False
         # If this node is leaving, restart the time limit whenever another key saves. On a node that
         # stays, other keys may go on saving forever, so the limit would never expire.
-        if self.key.table.me in self.key.table.leaving:
+        if self.key.index.me in self.key.index.leaving:
             self.since = max(self.since, saving.storage.saved_at)
         if has_failed and now >= min(deadline, self.since + limit) - TERMINATE_TIME:
             saving.store.give_up()

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from otpy import gen_server
 from otpy.distribution.codec import encode
 from otpy.horde._children.reports import LOG
-from otpy.horde._key.horde import Horde, Hordes, find
+from otpy.horde._key.horde import Hordes, LocalHorde, find
 from otpy.horde._routing.addresses import GATEWAY
 from otpy.inspection.names import item
 from otpy.runtime._current import may_wait
@@ -57,7 +57,7 @@ def keys_here(node: Node, name: str, with_pids: bool) -> list[tuple[Any, ...]]:
     return groups
 
 
-def keys_everywhere(node: Node, found: Horde, with_pids: bool) -> list[Group]:
+def keys_everywhere(node: Node, found: LocalHorde, with_pids: bool) -> list[Group]:
     """Return the keys of all reachable members by class, and warn of members that are silent."""
     name = found.replica.name
     others = found.directory.others
@@ -93,7 +93,7 @@ def list_hordes(node: Node, own: bool) -> Iterator[dict[str, Any]]:
 
     ``own`` asks only for what this node leads. A horde has no leader, so nothing is yielded then.
     """
-    for name, horde in [] if own else list(node.own(Hordes).table.items()):
+    for name, horde in [] if own else list(node.own(Hordes).by_name.items()):
         states = [entry.state for _, entry in list(horde.children.entries.values())]
         yield item(
             node,

@@ -7,7 +7,7 @@ from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.codec import DecodeError, decode
 from otpy.horde._children.reports import LOG, Reports, counted
 from otpy.horde._children.shutdown import Shutdown
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._routing.key_values import (
     HAND_OFF,
     KeyedChild,
@@ -26,7 +26,7 @@ NAMED_KEYS = 10  # the most unsaved keys that one log message names
 class KeyReports(Reports):
     """Extends a horde server's reports with the class names of keys, and with a slow store."""
 
-    def __init__(self, horde: Horde) -> None:
+    def __init__(self, horde: LocalHorde) -> None:
         super().__init__(horde.name, horde.children)
         self.turns = horde.storage.turns
         self.slow_store = Problem(horde.node, LOG, "horde_store_slow", horde.name)
@@ -56,15 +56,15 @@ class KeyReports(Reports):
 class KeyShutdown(Shutdown):
     """The shutdown of a horde server, which also accounts for keys that are between two nodes."""
 
-    def __init__(self, horde: Horde) -> None:
+    def __init__(self, horde: LocalHorde) -> None:
         super().__init__(horde)
-        self.rows = horde.rows
+        self.records = horde.records
 
     def _hand_offs(self) -> int:
-        return super()._hand_offs() + sum(one.data is not None for one in self.rows.waiting())
+        return super()._hand_offs() + sum(one.data is not None for one in self.records.waiting())
 
     def _has_children(self) -> bool:
-        return super()._has_children() or bool(self.rows.parcels)
+        return super()._has_children() or bool(self.records.parcels)
 
     def _report_hand_offs(self, count: int) -> None:
         if unsaved := list(self._unsaved_keys()):
@@ -78,7 +78,7 @@ class KeyShutdown(Shutdown):
 
     def _unsaved_keys(self) -> Iterator[KeyedChild]:
         """Yield the keys whose hand-offs have changes that their store lacks."""
-        for moved in self.rows.waiting():
+        for moved in self.records.waiting():
             if moved.is_unsaved:
                 with suppress(DecodeError):
                     yield decode(moved.identity)

@@ -12,7 +12,7 @@ from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.supervisor import Gone
 from otpy.horde._children.reports import LOG
 from otpy.horde._hosting.host import KeyHost
-from otpy.horde._key._machines.key_rows import ACTIVE, TIMED, Moved
+from otpy.horde._key._machines.key_records import ACTIVE, TIMED, Moved
 from otpy.horde._key.loop import loop_of
 from otpy.horde._members._machines.liveness import GONE
 from otpy.horde._routing._machines.directory import (
@@ -31,7 +31,7 @@ from otpy.terms.values import is_tuple
 
 TAG = "shards"  # messages between members have the form ``(TAG, sender, body)``
 MOVES_AT_ONCE = 1_000  # the most keys that an active redistribution moves in a second
-# The maximum number of keys that one call of ``sweep_timer_rows`` checks.
+# The maximum number of keys that one call of ``sweep_timer_records`` checks.
 SWEPT_AT_ONCE = 200
 # For this many seconds, a node counts as having just returned from a network split. That is long
 # enough for the other nodes to receive the keys that the returning node stopped during the split.
@@ -70,7 +70,7 @@ class Shards:
         self.horde = host.horde
         self.node = host.node
         self.directory = host.horde.directory
-        self.rows = host.horde.rows
+        self.records = host.horde.records
         self.inbox: list[tuple[Pid, Any]] = []
         self.is_announced = False  # True once the members know that the horde has keys
         # The shard owners when ``misplaced`` last found nothing to move.
@@ -97,18 +97,18 @@ class Shards:
         return self.server.may == "start" and is_ready and not self.directory.hosts(identity)
 
     def replicated(self, keys: list[Key]) -> list[Key]:
-        """Handle other nodes' changes to the map; return the map keys that ``KeyRows`` ignores."""
+        """Handle other nodes' changes to the map; return the map keys that are not records."""
         children = self.horde.children
-        others = self.rows.changed(keys)
+        others = self.records.changed(keys)
         for key in keys:  # each branch handles a consequence of a long network split
             if is_tuple(key) and key[0] == ACTIVE:
                 own = self.horde.keys.get(key[1])
                 is_running = own is not None and own.started_as and not own.is_dismissed
-                if own and is_running and key[1] not in self.rows.active:
-                    self.host.update_row(own)
+                if own and is_running and key[1] not in self.records.active:
+                    self.host.update_record(own)
             elif is_tuple(key) and key[0] == TIMED:
                 own = self.host.local_keys.get(key[1])
-                if own is not None and own.has_timer and key[1] not in self.rows.timed:
+                if own is not None and own.has_timer and key[1] not in self.records.timed:
                     self.horde.changed_keys.append(key[1])
             elif is_tuple(key) and key[0] == GONE:
                 now = self.node.clock.now()
@@ -117,17 +117,17 @@ class Shards:
             elif is_identity(key) and children.is_listed(key):
                 version, entry = children.entries[key]
                 self.host.give_way(key, version.replica.node, entry.pid)
-                self.rows.clear_active(key)
+                self.records.clear_active(key)
         # Start no key in a shard while moving keys of that shard wait in the replicated map. Until
         # ``advance`` has collected the moving keys, they appear to exist nowhere.
-        self.directory.ready &= ~self.rows.parcel_shards
+        self.directory.ready &= ~self.records.parcel_shards
         return others
 
-    def sweep_timer_rows(self) -> None:
-        """Remove leftover ``TIMED`` rows of ended keys. A node of otpy 0.5 leaves them behind."""
-        for identity in self.rows.next_timed(SWEPT_AT_ONCE):
-            if identity not in self.rows.active and self.may_add(identity):
-                self.rows.clear_timed(identity)
+    def sweep_timer_records(self) -> None:
+        """Remove the ``TIMED`` records of ended keys. A node of otpy 0.5 leaves them behind."""
+        for identity in self.records.next_timed(SWEPT_AT_ONCE):
+            if identity not in self.records.active and self.may_add(identity):
+                self.records.clear_timed(identity)
 
     def note_exit(self, pid: Pid, reason: object) -> None:
         """Remember a member's graceful stop, which a lagging replicated map may never show."""
@@ -150,11 +150,11 @@ class Shards:
         has_shards = self.horde.pid in self.directory.servers
         if may == "stop" or self.horde.is_leaving or (not has_shards and may == "start"):
             host.pass_on_resting()
-        self.rows.write(self.node.new_ref)
+        self.records.write(self.node.new_ref)
         must_enter = self.horde.needs_entries and host.enter_some()
         if may != "start":  # take no keys, because this node may not know all members yet
             return must_enter
-        for moved in self.rows.take(self.directory.ready):
+        for moved in self.records.take(self.directory.ready):
             if self._is_foreign(moved.origin[0] if moved.origin else moved.held_by):
                 if moved.data is not None:
                     self.server.reports.lost(
@@ -251,7 +251,7 @@ class Shards:
     def _report_loss(self, pid: Pid, identities: Identities) -> None:
         reports = self.server.reports
         if pid in self.leaving or pid in self.stopped:
-            packed = {moved.identity for moved in self.rows.waiting()} if identities else ()
+            packed = {moved.identity for moved in self.records.waiting()} if identities else ()
             why = f"{pid.node} ended before handing the state over".replace("%", "%%")
             for identity in identities:
                 if identity not in packed and not self.host.has(identity):
@@ -282,13 +282,13 @@ class Shards:
         new_shards = directory.ready & ~self.recovered
         self.recovered = directory.ready
         origin = None if self.last_lost_node is None else (self.last_lost_node, "node_lost")
-        for identity in list(self.rows.active) if new_shards else ():
+        for identity in list(self.records.active) if new_shards else ():
             is_new = new_shards >> shard_of(identity) & 1
             if not is_new or self.host.has(identity) or directory.hosts(identity):
                 continue
-            versions = self.rows.map.versions((ACTIVE, identity))
+            versions = self.records.map.versions((ACTIVE, identity))
             if any(self.horde.replica.admission.status(x.replica) == "foreign" for x in versions):
-                self.rows.clear_active(identity)
+                self.records.clear_active(identity)
             else:
                 self.host.receive(Moved(identity, None, False, origin))
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from otpy import erpc, process
 from otpy.distribution.codec import DecodeError, function_of
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._storage.browsing import first_rows
 from otpy.horde._storage.proof_rows import remove_leftovers
 from otpy.horde._storage.queue import TableQueue
@@ -35,7 +35,7 @@ EXIT_WAIT = 0.5  # seconds that an exiting script waits for the first query of s
 class StrayRows:
     """Looks for unused rows in the table of one horde."""
 
-    def __init__(self, horde: Horde) -> None:
+    def __init__(self, horde: LocalHorde) -> None:
         self.horde = horde
         self.names = horde.storage.names
         # The names of the classes that had rows when the horde started. Each value is the ``tag``

@@ -11,7 +11,7 @@ from functools import partial
 
 from otpy import process
 from otpy.horde._key._machines.life import ALARM_PAUSES
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.saving import LOG
 from otpy.horde._routing.table_questions import ask_table
 from otpy.horde._storage import archive
@@ -61,7 +61,7 @@ class TableWatch:
     ``report`` is called whenever ``failing``, the description of a failing alarm, may have changed.
     """
 
-    def __init__(self, horde: Horde, expires_at: float, report: Callable[[], None]) -> None:
+    def __init__(self, horde: LocalHorde, expires_at: float, report: Callable[[], None]) -> None:
         self.horde = horde
         self.node = horde.node
         self.report = report

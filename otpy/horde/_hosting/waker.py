@@ -21,7 +21,7 @@ from operator import methodcaller
 from otpy import process
 from otpy.horde._hosting.table_watch import TableWatch
 from otpy.horde._hosting.waking import Waking, Wakings, plan_of
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
 from otpy.horde._storage.queue import TableQueue
@@ -45,11 +45,11 @@ SWEEP_PAUSE_PER_ROW = 0.002  # the pause grows by this many seconds for each due
 class Waker:
     """Starts the stopped keys of one horde when their alarms or saved tasks are due."""
 
-    def __init__(self, horde: Horde) -> None:
+    def __init__(self, horde: LocalHorde) -> None:
         self.horde = horde
         self.node = horde.node
         self.clock = horde.node.clock
-        self.room = horde.runner.room
+        self.room = horde.task_runner.room
         self.problem = Problem(self.node, LOG, "horde_alarms", horde.name, owner=horde.pid)
         self.failure: str | None = None
         self.waits_until = self.clock.now() + (0 if self.node.router is None else MEETING_TIME)
@@ -170,7 +170,7 @@ class Waker:
             # With a backlog, leave loading the rows' states to the next polls, because that takes
             # far longer than listing the rows.
             is_long = len(self.rows) > PAGE
-            self._consider(queue, [one for one in page if not (is_long and one.is_unread)])
+            self._wake_due_keys(queue, [one for one in page if not (is_long and one.is_unread)])
             self._read_ended(queue)
             if is_long and self.clock.now() >= self.polls_at:
                 self._read_news(queue)
@@ -185,7 +185,7 @@ class Waker:
         # Overlap with the last poll, because a save takes a moment to become visible.
         since = min(wall, self.read_until) - POLL_INTERVAL
         for page in self._pages(queue, since):
-            self._consider(queue, page)
+            self._wake_due_keys(queue, page)
         self.read_until = wall
         self.polls_at = self.clock.now() + POLL_INTERVAL
 
@@ -232,7 +232,7 @@ class Waker:
             for waking in wakings:
                 if has_waited.get(waking.due.identity):
                     waking.take_over()
-            self._consider(queue, wakings)
+            self._wake_due_keys(queue, wakings)
 
     def _pages(self, queue: TableQueue, since: float | None) -> Iterator[list[Waking]]:
         until = self.clock.wall() + POLL_INTERVAL
@@ -266,7 +266,7 @@ class Waker:
             waking.is_forgotten = True
             self.room.leave(waking.identity, waking)
 
-    def _consider(self, queue: TableQueue, page: list[Waking]) -> None:
+    def _wake_due_keys(self, queue: TableQueue, page: list[Waking]) -> None:
         wanted = [*filter(self._is_wanted, page)]
         until = self.clock.wall() + POLL_INTERVAL
         unread = [one for one in wanted if one.needs_plan(until)]

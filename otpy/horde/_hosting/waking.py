@@ -16,12 +16,12 @@ from otpy import process
 from otpy.distribution.codec import DecodeError
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
 from otpy.horde._key.graceful_stop import graceful_stop
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._routing.key_values import Displaced
 from otpy.horde._routing.request import KeyRequest
 from otpy.horde._storage.row_body import BEGINNING
 from otpy.horde._storage.row_names import RowNames, name_in
-from otpy.horde._storage.table import Due, Row
+from otpy.horde._storage.table import Due, StateRow
 from otpy.horde._tasks._machines.pool import Need, Wait, waits_of
 from otpy.horde._tasks.room import need_of
 from otpy.runtime.node import Node
@@ -54,12 +54,12 @@ class Plan(NamedTuple):
 START = Plan((), -inf)
 
 
-def plan_of(names: RowNames, until: float, due: Due, row: Row | StoreError | None) -> Plan:
+def plan_of(names: RowNames, until: float, due: Due, row: StateRow | StoreError | None) -> Plan:
     """Work out what a due row waits for.
 
     An unreadable row gets the plan ``START``, because starting its key reports the error.
     """
-    if not isinstance(row, Row) or not row.state.startswith(BEGINNING):
+    if not isinstance(row, StateRow) or not row.state.startswith(BEGINNING):
         return START
     if (cls := names.class_of(name_in(due.identity), due.marks)) is None:
         return START
@@ -168,11 +168,11 @@ class Waking:
 class Wakings:
     """Starts or queues the keys of the due rows that a waker has found."""
 
-    def __init__(self, horde: Horde) -> None:
+    def __init__(self, horde: LocalHorde) -> None:
         self.horde = horde
         self.node = horde.node
         self.names = horde.storage.names
-        self.room = horde.runner.room
+        self.room = horde.task_runner.room
         self.starts = Starts(horde.node)
         self.is_store_away = False
         # The groups of keys that the node which owns their shard cannot start. The due tasks of

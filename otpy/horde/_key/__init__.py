@@ -16,7 +16,8 @@ Processes:
 Saving:
 
 - A key's *store* is either the horde's database *table*, in which the key has a *row*, or the
-  ``load_state`` and ``save_state`` callbacks of its class.
+  ``load_state`` and ``save_state`` callbacks of its class. A row is always in a database. The
+  *user's row* is the one that ``horde.Row`` writes to a table of the application.
 - A row's *tag* changes with each save. A *row check* reads the tag to detect other writers.
 - The *books* are what a row holds besides the state and the alarm: saved tasks and receipts. A
   *receipt* records that a request with an id was handled, together with the reply.

@@ -32,7 +32,7 @@ from otpy.horde._children.local_child import callback
 from otpy.horde._key._machines.life import MAX_SNAPSHOTS, Attempt, Ending, SavedLife
 from otpy.horde._key.copies import copy_of_reply, copy_plain_call
 from otpy.horde._key.held_reply import HeldFailure, HeldReply, still_waits
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.loop import KeyLoop, Step, waits
 from otpy.horde._key.overload import Overload
@@ -139,7 +139,7 @@ class DurableLoop(KeyLoop):
 
     def __init__(
         self,
-        horde: Horde,
+        horde: LocalHorde,
         local: LocalKey,
         saving: Saving,
         inherited: tuple[Any, ...],
@@ -908,7 +908,7 @@ class DurableLoop(KeyLoop):
 
     def _look_at_tasks(self) -> None:
         books = self.life.books
-        is_queued = self.horde.runner.room.waiter(self.local.identity) is not None
+        is_queued = self.horde.task_runner.room.waiter(self.local.identity) is not None
         if books.tasks or books.is_deleting or is_queued or self.tasks is not None:
             self.saved_tasks().notify()
 

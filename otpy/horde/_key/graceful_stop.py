@@ -21,7 +21,7 @@ from math import inf
 
 from otpy.behaviours._internal_server import own_server
 from otpy.behaviours._singleton.holders import above
-from otpy.horde._key.horde import Horde, Hordes
+from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import KeyLoop
 from otpy.runtime.node import Node
 
@@ -38,7 +38,7 @@ class GracefulStop:
     until: float  # the earliest deadline, of the program or of a supervisor above the horde
 
 
-def graceful_stop(horde: Horde) -> GracefulStop | None:
+def graceful_stop(horde: LocalHorde) -> GracefulStop | None:
     """Return the graceful stop that has begun for a horde, if any. Any thread may call this."""
     proc = horde.node.procs.get(horde.pid)
     if proc is None:
@@ -57,7 +57,7 @@ def graceful_stop(horde: Horde) -> GracefulStop | None:
     return GracefulStop(began, share, min(time.until for time in times))
 
 
-def is_in_ending_tree(horde: Horde) -> bool:
+def is_in_ending_tree(horde: LocalHorde) -> bool:
     """Return whether a supervisor above a horde is stopping, whether or not it was asked to."""
     proc = horde.node.procs.get(horde.pid)
     servers = () if proc is None else map(own_server, above(proc))
@@ -75,11 +75,13 @@ def may_begin_function(loop: KeyLoop) -> bool:
     stop = graceful_stop(loop.horde)
     if stop is None:
         return True
-    is_turn_of_horde = any(horde.runner.is_stopping for horde in running_hordes(loop.proc.node))
+    is_turn_of_horde = any(
+        horde.task_runner.is_stopping for horde in running_hordes(loop.proc.node)
+    )
     return is_in_use(loop, stop) and not is_turn_of_horde
 
 
-def running_hordes(node: Node) -> list[Horde]:
+def running_hordes(node: Node) -> list[LocalHorde]:
     """Return the hordes that are still running on a node. Any thread may call this."""
-    hordes = [ref() for ref in node.own(Hordes).table.valuerefs()]
+    hordes = [ref() for ref in node.own(Hordes).by_name.valuerefs()]
     return [horde for horde in hordes if horde is not None and horde.pid in node.procs]

@@ -7,14 +7,14 @@ from math import inf
 from weakref import WeakValueDictionary
 
 from otpy.horde._children.member import Member, Name, Options
-from otpy.horde._key._machines.key_rows import KeyRows, Moved
+from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._members._machines.liveness import TAKEOVER_AFTER
 from otpy.horde._routing._machines.directory import Directory
 from otpy.horde._routing.key_values import is_identity
 from otpy.horde._storage.shared import Storage
 from otpy.horde._storage.table import Table
-from otpy.horde._tasks.runner import Runner
+from otpy.horde._tasks.runner import TaskRunner
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.errors import NotRegistered
@@ -45,7 +45,7 @@ class KeyOptions:
         return min(self.save_interval or 0.0, LONGEST_VALIDITY) if self.check_rows else inf
 
 
-class Horde(Member):
+class LocalHorde(Member):
     """The data of one horde server that other processes of the node may read."""
 
     def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
@@ -58,7 +58,7 @@ class Horde(Member):
         self.directory = Directory(
             me.pid, self.replica.map, lambda: [*keys, *resting], self.liveness.timeout
         )
-        self.rows = KeyRows(self.replica.map)
+        self.records = KeyRecords(self.replica.map)
         # True once any node may have a key without an entry in the replicated map.
         self.has_keys = False
         self.places_each_key = options.distribution != "hash" or options.max_children is not None
@@ -73,7 +73,7 @@ class Horde(Member):
         # The nodes on which this horde uses a different database, or a database that has not been
         # compared with this node's yet.
         self.barred: set[str] = set()
-        self.runner = Runner(me.node, me.pid, self.name, key_options.max_running_tasks)
+        self.task_runner = TaskRunner(me.node, me.pid, self.name, key_options.max_running_tasks)
         # The keys that have saved their first row, or whose ``has_timer`` has changed.
         self.changed_keys: deque[bytes] = deque()
         # For each class, how many states have been test-encoded to check that they are sendable.
@@ -116,14 +116,14 @@ class Hordes:
     """The dynamic supervisors of hordes on one node."""
 
     def __init__(self) -> None:
-        self.table: WeakValueDictionary[str, Horde] = WeakValueDictionary()
+        self.by_name: WeakValueDictionary[str, LocalHorde] = WeakValueDictionary()
         # Whether each horde has a database, by name; stopped hordes stay listed.
         self.has_table: dict[str, bool] = {}
 
 
-def find(node: Node, name: Name) -> Horde:
+def find(node: Node, name: Name) -> LocalHorde:
     """Return the supervisor with this name. Raises ``NotRegistered``."""
-    found = node.own(Hordes).table.get(name if type(name) is str else local_key(name))
+    found = node.own(Hordes).by_name.get(name if type(name) is str else local_key(name))
     if found is None or found.pid not in node.procs:
         raise NotRegistered(f"unknown horde.dynamic_supervisor: {shown(name)}")
     return found

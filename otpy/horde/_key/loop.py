@@ -25,7 +25,7 @@ from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key._machines.life import Ending, Life
 from otpy.horde._key.first_state import own_first_state
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.state_warnings import (
@@ -107,7 +107,12 @@ class KeyLoop(ChildLoop):
     )
 
     def __init__(
-        self, horde: Horde, local: LocalKey, life: Life, inherited: tuple[Any, ...], *arguments: Any
+        self,
+        horde: LocalHorde,
+        local: LocalKey,
+        life: Life,
+        inherited: tuple[Any, ...],
+        *arguments: Any,
     ) -> None:
         self.horde = horde
         self.local = local

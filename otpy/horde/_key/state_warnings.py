@@ -8,7 +8,7 @@ from otpy.behaviours._read_only import ReadOnlyCheck
 from otpy.distribution.codec import encode_stored
 from otpy.gen_server import GenServer
 from otpy.horde._children.unsendable import explained
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
 from otpy.runtime._mistakes import warn_once
@@ -25,12 +25,12 @@ REMEDY = (
 )
 
 
-def is_checked(horde: Horde, cls: type) -> bool:
+def is_checked(horde: LocalHorde, cls: type) -> bool:
     """Return whether ``check_movable`` has seen enough states of a class."""
     return horde.checked_states.get(cls, 0) >= CHECKED_STATES
 
 
-def check_movable(horde: Horde, local: LocalKey, state: Any) -> None:
+def check_movable(horde: LocalHorde, local: LocalKey, state: Any) -> None:
     """Warn of a state that cannot move, long before a deploy would lose it."""
     cls = local.child[0]
     horde.checked_states[cls] = horde.checked_states.get(cls, 0) + 1
@@ -47,7 +47,7 @@ def check_movable(horde: Horde, local: LocalKey, state: Any) -> None:
         )
 
 
-def check_taken_over(horde: Horde, cls: type, given: Any, returned: Any) -> None:
+def check_taken_over(horde: LocalHorde, cls: type, given: Any, returned: Any) -> None:
     """Warn if ``init`` has called ``handed_over``, but has returned a different state."""
     try:
         if returned is given or encode_stored(returned) == encode_stored(given):
@@ -62,7 +62,7 @@ def check_taken_over(horde: Horde, cls: type, given: Any, returned: Any) -> None
     )
 
 
-def warn_of_unread_part(horde: Horde, cls: type) -> None:
+def warn_of_unread_part(horde: LocalHorde, cls: type) -> None:
     """Warn of a class that saves a part of its state, and does not rebuild the state from it."""
     warn_once(
         horde.node,
@@ -75,7 +75,7 @@ def warn_of_unread_part(horde: Horde, cls: type) -> None:
 # Stored keys that keep their data in ``self``, which is not saved.
 
 
-def check_first_state(horde: Horde, server: object, state: object) -> bool:
+def check_first_state(horde: LocalHorde, server: object, state: object) -> bool:
     """Warn if ``init`` returns ``self``, or a mutable attribute of ``self``, as the state.
 
     At the next start the saved state replaces that object, but ``self`` still refers to it.
@@ -108,7 +108,7 @@ class AttributeWatch:
     An attribute that stays as ``init`` has set it, such as the key or a client, is no mistake.
     """
 
-    def __init__(self, horde: Horde, server: object, state: object) -> None:
+    def __init__(self, horde: LocalHorde, server: object, state: object) -> None:
         self.horde = horde
         self.server = server
         self.state = state
@@ -116,7 +116,9 @@ class AttributeWatch:
         self.too_large: set[str] = set()
 
     @staticmethod
-    def of(horde: Horde, server: object, key: object, state: object) -> "AttributeWatch | None":
+    def of(
+        horde: LocalHorde, server: object, key: object, state: object
+    ) -> "AttributeWatch | None":
         """Return a watch for a key that has no state, or else None.
 
         A class without ``init`` counts as stateless, because its state is just the key.

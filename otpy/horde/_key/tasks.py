@@ -14,7 +14,7 @@ from otpy.horde._routing.key_values import DELETED
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.trouble import log_dropped
 from otpy.horde._tasks._machines.pool import Need, waits_of
-from otpy.horde._tasks._machines.schedule import Blocked, Lost, Schedule
+from otpy.horde._tasks._machines.schedule import Blocked, ReceiverLost, Schedule
 from otpy.horde._tasks.ids import DerivedIds
 from otpy.horde._tasks.methods import request_with
 from otpy.horde._tasks.room import need_of
@@ -49,7 +49,7 @@ class KeyTasks:
         self.life = loop.life
         self.node = loop.proc.node
         self.wall = self.node.clock.wall
-        self.runner = loop.horde.runner
+        self.task_runner = loop.horde.task_runner
         self.schedule = Schedule(loop.life, self.node.entropy.random, self._waited)
         self.needs: dict[str, Need] = {}  # the queue and limit of each due task, by task id
         self.runs: dict[str, Run] = {}
@@ -63,7 +63,7 @@ class KeyTasks:
         self.timer: Ref | None = None
         self.next_time = inf
         for id_ in self.life.books.tasks:
-            if (run := self.runner.adopt(id_, self)) is not None:
+            if (run := self.task_runner.adopt(id_, self)) is not None:
                 self.runs[id_] = run
                 self.schedule.running.add(id_)
 
@@ -105,7 +105,7 @@ class KeyTasks:
             if life.books.is_deleting and not life.books.tasks:
                 self._after_save(self.loop.proc.put, Step(self._finish_deletion))
         elif life.is_moving:
-            self.runner.room.leave(self.loop.local.identity, self)
+            self.task_runner.room.leave(self.loop.local.identity, self)
             if life.ending is not None:
                 self.schedule.interrupt(wall)
                 self.kill_runs()
@@ -134,7 +134,7 @@ class KeyTasks:
 
         Return the ids of the tasks whose outcome is to be passed to ``then`` or ``on_error``.
         """
-        room = self.runner.room
+        room = self.task_runner.room
         key = self.loop.local.identity
         due = [
             (task, task.at)
@@ -148,9 +148,9 @@ class KeyTasks:
             # Drop any attempt that an earlier process of this key began under the same task id. An
             # id can recur after a lost save, because the callback that started the task then runs
             # again and derives the same id.
-            run = self.runner.runs.get(id_)
+            run = self.task_runner.runs.get(id_)
             if run is not None and run.owner is not self:
-                self.runner.drop(run)
+                self.task_runner.drop(run)
         functions = {task.id for task, _ in due if task.receiver is None}
         held = functions if functions and not may_begin_function(self.loop) else set[str]()
 
@@ -164,14 +164,14 @@ class KeyTasks:
         return deliveries
 
     def _waited(self, task: Task) -> float:
-        return self.runner.room.waited(self.needs[task.id], task.at or 0.0)
+        return self.task_runner.room.waited(self.needs[task.id], task.at or 0.0)
 
     def _reserve(self, tasks: list[Task]) -> bool:
         id_ = tasks[0].id
         wall = self.wall()
         due_at = self.life.books.tasks[id_].at or wall
         run = Run(tasks, self, self.needs[id_], wall, max(0.0, wall - due_at))
-        if not self.runner.reserve(run):
+        if not self.task_runner.reserve(run):
             return False
         self.runs[id_] = run
         self.unhandled |= {task.id for task in tasks if task.is_unhandled}
@@ -182,7 +182,7 @@ class KeyTasks:
         id_ = run.tasks[0].id
         if run.outcomes is None and id_ in self.life.gate.saved_books.tasks:
             sender = self.loop.horde.name, self.store.identity
-            self.runner.start(run, sender, self.loop.local.title)
+            self.task_runner.start(run, sender, self.loop.local.title)
 
     def _take_outcomes(self, wall: float) -> None:
         for id_, run in [*self.runs.items()]:
@@ -192,9 +192,11 @@ class KeyTasks:
             self.schedule.running.discard(id_)
             # The runner keeps the attempt until the outcome is saved. If this process ends before
             # the save, the key's next process can still collect the outcome.
-            self._after_save(self.runner.drop, run)
+            self._after_save(self.task_runner.drop, run)
             for task, outcome in zip(run.tasks, run.outcomes or (), strict=False):
-                if self.schedule.ran(task, outcome, wall) and isinstance(outcome, Blocked | Lost):
+                if self.schedule.ran(task, outcome, wall) and isinstance(
+                    outcome, Blocked | ReceiverLost
+                ):
                     self._log_block(task, outcome.error)
             for request in self.unhandled & run.unhandled:
                 self.schedule.note(request, is_unhandled=True)
@@ -217,7 +219,7 @@ class KeyTasks:
     def kill_runs(self) -> None:
         """Kill the running attempts, because the key leaves this node or is deleted."""
         while self.runs:
-            self.runner.drop(self.runs.popitem()[1])
+            self.task_runner.drop(self.runs.popitem()[1])
 
     # Passing outcomes to ``then`` and ``on_error``.
 
@@ -288,7 +290,7 @@ class KeyTasks:
         """
         if (task := self.life.books.tasks.get(id_)) is None:
             return False
-        if command == "fail" and self.runner.has_orphan(id_):
+        if command == "fail" and self.task_runner.has_orphan(id_):
             return "it is running: an attempt has timed out, but its thread has not ended"
         if command == "fail":
             return self.schedule.fail(task, self.wall()) or True

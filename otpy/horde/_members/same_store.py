@@ -29,7 +29,7 @@ PATIENCE = 3.0
 LOOKUP_PAUSE = 1.0  # seconds after which a connected node is asked for its server again
 
 
-class Keys(Protocol):
+class StoreUser(Protocol):
     """What the replica needs from the part of the horde server that uses the database."""
 
     def prove(self, other: Pid, verdict: Verdict, report: Callable[[Verdict], None]) -> None:
@@ -53,7 +53,7 @@ class StoreReplica(HordeReplica):
 
     def __init__(self, me: Process, name: str, title: str) -> None:
         super().__init__(me, name, title)
-        self.keys: Keys | None = None
+        self.keys: StoreUser | None = None
         self.admission = Admission()
         self.other_store = Problem(me.node, LOG, "horde_other_store", name)
 

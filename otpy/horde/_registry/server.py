@@ -48,7 +48,7 @@ from otpy.terms.values import is_tuple
 LOG = logger("otpy.horde")
 Name = str | type
 Resolve = Callable[[Any, tuple[Pid, Any], tuple[Pid, Any]], Pid]
-TABLE = "$horde.registry"  # the key of the registry in its server's process dictionary
+REGISTRY = "$horde.registry"  # the key of the registry in its server's process dictionary
 # The first element of an election's key. A process that loses such a key in a conflict becomes a
 # follower, and gets no exit signal.
 ELECTION = "$election"
@@ -59,7 +59,7 @@ ABSENCE_TIMEOUT = 600.0  # seconds after which the names of a node that is out o
 ABSENCE_CHECK_INTERVAL = 60.0  # seconds between two searches for the names of unreachable nodes
 
 
-class Registry:
+class LocalRegistry:
     """The data of a registry that its server shares with the processes of the node."""
 
     __slots__ = ("__weakref__", "all", "ended", "name", "names", "pid", "replica", "unread")
@@ -85,7 +85,7 @@ class Registries:
     """The registries of one node, and the processes of other nodes that are known to be dead."""
 
     def __init__(self) -> None:
-        self.table: WeakValueDictionary[str, Registry] = WeakValueDictionary()
+        self.by_name: WeakValueDictionary[str, LocalRegistry] = WeakValueDictionary()
         self.deaths = DeadPids(self._holds)
 
     def sync(self) -> None:
@@ -94,13 +94,13 @@ class Registries:
         A registry that hangs delays the caller by a few seconds. A registry that has ended is
         skipped.
         """
-        for registry in list(self.table.values()):
+        for registry in list(self.by_name.values()):
             with suppress(CallExit):
                 gen_server.call(registry.pid, "sync")
 
     def flush(self) -> None:
         """Send the names of this node, so that they arrive before what the caller sends next."""
-        for registry in list(self.table.values()):
+        for registry in list(self.by_name.values()):
             registry.replica.flush()
             if registry.replica.flushing:
                 # The registry's server is in the middle of sending some changes, so wait for it.
@@ -112,35 +112,35 @@ class Registries:
 
         ``key`` must be in the form in which the registry stores it.
         """
-        found = self.table.get(registry)
-        row = None if found is None else found.names.rows.get(key)
-        return row[0] if row is not None and self.deaths.reaches(node, row[0]) else None
+        found = self.by_name.get(registry)
+        record = None if found is None else found.names.records.get(key)
+        return record[0] if record is not None and self.deaths.reaches(node, record[0]) else None
 
     def _holds(self, pid: Pid) -> bool:
-        return any(pid in registry.names.held for registry in list(self.table.values()))
+        return any(pid in registry.names.held for registry in list(self.by_name.values()))
 
     def ended(self, pid: Pid) -> list[Signal]:
         """Note that a process of this node has ended."""
-        found = [one for one in list(self.table.values()) if pid in one.names.held]
+        found = [one for one in list(self.by_name.values()) if pid in one.names.held]
         return [signal for registry in found for signal in registry.ended.note(pid)]
 
 
-def find(node: Node, name: Name) -> tuple[Registries, Registry]:
+def find(node: Node, name: Name) -> tuple[Registries, LocalRegistry]:
     """Return the registry with this name. Raises ``NotRegistered``."""
     pid = node.names.table.get(name if type(name) is str else local_key(name))
     proc = node.procs.get(pid) if pid is not None else None
-    found = proc.dictionary.get(TABLE) if proc is not None and proc.dictionary else None
+    found = proc.dictionary.get(REGISTRY) if proc is not None and proc.dictionary else None
     if found is None:
         raise NotRegistered(f"unknown horde.registry: {shown(name)}")
-    registry: Registry = found
+    registry: LocalRegistry = found
     return registry.all, registry
 
 
-class State:
+class RegistryState:
     """The state of a registry's server."""
 
     def __init__(
-        self, registry: Registry, listeners: tuple[Name, ...], resolve: Resolve | None
+        self, registry: LocalRegistry, listeners: tuple[Name, ...], resolve: Resolve | None
     ) -> None:
         self.registry = registry
         self.listeners = listeners
@@ -155,7 +155,7 @@ class State:
         self.searched_at = float("-inf")
 
 
-class RegistryServer(InternalServer[State]):
+class RegistryServer(InternalServer[RegistryState]):
     """The server of a registry on one node."""
 
     title = "Horde.Registry"
@@ -164,31 +164,31 @@ class RegistryServer(InternalServer[State]):
         me = current()
         listeners = arg["listeners"]
         resolve = arg["resolve"]
-        registry = Registry(arg["name"], me, bool(listeners), resolve is not None)
+        registry = LocalRegistry(arg["name"], me, bool(listeners), resolve is not None)
         if (refusal := registry.replica.start_refusal()) is not None:
             return Stop(("outdated_node", refusal))
         registries = me.node.own(Registries)
         me.node.delivery.death_listeners["horde"] = registries.deaths.mark_dead
         me.node.end_listeners["horde"] = registries.ended
-        state = State(registry, listeners, resolve)
+        state = RegistryState(registry, listeners, resolve)
         for key, value in arg["meta"]:
             # The time 0.0 lets any concurrent ``put_meta`` win over these initial values.
             registry.names.put_meta(key, value, 0.0)
-        registries.table[local_key(arg["name"])] = registry
+        registries.by_name[local_key(arg["name"])] = registry
         me.node.listings["registry"] = partial(_list_registries, me.node, registries)
-        process.put(TABLE, registry)
+        process.put(REGISTRY, registry)
         registry.replica.start()
         self._settle(state)
         return Ok(state)
 
-    def handle_call(self, request: Any, from_: From, state: State) -> Any:
+    def handle_call(self, request: Any, from_: From, state: RegistryState) -> Any:
         if request == "sync":
             # The reply confirms that earlier messages are handled and all changes are sent.
             self._settle(state)
             return Reply(None)
         return super().handle_call(request, from_, state)
 
-    def handle_info(self, message: Any, state: State) -> Any:
+    def handle_info(self, message: Any, state: RegistryState) -> Any:
         registry = state.registry
         match message:
             case (str("$changed"),):
@@ -212,23 +212,23 @@ class RegistryServer(InternalServer[State]):
         self._settle(state)
         return None
 
-    def _read_again(self, state: State) -> None:
+    def _read_again(self, state: RegistryState) -> None:
         """Notify the listeners of the entries that could not be decoded before, but now can."""
         self._settle(state)  # deliver the pending events first, to keep the order
         registry = state.registry
         names = registry.names
 
         def cause(key: Key) -> str | None:
-            row = names.rows.get(key)
-            return None if row is None else cause_of(key, row[1])
+            record = names.records.get(key)
+            return None if record is None else cause_of(key, record[1])
 
         keys = registry.unread.retry(cause)
         with registry.replica.lock:
             for key in keys if state.listeners else ():
-                if (row := names.rows.get(key)) is not None:
-                    names.events.append(Registered(key, row[0], row[1], update=True))
+                if (record := names.records.get(key)) is not None:
+                    names.events.append(Registered(key, record[0], record[1], update=True))
 
-    def _clean(self, message: Any, state: State) -> None:
+    def _clean(self, message: Any, state: RegistryState) -> None:
         """Track lost nodes, and remove the names of ended nodes.
 
         Only the oldest member removes them.
@@ -264,7 +264,7 @@ class RegistryServer(InternalServer[State]):
             with replica.lock:
                 state.registry.names.remove(gone)
 
-    def _find_absent(self, state: State, now: float) -> None:
+    def _find_absent(self, state: RegistryState, now: float) -> None:
         """Record the unreachable nodes that hold names, even if they never connected here."""
         here = current().node
         state.searched_at = now
@@ -272,14 +272,14 @@ class RegistryServer(InternalServer[State]):
             if node != here.name and node not in here.connections.peers:
                 state.gone.setdefault(node, now)
 
-    def _settle(self, state: State) -> None:
+    def _settle(self, state: RegistryState) -> None:
         """Remove the keys of ended processes, send what has changed, and notify listeners."""
         self._settle_some(state)
         while state.registry.ended.pids:
             yield_between_steps()
             self._settle_some(state)
 
-    def _settle_some(self, state: State) -> None:
+    def _settle_some(self, state: RegistryState) -> None:
         registry = state.registry
         names = registry.names
         procs = registry.replica.me.node.procs
@@ -302,13 +302,13 @@ class RegistryServer(InternalServer[State]):
             elif state.listeners:
                 self._notify_listeners(state, event)
 
-    def _ask(self, state: State, event: Undecided) -> None:
+    def _ask(self, state: RegistryState, event: Undecided) -> None:
         """Call the user's ``resolve`` function in a new process, since it may hang or crash."""
         pid, ref = process.spawn_monitor(_decide, state.resolve, event)
         state.deciding[ref] = event
         process.send_after(process.self_pid(), ("$too_late", pid), DECISION_TIMEOUT)
 
-    def _decided(self, state: State, event: Undecided, reason: Any) -> None:
+    def _decided(self, state: RegistryState, event: Undecided, reason: Any) -> None:
         """Apply the choice of ``resolve``.
 
         If that function failed, the first process keeps the key.
@@ -326,7 +326,7 @@ class RegistryServer(InternalServer[State]):
         with state.registry.replica.lock:
             state.registry.names.decided(event.key, first if winner == second else second)
 
-    def _notify_listeners(self, state: State, event: Registered | Unregistered) -> None:
+    def _notify_listeners(self, state: RegistryState, event: Registered | Unregistered) -> None:
         node = current().node
         name = state.registry.name
         unread = state.registry.unread
@@ -384,8 +384,8 @@ def _list_registries(node: Node, found: Registries, own: bool) -> Iterator[dict[
     ``own`` asks only for what this node leads, and yields nothing because registries have no
     leader.
     """
-    for name, registry in [] if own else list(found.table.items()):
+    for name, registry in [] if own else list(found.by_name.items()):
         peers = [peer.pid for peer in list(registry.replica.exchange.peers.values())]
         members = sorted(pid.node for pid in [registry.pid, *peers])
-        names = len(registry.names.rows)
+        names = len(registry.names.records)
         yield item(node, name, "registry", leads=False, members=members, names=names)

@@ -99,7 +99,7 @@ class Losses:
 
 
 @dataclass(slots=True)
-class State:
+class RouterState:
     """The state of a router."""
 
     targets: Targets
@@ -117,7 +117,7 @@ class State:
     ticks: bool = False
 
 
-class Router(InternalServer[State]):
+class Router(InternalServer[RouterState]):
     """The process that feeds events to ``Routes`` and carries out the resulting effects."""
 
     log = LOG
@@ -130,9 +130,9 @@ class Router(InternalServer[State]):
         machine = Routes(partial(_nodes, node, hosts), limit_of_class)
         targets.reset(machine.routes)
         process.send(process.self_pid(), CASTS)
-        return Ok(State(targets, machine, hosts))
+        return Ok(RouterState(targets, machine, hosts))
 
-    def handle_call(self, request: Any, from_: From, state: State) -> Any:
+    def handle_call(self, request: Any, from_: From, state: RouterState) -> Any:
         self._take_casts(state)
         match as_request(request):
             case (str("find"), key, child, is_repeated, start):
@@ -154,7 +154,7 @@ class Router(InternalServer[State]):
             case _:
                 return super().handle_call(request, from_, state)
 
-    def handle_info(self, message: Any, state: State) -> Any:
+    def handle_info(self, message: Any, state: RouterState) -> Any:
         machine = state.machine
         match message:
             case (str(tag), int(number), int(taken), bool(greeting), limit) if tag == TAKEN:
@@ -189,7 +189,7 @@ class Router(InternalServer[State]):
                 return super().handle_info(message, state)
         return None
 
-    def _lose_target(self, state: State, ref: Ref, reason: Any) -> None:
+    def _lose_target(self, state: RouterState, ref: Ref, reason: Any) -> None:
         route = state.watched.pop(ref)
         assert route.target is not None
         del state.monitors[route.target.number]
@@ -197,7 +197,7 @@ class Router(InternalServer[State]):
         self._do(state, state.machine.down(route, reason, _now()))
         _update_backlog(state, route.key)
 
-    def _take_casts(self, state: State) -> None:
+    def _take_casts(self, state: RouterState) -> None:
         machine = state.machine
         number = 0
         for backlog in state.targets.take_changed():
@@ -211,7 +211,7 @@ class Router(InternalServer[State]):
                 self._do(state, machine.lost(backlog.key, backlog.child, lost, _now()))
             _update_backlog(state, backlog.key)
 
-    def _located(self, state: State, route: Route, ok: bool, answer: Any) -> Effects:
+    def _located(self, state: RouterState, route: Route, ok: bool, answer: Any) -> Effects:
         machine = state.machine
         now = _now()
         answer = answer if ok else ("elsewhere", None)
@@ -237,7 +237,7 @@ class Router(InternalServer[State]):
             case _:
                 return machine.elsewhere(route, rest[0], now)
 
-    def _do(self, state: State, effects: Effects) -> None:
+    def _do(self, state: RouterState, effects: Effects) -> None:
         me = current()
         for effect in effects:
             match effect:
@@ -275,7 +275,7 @@ class Router(InternalServer[State]):
             state.ticks = True
             process.send_after(me.pid, TICK, tick_interval(len(state.machine.busy)))
 
-    def _report_stalls(self, state: State) -> None:
+    def _report_stalls(self, state: RouterState) -> None:
         """Report each horde in which requests have waited ``STALL_TIME`` for a server to start."""
         now = _now()
         before = state.stalled
@@ -294,12 +294,12 @@ def _now() -> float:
     return current().node.clock.now()
 
 
-def _update_backlog(state: State, key: Key) -> None:
+def _update_backlog(state: RouterState, key: Key) -> None:
     route = state.machine.routes.get(key)
     state.targets.update(current().node, key, 0 if route is None else route.length)
 
 
-def _count_losses(state: State, route: Route, count: int) -> None:
+def _count_losses(state: RouterState, route: Route, count: int) -> None:
     name = route.key[0]
     if name not in state.losses:
         state.losses[name] = Losses(Problem(current().node, LOG, MAILBOX_FULL, name), route)
@@ -311,7 +311,7 @@ def _count_losses(state: State, route: Route, count: int) -> None:
         _report_losses(state, name)
 
 
-def _report_losses(state: State, name: str) -> None:
+def _report_losses(state: RouterState, name: str) -> None:
     losses = state.losses[name]
     loss = f"lost {losses.count} request{'' if losses.count == 1 else 's'} of this node"
     if _now() - losses.at >= REPORT_INTERVAL:

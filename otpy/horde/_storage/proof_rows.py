@@ -6,7 +6,7 @@ of a class, so proofs never appear in the listing of a class.
 
 from otpy.distribution.codec import decode, encode_key, encode_stored
 from otpy.gen_server import GenServer
-from otpy.horde._storage.table import PARTS, Row, Table, Write
+from otpy.horde._storage.table import PARTS, StateRow, Table, Write
 
 PROOF = "otpy proof"
 # After this many seconds, a test row counts as abandoned and may be deleted.
@@ -17,7 +17,7 @@ MAX_ROWS = 100_000
 def new_proof(wall: float, random: int) -> Write:
     """Return the write that inserts a random row for another node to find."""
     tag = f"{random:032x}"
-    row = Row(encode_stored(None), tag, None, 0)
+    row = StateRow(encode_stored(None), tag, None, 0)
     return Write(encode_key((PROOF, (int(wall), tag))), (GenServer, PROOF), None, row)
 
 

@@ -27,8 +27,7 @@ from otpy.horde._storage.queue import TableQueue
 from otpy.horde._storage.row_names import RowNames
 from otpy.horde._storage.sql import Locked, RowRefused, Rows
 from otpy.horde._storage.stored_key import key_in, stored_key
-from otpy.horde._storage.table import Row as StoredRow
-from otpy.horde._storage.table import Table, Write
+from otpy.horde._storage.table import StateRow, Table, Write
 from otpy.terms.errors import BadArgument, StoreError
 
 PAGE = 200  # the maximum number of rows that one step reads
@@ -36,7 +35,7 @@ BATCH = 25  # rows in one transaction; few, because their servers cannot save me
 PAUSES = (0.0, 0.0, 0.2, 0.8)  # seconds before each retry of a locked or postponed row
 
 
-class Step(NamedTuple):
+class RefreshedPage(NamedTuple):
     """The result of refreshing one page. After the last page, ``cursor`` is None."""
 
     refreshed: int
@@ -58,12 +57,12 @@ class Refresh:
         self.failed: dict[str, tuple[Any, str]] = {}  # key and cause, by the id in ``otpy_keys``
         self.without_row: set[str] = set()
 
-    def step(self, cursor: Any) -> Step:
+    def step(self, cursor: Any) -> RefreshedPage:
         """Process the page at ``cursor``, or the first page if ``cursor`` is None."""
         prefixes, after = cursor or (self.prefixes, None)
         return self._write_page(prefixes, after) if prefixes else self._find_orphans(after)
 
-    def _write_page(self, prefixes: list[str], after: browsing.Cursor | None) -> Step:
+    def _write_page(self, prefixes: list[str], after: browsing.Cursor | None) -> RefreshedPage:
         page, cursor = self.query(
             lambda table: browsing.page(self.names, table, prefixes[0], after, True, self.cls)
         )
@@ -76,7 +75,9 @@ class Refresh:
                 again = self._write_rows(self.query(partial(browsing.rows_of_ids, ids=again)))
         rest = (prefixes, (cursor[0], min(PAGE, cursor[1]))) if cursor else (prefixes[1:], None)
         without_row = len(self.without_row - self.failed.keys())
-        return Step(len(page) - len(self.failed), without_row, [*self.failed.values()], [], rest)
+        return RefreshedPage(
+            len(page) - len(self.failed), without_row, [*self.failed.values()], [], rest
+        )
 
     def _write_rows(self, rows: Rows) -> list[str]:
         """Write the user's rows for these saved states, and return the ids that need a retry.
@@ -111,20 +112,20 @@ class Refresh:
             self.without_row.add(columns.id)
         if change is None:
             return None
-        same = StoredRow(b"", columns.tag, None, 0)
+        same = StateRow(b"", columns.tag, None, 0)
         return Write(columns.identity, (self.cls, key), columns.tag, same, user_row=change)
 
-    def _find_orphans(self, after: tuple[Any, ...] | None) -> Step:
+    def _find_orphans(self, after: tuple[Any, ...] | None) -> RefreshedPage:
         page = self.query(partial(self._user_keys, after, None))
         if not page:
-            return Step(0, 0, [], [], None)
+            return RefreshedPage(0, 0, [], [], None)
         if suspects := self._without_key(page):
             # Read the page again, because a server may have been deleted meanwhile, together with
             # its row in the user's table. That row must not be reported as lacking a server.
             still_there = self.query(partial(self._user_keys, after, page[-1]))
             suspects = self._without_key([row for row in still_there if row in suspects])
         orphans = [plain_child((self.cls, self.user_table.keys_of(x)[0]))[1] for x in suspects]
-        return Step(0, 0, [], orphans, ([], page[-1]))
+        return RefreshedPage(0, 0, [], orphans, ([], page[-1]))
 
     def _user_keys(
         self, after: tuple[Any, ...] | None, last: tuple[Any, ...] | None, table: Table

@@ -29,7 +29,7 @@ from otpy.horde._storage.scripts import (
     tag_suffix,
     writer_marks,
 )
-from otpy.horde._storage.table import PARTS, Due, Row, Table
+from otpy.horde._storage.table import PARTS, Due, StateRow, Table
 from otpy.horde._storage.task_rows import remove_row
 from otpy.terms.errors import NotSendable, StoreError
 
@@ -37,7 +37,7 @@ from otpy.terms.errors import NotSendable, StoreError
 # maximum number of remembered rows.
 MAX_CURSORS = 1_000
 MAX_PAGE = 200  # rows that a listing reads at a time under an alternative name of a class
-Found = Row | StoreError | None
+Found = StateRow | StoreError | None
 
 
 def name_in(identity: bytes) -> str:
@@ -117,10 +117,10 @@ class RowNames:
 
     def owned(
         self, cls: type, identities: Sequence[bytes], rows: Sequence[Found]
-    ) -> dict[bytes, Row | StoreError]:
+    ) -> dict[bytes, StateRow | StoreError]:
         """Return the ``rows`` that belong to the server, by identity. The server uses the first."""
         found = {x: row for x, row in zip(identities, rows, strict=True) if row is not None}
-        tags = {x: row.tag if isinstance(row, Row) else "" for x, row in found.items()}
+        tags = {x: row.tag if isinstance(row, StateRow) else "" for x, row in found.items()}
         return {one: found[one] for one in self._owned(cls, identities, tags)}
 
     def _owned(
@@ -182,7 +182,7 @@ class RowNames:
         owner = self.of(cls).marks if has_owner else frozenset[str]()
         return tag_suffix(owner, marks_of(*self.script) if b"_main__:" in state else frozenset())
 
-    def body(self, cls: type, identity: bytes, row: Row) -> Body:
+    def body(self, cls: type, identity: bytes, row: StateRow) -> Body:
         """Return a row's contents, with class names translated to those of this program.
 
         Raises ``DecodeError``.

@@ -9,7 +9,7 @@ from otpy.horde._storage import archive
 from otpy.horde._storage._machines.books import NO_BOOKS, Books, Task
 from otpy.horde._storage.row_body import unpacked
 from otpy.horde._storage.sql import Dialect, listed
-from otpy.horde._storage.table import PARTS, Row, Table, Write
+from otpy.horde._storage.table import PARTS, StateRow, Table, Write
 from otpy.horde._storage.trouble import log_dropped
 from otpy.terms.errors import StoreError
 from otpy.terms.texts import shown
@@ -29,9 +29,9 @@ class Trouble(NamedTuple):
     is_exact: bool  # False if ``total`` is only a lower bound
 
 
-def books_in(row: Row | StoreError | None) -> Books | None:
+def books_in(row: StateRow | StoreError | None) -> Books | None:
     """Return the saved tasks and receipts in a row, or None if they cannot be read."""
-    if not isinstance(row, Row):
+    if not isinstance(row, StateRow):
         return NO_BOOKS if row is None else None
     try:
         return unpacked(row.state, None).books
@@ -92,7 +92,7 @@ def _within_budget(sql: Dialect, ids: list[str]) -> list[str]:
 
 def _troubled_in(state: object) -> list[Task | None]:
     """Return the failed or stuck tasks in a row, or ``[None]`` if the row is damaged."""
-    books = books_in(Row(state, "", None, 0)) if type(state) is bytes else None
+    books = books_in(StateRow(state, "", None, 0)) if type(state) is bytes else None
     return [None] if books is None else [x for x in books.tasks.values() if x.is_troubled]
 
 

@@ -32,7 +32,7 @@ EXAMPLES = {
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class TaskOptions:
     """The options of one function. A policy that is None has its default."""
 
     timeout: float | None = TIMEOUT
@@ -91,9 +91,9 @@ def _state(task: Task, result: Any, error: BaseException | None) -> "RetryCallSt
     return state
 
 
-def options_of(function: object) -> Options:
+def options_of(function: object) -> TaskOptions:
     """Return the options that a function has declared, or the defaults."""
-    return getattr(function, ATTRIBUTE, None) or Options()
+    return getattr(function, ATTRIBUTE, None) or TaskOptions()
 
 
 def task_options(
@@ -143,7 +143,7 @@ def task_options(
     def declare(function: F) -> F:
         if not callable(function):
             raise BadArgument("horde.task_options needs a function; put it below other decorators")
-        setattr(function, ATTRIBUTE, Options(seconds, wait, stop, retry, concurrency))
+        setattr(function, ATTRIBUTE, TaskOptions(seconds, wait, stop, retry, concurrency))
         return function
 
     return declare

@@ -11,7 +11,7 @@ import msgspec
 from otpy.distribution.codec import DecodeError, decode_exact
 from otpy.distribution.codec.format import TUPLE, array_head, write
 from otpy.horde._storage._machines.books import Task
-from otpy.horde._tasks._machines.pool import Name, Need, Pool, Wait, Waiter
+from otpy.horde._tasks._machines.pool import Name, Need, Pool, Wait, WaitingKey
 from otpy.horde._tasks.options import options_of
 from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
@@ -74,7 +74,7 @@ class Room:
 
         ``others`` are the pools of other hordes, which get any free capacity first.
         """
-        waiters: list[Waiter] = []
+        waiters: list[WaitingKey] = []
         with self.lock:
             yield
             for pool in (*others, *self.pools):
@@ -97,12 +97,12 @@ class Room:
         """Count one attempt with ``tasks`` tasks toward the limits; return False if at a limit."""
         return self._pool(need.name).take(need, tasks)
 
-    def wait(self, key: bytes, waiter: Waiter, waits: Iterable[Wait]) -> None:
+    def wait(self, key: bytes, waiter: WaitingKey, waits: Iterable[Wait]) -> None:
         """Queue a key's due tasks. ``waiter`` is notified when one of the tasks may start."""
         for wait in waits:
             self._pool(wait.need.name).wait(key, waiter, wait, self.wall())
 
-    def leave(self, key: bytes, waiter: Waiter | None) -> None:
+    def leave(self, key: bytes, waiter: WaitingKey | None) -> None:
         """Remove a key from all queues, but only if the key was queued with this ``waiter``."""
         if waiter is None or self.waiter(key) is not waiter:
             return
@@ -118,7 +118,7 @@ class Room:
             for pool in others:
                 pool.give_turn(name)
 
-    def waiter(self, key: bytes) -> Waiter | None:
+    def waiter(self, key: bytes) -> WaitingKey | None:
         """Return the waiter that represents a key in the queues, or None if it is not queued."""
         tickets = self.functions.tickets.get(key) or self.requests.tickets.get(key)
         return tickets[0].waiter if tickets else None

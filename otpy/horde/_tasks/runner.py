@@ -59,10 +59,10 @@ class Run:
     unhandled: set[str] = field(default_factory=set[str])
     new_trace: str | None = None  # the header of the trace that a delayed task has begun
     unclaimed_ticks: int = 0
-    is_interrupted: bool = False  # see ``Runner.interrupt``
+    is_interrupted: bool = False  # see ``TaskRunner.interrupt``
 
 
-class Runner:
+class TaskRunner:
     """Runs a horde's saved tasks on this node. Any process of the node may call the methods."""
 
     def __init__(self, node: Node, server: Pid, horde: str, max_functions: int) -> None:

@@ -33,8 +33,8 @@ from otpy.horde._tasks._machines.schedule import (
     Blocked,
     Ended,
     Failed,
-    Lost,
     Outcome,
+    ReceiverLost,
 )
 from otpy.horde._tasks.attempts import MAX_ERROR, error_text, stored_or_empty
 from otpy.horde._tasks.options import options_of
@@ -116,13 +116,13 @@ class Telling:
                 case ("reply", answer):
                     return self._answered(answer)
                 case ("error", (reason, _)) if is_node_lost(reason):
-                    return Lost(NODE_LOST)
+                    return ReceiverLost(NODE_LOST)
                 case _:
                     with span_of(request_name(self.once.request), self.task.trace):
                         return self._call_or_give_up()
         except OtpyError as error:
             if isinstance(error, MaybeHandled) and is_node_lost(error.reason):
-                return Lost(NODE_LOST)
+                return ReceiverLost(NODE_LOST)
             is_unfit = isinstance(error, NotHandled) and is_refused_kind(error)
             return Blocked(NO_IDS if is_unfit else _text(error))
 

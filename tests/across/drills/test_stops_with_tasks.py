@@ -91,7 +91,7 @@ from otpy.testing import eventually
 begun = threading.Event()
 
 def mail():
-    runner = find(current().node, "shop").runner
+    runner = find(current().node, "shop").task_runner
     begun.set()
     eventually(lambda: runner.is_stopping, 60)
     horde.call("shop", (Order, "new"), Order.say("called"), 60)

@@ -18,7 +18,7 @@ from otpy.horde._key.horde import Hordes
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed
-from otpy.horde._storage.table import Row, Write, table_at
+from otpy.horde._storage.table import StateRow, Write, table_at
 from otpy.runtime._current import current
 
 BATCH = 1000  # rows that are written at a time
@@ -82,7 +82,7 @@ def row_of(key, due, function=None, *args):
         work = encode_stored((function, args, {}))
         task = Task(str(uuid4()), function.__name__, work, None, None, due)
         column = packed(Body(column, None, Books({task.id: task})))
-    return Write(identity(child), child, None, Row(column, uuid4().hex, due, 0))
+    return Write(identity(child), child, None, StateRow(column, uuid4().hex, due, 0))
 
 
 def call_all(keys, request):
@@ -137,7 +137,7 @@ class Shop:
 
     def serve(self, seconds):
         """Call new keys for some time; return the most running keys, and how the calls went."""
-        keys = current().node.own(Hordes).table["shop"].keys
+        keys = current().node.own(Hordes).by_name["shop"].keys
         until = time.monotonic() + seconds
         durations = []
         failures = []

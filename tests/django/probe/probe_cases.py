@@ -41,7 +41,7 @@ from otpy._stores.mysql import mysql_url
 from otpy.django import DatabaseElection, DatabaseLedger, DatabaseStore
 from otpy.django._databases import _mysql_url
 from otpy.horde._routing.key_values import identity
-from otpy.horde._storage.table import Row, Write, table_at
+from otpy.horde._storage.table import StateRow, Write, table_at
 from otpy.testing import assert_receive, eventually, suites
 from tests.horde import task_sql
 
@@ -414,7 +414,7 @@ def test_stored_entries_do_not_outlast_their_test(name, by_url, settings, tmp_pa
 def test_stored_keys_do_not_outlast_their_test(node, mode, by_url, tmp_path):
     Subscription.objects.create(customer=mode)  # SQLite is locked until the rollback
     table = table_at(tmp_path / "real.db" if by_url else DatabaseStore(), "carts")
-    write = Write(identity((Plain, 1)), (Plain, 1), None, Row(b"", "1", None, 0))
+    write = Write(identity((Plain, 1)), (Plain, 1), None, StateRow(b"", "1", None, 0))
     assert table.write([write]) == [True]
     assert table.again().load([write.identity]) == [write.row]
     assert not (tmp_path / "real.db").exists()

@@ -22,7 +22,7 @@ from random import Random
 
 from otpy.crdt._machines.exchange import Discover, Exchange, Send, SendChanges
 from otpy.crdt._machines.messages import packed, read
-from otpy.horde._key._machines.key_rows import KeyRows, Moved
+from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._members._machines.liveness import LEAVING, Liveness
 from otpy.horde._routing._machines.directory import REPEAT_TIME, Claim, Directory, Grant, Release
 from otpy.terms.pid import Pid
@@ -54,7 +54,7 @@ class Supervisor:
         self.exchange = Exchange(me)
         self.map = self.exchange.map
         self.liveness = Liveness(self.exchange, GRACE, None, 0.0)
-        self.rows = KeyRows(self.map)
+        self.records = KeyRecords(self.map)
         self.keys = {}  # "runs" or "rests" for each
         self.directory = cluster.make(me, self.map, self.keys.keys, GRACE)
         self.inbox = []
@@ -86,7 +86,7 @@ class Supervisor:
                 heard = read(message.to_tuple())
                 is_connected = (sender, self.me) in self.cluster.sessions
                 changed, effects = self.exchange.message(heard, self.cluster.now, is_connected)
-                self.rows.changed(changed)
+                self.records.changed(changed)
                 self.do(effects)
 
     def do(self, effects):
@@ -119,7 +119,7 @@ class Supervisor:
         self.inbox.clear()
         self.directory.advance(now)
         self.cluster.check_shards(self)
-        self.rows.write(lambda: self.cluster.new_parcel(self.me))
+        self.records.write(lambda: self.cluster.new_parcel(self.me))
         self.take_parcels()
         self.wake_keys()
         self.do(self.exchange.flush(ask=self.is_leaving(self.me)))
@@ -137,13 +137,13 @@ class Supervisor:
             self.cluster.is_split |= pid in self.cluster.supervisors
 
     def take_parcels(self):
-        before = {*self.rows.parcels}
-        for moved in self.rows.take(self.directory.ready):
+        before = {*self.records.parcels}
+        for moved in self.records.take(self.directory.ready):
             self.cluster.seen["moves"] += 1
             self.keys.setdefault(moved.identity, "rests")
             if self.directory.hosts(moved.identity):
                 self.directory.contested[moved.identity] = None
-        self.cluster.taken |= before - {*self.rows.parcels}
+        self.cluster.taken |= before - {*self.records.parcels}
 
     def wake_keys(self):
         for key, state in self.keys.items():
@@ -166,7 +166,7 @@ class Supervisor:
         self.directory.left.append(key)
 
     def pack(self, key):
-        self.rows.pack(Moved(key, None, False, None))
+        self.records.pack(Moved(key, None, False, None))
         self.release(key)
 
     def contest(self):
@@ -474,10 +474,10 @@ class Cluster:
         self.seen["checked starts"] += 1
         for other in self.supervisors.values():
             assert other is one or key not in other.keys, f"{one.me} starts a key of {other.me}"
-            for row in other.rows.parcels.keys() - self.taken:
-                if self.packers[row[1]] in one.given_up and row not in one.rows.parcels:
+            for row in other.records.parcels.keys() - self.taken:
+                if self.packers[row[1]] in one.given_up and row not in one.records.parcels:
                     continue
-                is_packed = any(moved.identity == key for moved in other.rows._read(row))
+                is_packed = any(moved.identity == key for moved in other.records._read(row))
                 assert not is_packed, f"{one.me} starts a key that is in a parcel"
 
     def flaws(self):
@@ -486,7 +486,7 @@ class Cluster:
         for one in everyone:
             if one.directory.known != {other.me for other in self.staying()}:
                 yield f"{one.me} has a wrong view"
-            if one.rows.parcels or "rests" in one.keys.values():
+            if one.records.parcels or "rests" in one.keys.values():
                 yield f"a move does not end on {one.me}"
         for key in KEYS:
             owners = [one for one in everyone if one.directory.is_ready(key, self.now)]

@@ -9,8 +9,8 @@ from collections import Counter
 
 from otpy.crdt._machines.messages import read
 from otpy.horde._children._machines.entries import FINAL, place
+from otpy.horde._children._machines.entry_index import REMEMBERED_TIME
 from otpy.horde._children._machines.supervisor import Children, Start, Stop
-from otpy.horde._children._machines.table import REMEMBERED_TIME
 from otpy.horde._members._machines.liveness import Liveness
 from tests.crdt.pure.replicas import Network
 

@@ -16,7 +16,7 @@ def steps_of_one(registrations, holders):
     with counted(copies=True) as work:
         for key, pid in enumerate(pids):
             names.register(key, pid, None, lambda other: True)
-    assert len(names.rows) == registrations
+    assert len(names.records) == registrations
     assert len(names.keys_of(pids[0])) == registrations // holders
     return work.steps / registrations
 
@@ -41,4 +41,4 @@ def test_the_loser_of_a_conflict_does_not_get_the_name_back_when_the_winner_ends
     assert a.keys_of(winner) == ["x"]
     b.pid_down(winner)
     a.changed(a.map.receive(b.map.changes_since(a.map.vector)))
-    assert a.rows == {}
+    assert a.records == {}

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from otpy.horde._children._machines import table
+from otpy.horde._children._machines import entry_index
 from otpy.horde._children._machines.entries import place, read
 from otpy.horde._children._machines.supervisor import Children
 from otpy.terms.pid import Pid
@@ -89,7 +89,7 @@ def _without_ends(entry):
 @pytest.mark.full_run
 @pytest.mark.parametrize(("rank", "first"), [(_only_the_epoch, 100), (_without_ends, 75)])
 def test_a_wrong_order_of_entries_is_found(monkeypatch, rank, first):
-    monkeypatch.setattr(table, "_rank", rank)
+    monkeypatch.setattr(entry_index, "_rank", rank)
     for seed in range(first, first + 600):
         try:
             play(seed)

@@ -5,8 +5,8 @@ import pytest
 from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT
 from otpy.crdt._machines.replicated_map import ReplicatedMap
 from otpy.horde._children._machines.entries import Entry, Facts, name_epoch, place, read, written
-from otpy.horde._children._machines.supervisor import Children, Choose, Dropped, Start, Stop
-from otpy.horde._children._machines.table import REMEMBERED_TIME, TOMBSTONE_TIME
+from otpy.horde._children._machines.entry_index import REMEMBERED_TIME, TOMBSTONE_TIME
+from otpy.horde._children._machines.supervisor import Children, Choose, HandOffDropped, Start, Stop
 from otpy.terms.pid import Pid
 
 A, B, C = ALL = [Pid(1, node, 0, 1) for node in "abc"]  # the oldest first
@@ -57,7 +57,7 @@ def test_only_the_oldest_supervisor_takes_over_even_while_it_is_briefly_out_of_r
 
 @pytest.mark.parametrize(
     ("leaves", "data", "expected"),
-    [(False, None, [Start]), (True, None, [Dropped, Start]), (True, b"tea", [Start])],
+    [(False, None, [Start]), (True, None, [HandOffDropped, Start]), (True, b"tea", [Start])],
 )
 def test_a_takeover_reports_a_hand_off_that_was_due_and_is_missing(leaves, data, expected):
     a, _, c = horde()
@@ -90,7 +90,7 @@ def test_a_hand_off_after_the_start_is_reported_once_unless_the_child_began_with
     take_over(a)
     c.hold("x", b"tea")
     share(a, c)
-    assert kinds(compare(a)) == ([] if secured else [Dropped])
+    assert kinds(compare(a)) == ([] if secured else [HandOffDropped])
     assert compare(a) == []
 
 

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 
 from otpy.crdt._machines.replicated_map import Key, ReplicatedMap
 from otpy.horde._children._machines.entries import FINAL, Entry, Facts, place, score
-from otpy.horde._children._machines.table import MEMBERS, UNLIMITED, Table
+from otpy.horde._children._machines.entry_index import MEMBERS, UNLIMITED, EntryIndex
 from otpy.horde._members._machines.liveness import LEAVING, May
 from otpy.terms.pid import Pid
 
@@ -63,14 +63,14 @@ class Choose:
 
 
 @dataclass(slots=True)
-class Dropped:
+class HandOffDropped:
     """Report that a child's handed-off state is lost, so that the child runs without it."""
 
     key: Key
     why: str
 
 
-Effect = Start | Stop | Choose | Dropped
+Effect = Start | Stop | Choose | HandOffDropped
 
 
 @dataclass(slots=True)
@@ -86,7 +86,7 @@ class View:
     gone: Gone
 
 
-class Children(Table):
+class Children(EntryIndex):
     """The state machine that decides which children the supervisor ``me`` runs.
 
     ``distribution`` and ``room``, the limit on children, apply only to children that move or are
@@ -500,7 +500,9 @@ class Children(Table):
             entry = self._with_origin(key, entry)
         else:
             if lost in self.leaving and entry.state == "running" and entry.data is None:
-                effects.append(Dropped(key, f"{lost.node} ended before handing the state over"))
+                effects.append(
+                    HandOffDropped(key, f"{lost.node} ended before handing the state over")
+                )
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
             # The lost owner may have started the child. Treat the next start as a restart, which is
@@ -573,7 +575,7 @@ class Children(Table):
         ``kept`` is the hash of the hand-off that the child does get.
         """
         if any(one.hand_off is not None and hash(one.hand_off) != kept for one in self.losers(key)):
-            return [Dropped(key, "the child was taken over before its hand-off arrived")]
+            return [HandOffDropped(key, "the child was taken over before its hand-off arrived")]
         return []
 
     def _is_confirmed(

@@ -1,17 +1,18 @@
 """The names of a horde's registry on one node, on top of a replicated map.
 
-Each key has at most one row ``(pid, value, epoch)``. Rules:
+Each key has at most one record ``(pid, value, epoch)``. Rules:
 
-1. A key is free if it has no row, or if the process in its row has ended or is unreachable. A
+1. A key is free if it has no record, or if the process in its record has ended or is unreachable. A
    process that takes over such a key gets a higher epoch. A child of a horde brings an epoch of its
    own (``entries.name_epoch``).
-2. Of two concurrent rows, the row with the higher epoch wins. A hash of the key and the node breaks
-   a tie. No clock is involved, so all nodes choose the same row. If the user has given a
-   ``resolve`` function, the node of the winning row calls it for the final decision, and until then
-   each node keeps the row that it had.
-3. While a process lives, only its own node removes its row. Only that node notifies the process of
-   a lost conflict, and does so once.
-4. If the row of a living process is removed nevertheless, the node of that process writes it again.
+2. Of two concurrent records, the record with the higher epoch wins. A hash of the key and the node
+   breaks a tie. No clock is involved, so all nodes choose the same record. If the user has given a
+   ``resolve`` function, the node of the winning record calls it for the final decision, and until
+   then each node keeps the record that it had.
+3. While a process lives, only its own node removes its record. Only that node notifies the process
+   of a lost conflict, and does so once.
+4. If the record of a living process is removed nevertheless, the node of that process writes it
+   again.
 """
 
 from collections.abc import Callable
@@ -24,7 +25,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.values import is_tuple
 
 META = "meta"  # metadata is stored in the map under ``(META, key)``
-Row = tuple[Pid, Any, int]
+Record = tuple[Pid, Any, int]
 
 
 @dataclass(slots=True)
@@ -57,14 +58,14 @@ class Conflict:
 
 @dataclass(slots=True)
 class Undecided:
-    """Asks the user's ``resolve`` function to choose between two rows.
+    """Asks the user's ``resolve`` function to choose between two records.
 
     The loser must then be passed to ``Names.decided``.
     """
 
     key: Key
-    first: Row
-    second: Row
+    first: Record
+    second: Record
 
 
 Event = Registered | Unregistered | Conflict | Undecided
@@ -77,15 +78,15 @@ class Keys(dict[Key, None]):
 NONE = Keys()
 
 
-def _is_row(value: Any) -> TypeGuard[Row]:
+def _is_record(value: Any) -> TypeGuard[Record]:
     return is_tuple(value) and len(value) == 3 and type(value[0]) is Pid and type(value[2]) is int
 
 
-def rank(key: Key, row: Row) -> tuple[int, bytes, Pid]:
-    """Return the rank of a row in a conflict; the highest wins."""
-    pid = row[0]
+def rank(key: Key, record: Record) -> tuple[int, bytes, Pid]:
+    """Return the rank of a record in a conflict; the highest wins."""
+    pid = record[0]
     digest = blake2b(f"{key!r}\0{pid.node}".encode("utf-8", "replace"), digest_size=8).digest()
-    return row[2], digest, pid
+    return record[2], digest, pid
 
 
 class Names:
@@ -108,7 +109,7 @@ class Names:
         self.reports = reports
         self.asks = asks
         self.undecided: dict[Key, None] = {}
-        self.rows: dict[Key, Row] = {}
+        self.records: dict[Key, Record] = {}
         self.held: dict[Pid, Any] = {}  # each process's only key, or ``Keys`` if it has several
         self.meta: dict[Key, tuple[Any, float]] = {}  # each metadata value, and when it was written
         self.unregistered = 0  # how many keys the processes of this node have unregistered so far
@@ -124,9 +125,10 @@ class Names:
 
         Return None on success, or the process that already has the key.
         """
-        if key not in self.rows and key in self.map.entries:
-            self._row_changed(key)  # another node's row has just arrived, and is not applied yet
-        old = self.rows.get(key)
+        if key not in self.records and key in self.map.entries:
+            # Another node's record has just arrived, and is not applied yet.
+            self._record_changed(key)
+        old = self.records.get(key)
         if old is not None and reachable(old[0]):
             return old[0]
         self._put(key, (pid, value, epoch if old is None else max(epoch, old[2] + 1)))
@@ -134,8 +136,8 @@ class Names:
 
     def unregister(self, key: Key, pid: Pid) -> bool:
         """Remove a key of a process; return whether the process had it."""
-        row = self.rows.get(key)
-        if row is None or row[0] != pid:
+        record = self.records.get(key)
+        if record is None or record[0] != pid:
             return False
         self._delete(key, pid)
         self._set(key, self._winner(key))
@@ -147,10 +149,10 @@ class Names:
 
     def update(self, key: Key, pid: Pid, value: Any) -> bool:
         """Replace the value of a process's key; return whether the process has the key."""
-        row = self.rows.get(key)
-        if row is None or row[0] != pid:
+        record = self.records.get(key)
+        if record is None or record[0] != pid:
             return False
-        self._put(key, (pid, value, row[2]))
+        self._put(key, (pid, value, record[2]))
         return True
 
     def pid_down(self, pid: Pid) -> None:
@@ -186,7 +188,7 @@ class Names:
             if is_tuple(key) and len(key) == 2:
                 self._meta_changed(key)
             else:
-                self._row_changed(key)
+                self._record_changed(key)
 
     def _meta_changed(self, key: Key) -> None:
         found = latest(self.map.versions(key))
@@ -195,14 +197,15 @@ class Names:
         else:
             self.meta[key[1]] = found
 
-    def _row_changed(self, key: Key) -> None:
-        old = self.rows.get(key)
+    def _record_changed(self, key: Key) -> None:
+        old = self.records.get(key)
         versions = self.map.entries.get(key, ())
-        if old is None and len(versions) == 1 and _is_row(versions[0].value):
-            row = self.rows[key] = versions[0].value  # the usual case: a new key without a conflict
-            self._hold(row[0], key)
+        if old is None and len(versions) == 1 and _is_record(versions[0].value):
+            # This is the usual case: a new key without a conflict.
+            record = self.records[key] = versions[0].value
+            self._hold(record[0], key)
             if self.reports:
-                self.events.append(Registered(key, row[0], row[1]))
+                self.events.append(Registered(key, record[0], record[1]))
             return
         new = self._winner(key)
         rival = None if new is None else self._rival(key, new)
@@ -210,9 +213,8 @@ class Names:
             if self.is_here(new[0]) and key not in self.undecided:
                 self.undecided[key] = None
                 self.events.append(Undecided(key, new, rival))
-            new = next(
-                (row for row in self._rows(key) if old is not None and row[0] == old[0]), new
-            )
+            same = (one for one in self._records(key) if old is not None and one[0] == old[0])
+            new = next(same, new)
         if old is not None and self.is_here(old[0]) and (new is None or new[0] != old[0]):
             if new is None:
                 self._put(key, (old[0], old[1], old[2] + 1))
@@ -222,58 +224,58 @@ class Names:
         if rival is not None:
             return
         losers = [one for one in self.map.versions(key) if one.value is not new]
-        losers = [one for one in losers if not _is_row(one.value) or self.is_here(one.value[0])]
+        losers = [one for one in losers if not _is_record(one.value) or self.is_here(one.value[0])]
         if losers:
             self.map.delete(key, losers)
 
-    def _rows(self, key: Key) -> list[Row]:
-        return [one.value for one in self.map.versions(key) if _is_row(one.value)]
+    def _records(self, key: Key) -> list[Record]:
+        return [one.value for one in self.map.versions(key) if _is_record(one.value)]
 
-    def _winner(self, key: Key) -> Row | None:
-        rows = self._rows(key)
-        if len(rows) < 2:
-            return rows[0] if rows else None
-        return max(rows, key=lambda row: rank(key, row))
+    def _winner(self, key: Key) -> Record | None:
+        records = self._records(key)
+        if len(records) < 2:
+            return records[0] if records else None
+        return max(records, key=lambda record: rank(key, record))
 
-    def _rival(self, key: Key, winner: Row) -> Row | None:
-        """Return the best row that competes with ``winner``, if ``resolve`` decides conflicts."""
+    def _rival(self, key: Key, winner: Record) -> Record | None:
+        """Return the best rival of ``winner``, if ``resolve`` decides conflicts."""
         if not self.asks:
             return None
-        rows = [row for row in self._rows(key) if row[0] != winner[0]]
-        return max(rows, key=lambda row: rank(key, row), default=None)
+        records = [record for record in self._records(key) if record[0] != winner[0]]
+        return max(records, key=lambda record: rank(key, record), default=None)
 
     def decided(self, key: Key, loser: Pid) -> None:
-        """Remove the row of the process that the user's ``resolve`` function has rejected."""
+        """Remove the record of the process that the user's ``resolve`` function has rejected."""
         self.undecided.pop(key, None)
         # If one of the two processes has ended meanwhile, the survivor keeps the key.
-        if len({row[0] for row in self._rows(key)}) > 1:
+        if len({record[0] for record in self._records(key)}) > 1:
             self._delete(key, loser)
-        self._row_changed(key)
+        self._record_changed(key)
 
     def remove(self, gone: Callable[[Pid], bool]) -> None:
-        """Remove the rows of processes that have ended with their node."""
+        """Remove the records of processes that have ended with their node."""
         found = [
             (key, one.value[0])
             for key, versions in self.map.entries.items()
             for one in versions
-            if _is_row(one.value) and gone(one.value[0])
+            if _is_record(one.value) and gone(one.value[0])
         ]
         for key, pid in found:
             self._delete(key, pid)
-            self._row_changed(key)
+            self._record_changed(key)
 
-    # Updating ``rows`` and its index by process.
+    # Updating ``records`` and its index by process.
 
-    def _put(self, key: Key, row: Row) -> None:
-        self.map.put(key, row)
-        self._set(key, row)
+    def _put(self, key: Key, record: Record) -> None:
+        self.map.put(key, record)
+        self._set(key, record)
 
-    def _set(self, key: Key, new: Row | None) -> None:
-        old = self.rows.get(key)
+    def _set(self, key: Key, new: Record | None) -> None:
+        old = self.records.get(key)
         if new is None:
-            self.rows.pop(key, None)
+            self.records.pop(key, None)
         else:
-            self.rows[key] = new
+            self.records[key] = new
         moved = old is None or new is None or old[0] != new[0]
         if old is not None and moved:
             keys = self._keys(old[0])
@@ -307,4 +309,4 @@ def _equal(one: Any, other: Any) -> bool:
 
 
 def _pid_of(version: Version) -> Pid | None:
-    return version.value[0] if _is_row(version.value) else None
+    return version.value[0] if _is_record(version.value) else None

@@ -21,7 +21,7 @@ OFFER_TICKS = 2
 Name = str | bytes  # names a queue: a function's name, or the digest of a request's receiver
 
 
-class Waiter(Protocol):
+class WaitingKey(Protocol):
     """The object to notify when a key may start a waiting task.
 
     The waiter belongs to the key's process, or to the waker while the key is stopped.
@@ -52,7 +52,7 @@ class Ticket:
     """The position of one key in one queue."""
 
     key: bytes
-    waiter: Waiter | None  # None once the key has left the queue
+    waiter: WaitingKey | None  # None once the key has left the queue
     queue: "Queue"
     tasks: int  # how many of the key's tasks have not been offered a place yet
     offers: int = 0
@@ -125,7 +125,7 @@ class Pool:
             queue.has_turn = True
             heappush(self.turns, (queue.turn, next(self.numbers), queue))
 
-    def wait(self, key: bytes, waiter: Waiter, wait: Wait, wall: float) -> None:
+    def wait(self, key: bytes, waiter: WaitingKey, wait: Wait, wall: float) -> None:
         """Put a key into a queue."""
         name = wait.need.name
         if (queue := self.queues.get(name)) is None:
@@ -152,9 +152,9 @@ class Pool:
             ticket.waiter = None
             self.free(ticket.queue.need.name, ticket.offers, ticket.offers)
 
-    def offer(self) -> list[Waiter]:
+    def offer(self) -> list[WaitingKey]:
         """Reserve the free places for the next keys in line; return the waiters to notify."""
-        waiters: list[Waiter] = []
+        waiters: list[WaitingKey] = []
         while self.turns and self.taken < self.size:
             *_, queue = heappop(self.turns)
             queue.has_turn = False

@@ -72,13 +72,13 @@ class Blocked:
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class ReceiverLost:
     """An attempt to send a request, during which the node of the receiver was lost."""
 
     error: str
 
 
-Outcome = Ended | Failed | Blocked | Lost
+Outcome = Ended | Failed | Blocked | ReceiverLost
 
 
 class Holder(Protocol):
@@ -291,7 +291,7 @@ class Schedule:
         # How many earlier attempts of a saved request ended with a lost node.
         losses = 0 if task.receiver is None else max(0, task.unfinished - 1)
         task = replace(task, at=wall, unfinished=0, began=task.began or wall)
-        if isinstance(outcome, Lost):
+        if isinstance(outcome, ReceiverLost):
             later = wall + self._unfinished_pause(losses + 1)
             self._change(task, at=later, unfinished=losses + 1, blocks=0, error=outcome.error)
         elif isinstance(outcome, Blocked):

@@ -23,7 +23,7 @@ from otpy.horde._key.graceful_stop import (
     is_in_ending_tree,
     running_hordes,
 )
-from otpy.horde._key.horde import Horde
+from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.saving import LOG
 from otpy.horde._key.tasks import KeyTasks
 from otpy.horde._routing.router import DRAIN_SHARE
@@ -43,13 +43,13 @@ LONGEST_SHARE = 0.5  # the fraction of the horde's time to stop that saves and t
 SILENCE_SHARE = 0.125
 
 
-class LastWork:
+class WorkBeforeStop:
     """Waits for saves, tasks and casts at the beginning of a horde's stop.
 
     ``serve(seconds)`` lets the horde server handle one message, waiting at most that long for it.
     """
 
-    def __init__(self, horde: Horde, serve: Callable[[float], None]) -> None:
+    def __init__(self, horde: LocalHorde, serve: Callable[[float], None]) -> None:
         self.horde = horde
         self.node = horde.node
         self.now = horde.node.clock.now
@@ -64,7 +64,7 @@ class LastWork:
         self.hordes = [
             one
             for one in running_hordes(self.node)
-            if one is horde or (not one.runner.is_stopping and graceful_stop(one) is not None)
+            if one is horde or (not one.task_runner.is_stopping and graceful_stop(one) is not None)
         ]
         self.patience = min(SLOW_SAVE, SILENCE_SHARE * time_left)
         self.has_interrupted = False
@@ -82,7 +82,7 @@ class LastWork:
         for horde in self.hordes:
             self._save_changes_of(horde)
 
-    def _save_changes_of(self, horde: Horde) -> None:
+    def _save_changes_of(self, horde: LocalHorde) -> None:
         queue = horde.storage.queue
         if queue is None or horde.key_options.save_interval is None:
             return
@@ -118,7 +118,7 @@ class LastWork:
             if not any(run in unsaved or _is_being_delivered(run) for run in awaited):
                 break
             self._serve_for(POLL_INTERVAL)
-        runs = self.horde.runner.running_functions()
+        runs = self.horde.task_runner.running_functions()
         if unfinished := Counter(run.tasks[0].name for run in runs if run.outcomes is None):
             LOG.info(
                 "the horde %s is stopping with saved tasks still running. The stop gives tasks "
@@ -129,7 +129,7 @@ class LastWork:
             )
 
     def _runs(self) -> list[Run]:
-        return [run for horde in self.hordes for run in horde.runner.running_functions()]
+        return [run for horde in self.hordes for run in horde.task_runner.running_functions()]
 
     def _limit_of(self, run: Run, stop: GracefulStop) -> float:
         age = max(0.0, self.node.clock.wall() - run.began)
@@ -141,14 +141,14 @@ class LastWork:
     def interrupt_tasks(self) -> None:
         """Kill the task functions whose time is over, so that they send no further casts."""
         for horde in running_hordes(self.node):
-            for run in horde.runner.running_functions():
+            for run in horde.task_runner.running_functions():
                 if run.outcomes is None and (horde is self.horde or self._is_over(run, horde)):
-                    horde.runner.interrupt(run)
+                    horde.task_runner.interrupt(run)
                     self.has_interrupted = True
         if self.has_interrupted:
             self._serve_for(POLL_INTERVAL)  # a killed thread may be in the middle of a cast
 
-    def _is_over(self, run: Run, horde: Horde) -> bool:
+    def _is_over(self, run: Run, horde: LocalHorde) -> bool:
         """Return whether another horde stops too, and nobody waits for this task of it any more."""
         if isinstance(run.owner, KeyTasks) and run.owner.loop.proc.deferred:
             return False

@@ -1,13 +1,14 @@
-"""The rows that a horde's replicated map holds for keys, apart from full entries.
+"""The records that a horde's replicated map holds for keys, apart from full entries.
 
 - A *parcel* holds keys of one shard that have stopped for a move, with their hand-offs. The owner
-  of the shard takes them and deletes the row. Until then, the parcel outlives any single node.
-- An *active* key is one that the owner of its shard starts again if its node is lost. Its row also
-  says whether the key is in the horde's table, so that a key that was just deleted does not return.
+  of the shard takes them and deletes the record. Until then, the parcel outlives any single node.
+- An *active* key is one that the owner of its shard starts again if its node is lost. Its record
+  also says whether the key is in the horde's table, so that a key that was just deleted does not
+  return.
 - A *timed* key is one that a timer of its own keeps running past its ``idle_timeout``. Its next
-  node needs to know this for rule 3 of ``failed_starts.py``. A key with an entry has this row, too.
-  The row is separate because otpy 0.5 passes unknown rows on, but would misread a new value in an
-  active row.
+  node needs to know this for rule 3 of ``failed_starts.py``. A key with an entry has this record,
+  too. The record is separate because otpy 0.5 passes unknown records on, but would misread a new
+  value in an active record.
 """
 
 from collections import Counter, OrderedDict
@@ -48,7 +49,7 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Moved]).decode
 
 
-class KeyRows:
+class KeyRecords:
     """One horde server's index of the parcels, active keys and timed keys in the map."""
 
     def __init__(self, replicated: ReplicatedMap) -> None:

@@ -40,15 +40,15 @@ TOMBSTONE_TIME = 24 * 3600.0
 MAX_TOMBSTONES = 100_000  # the most ended children that a node remembers for lost members
 MEMBERS = ("members", None)  # the map's key for the list of nodes that may run children
 UNLIMITED = -1
-# The states in which an entry is listed in ``Table.owned``, and counts toward its owner's load.
+# The states in which an entry is listed in ``EntryIndex.owned``, and adds to its owner's load.
 LOAD = ("free", "assigned", "running", "ending")
 Keys = dict[Key, None]
 
 
-class Table:
+class EntryIndex:
     """The entries as the supervisor ``me`` knows them.
 
-    Any thread may read the table, but only the supervisor's process writes it.
+    Any thread may read the index, but only the supervisor's process writes it.
     """
 
     def __init__(self, replicated: ReplicatedMap, me: Pid) -> None:
@@ -156,7 +156,7 @@ class Table:
     # Applying changes of the replicated map.
 
     def changed(self, keys: Iterable[Key]) -> None:
-        """Update the table for the ``keys`` that other nodes have changed in the map."""
+        """Update the index for the ``keys`` that other nodes have changed in the map."""
         for key in keys:
             if not is_tuple(key):
                 self._read(key)
