@@ -13,7 +13,8 @@
 """
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from math import inf
 
 from otpy import gen_server, process
@@ -31,11 +32,22 @@ from otpy.terms.reasons import KILL
 # If that changes, jobs pause during a reload. Check with tests/asgi/test_rolling_deploy.py.
 
 LEAST_STEP_TIME = 0.1  # seconds for each later step when earlier ones have used up the time
-# Seconds for which a web worker's standby pauses after an orderly end of the name's holder. If all
-# workers are being stopped, the signal reaches the last of them in this time.
+# Seconds for which a web worker's standby waits before it replaces a holder that has stopped
+# gracefully. If all workers are being stopped, the standby's worker gets its signal in this time.
 TAKEOVER_PAUSE = 0.3
 SUCCESSOR_SHARE = 0.5  # the share of a stop's time that is spent waiting for a starting worker
 POLL_INTERVAL = 0.05  # seconds between two polls of the new workers
+
+
+@dataclass(frozen=True)
+class PendingStart:
+    """The start of a tree, which may still be under way when the stop begins."""
+
+    wait: Callable[[float], bool]  # waits for so many seconds; returns whether the start is over
+    grace_times: Iterable[float]  # the seconds to wait before each round of kills
+    # If this is True, the function of ``election.once`` is not killed, and neither is a supervisor
+    # that is stopping its children.
+    spares_begun_work: bool
 
 
 class Host:
@@ -48,15 +60,16 @@ class Host:
         self.until = inf  # the end of the stop, by ``time.monotonic``
 
     def time_left(self) -> float:
-        """Return the seconds that are left for the stop. They begin to run with the first call."""
+        """Return the seconds that are left for the stop. The first call starts the countdown."""
         now = time.monotonic()
         self.until = min(self.until, now + self.shutdown)
         return max(0.0, self.until - now)
 
     def stop_tree(self, node: Node, drain: Callable[[], None], with_node: bool = True) -> bool:
-        """Take all steps but the last, as a process of the node; return whether they were in time.
+        """Stop the tree, but not yet the node; return whether the tree has ended in time.
 
-        Without ``with_node`` the node runs on afterwards, so the deadline is only that of the tree.
+        The caller must be a process of the node. Pass ``with_node=False`` if the node will keep
+        running, so that the deadline applies only to the tree.
         """
         try:
             self.leave(node)
@@ -76,19 +89,28 @@ class Host:
     # The steps, in their order.
 
     def leave(self, node: Node) -> None:
-        """Let the tree take over no more work."""
+        """Keep the tree from taking over any more work from other nodes."""
         if (top := self.top) is not None:
             leave(node, top)
 
     def cut_start_short(self, node: Node) -> bool:
-        """End a start that is under way; return False if it is late. See ``kill_starting``."""
-        return True
+        """End a start that is under way; return whether it has ended before the deadline.
 
-    def kill_starting(self, node: Node, spares_begun_work: bool) -> None:
-        """Kill the processes that hold up the start, so that the others can stop gracefully.
-
-        Begun work is the function of ``election.once``, and a supervisor's stop of its children.
+        A child that hangs in its ``init`` is killed, so that the others can still stop gracefully.
         """
+        if (start := self.call_off_start()) is None:
+            return True
+        for seconds in start.grace_times:
+            if start.wait(seconds):
+                return True
+            self._kill_starting(node, start.spares_begun_work)
+        return start.wait(self.time_left())
+
+    def call_off_start(self) -> PendingStart | None:
+        """Give up on starting the tree; return how to wait for a start that may have begun."""
+        return None
+
+    def _kill_starting(self, node: Node, spares_begun_work: bool) -> None:
         for proc in in_init(node):
             candidate = (proc.dictionary or {}).get(AWAITED_CANDIDATE)
             if candidate and spares_begun_work:
@@ -129,8 +151,10 @@ class WebHost(Host):
     def __init__(self, shutdown: float, log: Logger) -> None:
         super().__init__(shutdown, log)
         self._up_since = SystemClock.boottime()
-        self._successors: set[int] | None = None  # workers that were starting when this one left
-        self._peers: set[str] = set()  # the nodes that were ready then
+        # When its stop begins, this worker notes the process ids of the workers that are still
+        # starting, and the names of the nodes that are ready.
+        self._successors: set[int] | None = None
+        self._peers: set[str] = set()
 
     def pause_takeovers(self, node: Node) -> None:
         """Let standbys wait a moment, because all workers may have been asked to stop."""
@@ -162,7 +186,7 @@ class WebHost(Host):
     def kill_late(self, node: Node) -> None:
         if (top := self.top) is not None:
             late = f"the supervision tree did not stop within {self.shutdown} s"
-            # Under WSGI, too, users know this line from the logger of ASGI.
+            # Use this logger under WSGI too, because users' log filters may expect the line there.
             report_late(node, top, logger("otpy.asgi"), f"{late}; what is left is killed")
             process.exit(top, KILL)
 

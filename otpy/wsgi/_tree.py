@@ -4,13 +4,13 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
 from otpy import process, supervisor
-from otpy._host import WebHost
+from otpy._host import PendingStart, WebHost
 from otpy.behaviours._singleton.claims import leave
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import local_node
@@ -49,7 +49,8 @@ class Plan:
     start_wait: float
     shutdown: float
     start_link: Callable[[Any], Pid] = supervisor.start_link
-    is_server_stopping: Callable[[], bool] = lambda: False  # it may still finish its requests
+    # Returns True once the web server has been asked to stop, even if it still finishes requests.
+    is_server_stopping: Callable[[], bool] = lambda: False
 
 
 class Host:
@@ -58,7 +59,7 @@ class Host:
     def __init__(self, plan: Plan) -> None:
         self.plan, self.pid = plan, os.getpid()
         self._node: Node | None = None
-        self._replaced: Node | None = None  # it runs on for the views that are under way
+        self._replaced: Node | None = None  # the previous node, which running views may still use
         self._tree: Tree | None = None
         self._lock = threading.Lock()
         self._opened, self._tried, self._stopping = (threading.Event() for _ in range(3))
@@ -140,7 +141,8 @@ class Host:
             tree = node.owner = Tree(self.plan, node, self._tried, self._wait_until)
         with self._lock:
             before, self._node = self._node, node
-        self._opened.set()  # first, because a waiting view holds the lock of the default node
+        # Set the event first, because a view that waits for it holds the lock of the default node.
+        self._opened.set()
         set_default_node(node)
         if before is not None and before is not node:
             LOG.warning("%s is now the node of this worker, in place of %s", node.name, before.name)
@@ -171,7 +173,7 @@ class Tree(WebHost, Owner):
         super().__init__(plan.shutdown, LOG)
         self._plan, self._node, self._tried = plan, node, tried
         self._serves_from = serves_from
-        self._was_running = False  # when its stop began
+        self._was_running = False  # True if the tree was running when the stop began
         self._boots_until = time.monotonic() + BOOT_TIME
         self._starting, self._stopping = threading.Lock(), threading.Event()
         self._problem = Problem(node, LOG, "worker_tree", "web", outlives=True)
@@ -183,7 +185,8 @@ class Tree(WebHost, Owner):
         threading.Thread(target=self._run, name="otpy-tree", daemon=True).start()
 
     def wait_for_tree(self) -> None:
-        # No view runs within ``start_wait``. A caller may then be a thread for which a child waits.
+        # Do not wait during ``start_wait``. No view runs that early, so the caller may be a thread
+        # for which a starting child is waiting.
         if not self._tried.is_set() and time.monotonic() >= self._serves_from:
             self._tried.wait(self._boots_until - time.monotonic())
 
@@ -230,10 +233,18 @@ class Tree(WebHost, Owner):
         with self._node.attached():
             self.stop_tree(self._node, drain=partial(self.await_successor, self._node))
 
-    def cut_start_short(self, node: Node) -> bool:
-        while self.time_left() and not self._starting.acquire(timeout=INIT_GRACE):
-            self.kill_starting(node, spares_begun_work=True)
+    def call_off_start(self) -> PendingStart:
+        def wait(seconds: float) -> bool:
+            return self._starting.acquire(timeout=seconds)
+
+        def grace_times() -> Iterator[float]:
+            while self.time_left():
+                yield INIT_GRACE
+
+        return PendingStart(wait, grace_times(), spares_begun_work=True)
+
+    def stop_children(self, node: Node, seconds: float) -> bool:
         if self.top is None and not self._was_running:
             # The node must not wait long for the thread of a killed ``init``.
             self.until = min(self.until, time.monotonic() + INIT_GRACE)
-        return True  # the stop of the node names a start that is still under way
+        return super().stop_children(node, seconds)

@@ -19,7 +19,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy import application, process
-from otpy._host import LEAST_STEP_TIME, Host
+from otpy._host import LEAST_STEP_TIME, Host, PendingStart
 from otpy._system.forks import require_fork
 from otpy._system.signals import QUIT, USER_1
 from otpy._system.terminal import stop_on_hangup
@@ -66,7 +66,9 @@ from otpy.tools.run.target import NoTarget, checked, find, find_beam, start
 # If that changes, the last saves of a stop take longer. The benchmark remote_beside_rows shows
 # whether the threshold still works.
 
-OTHERS_TIME = 2.0  # seconds that a child which hangs in its ``init`` leaves the others to stop
+# A child that hangs in its ``init`` is killed this many seconds before the deadline of a stop, so
+# that the other children have time to stop.
+OTHERS_TIME = 2.0
 EXIT_TIME = 0.5  # seconds after --shutdown in which the interpreter must have ended
 # Seconds for which the main thread waits at once. A signal that reaches another thread, or comes
 # just before the wait, does not end it, and Python calls signal handlers only on the main thread.
@@ -98,7 +100,8 @@ class Program(Host):
         self.up = False  # whether the tree has started
         self.loading = True  # while the main thread imports the module
         self.stopping = False
-        self.exits_at_once = False  # after the last line, because the node has not stopped in time
+        # True if the node has not stopped in time. The program then exits after its last log line.
+        self.exits_at_once = False
         self.late: dict[Pid, str] = {}  # what still ran when the time for the stop was over
         self.orphan: str | None = None  # the problem for which --exit-on-orphan stops the program
 
@@ -130,7 +133,7 @@ class Program(Host):
             if not self.stopping:
                 raise  # the module itself ends the program
             return 0
-        except Exception as error:  # noqa: BLE001 - of the user's module
+        except Exception as error:  # noqa: BLE001 - the user's module may raise anything
             self._show(error)
             why = shown_error(error)
             return self._say(NOT_STARTED, f"the module of {options.target} raised {why}")
@@ -199,7 +202,7 @@ class Program(Host):
         if self.node is None:
             os.write(sys.stderr.fileno(), b"otpy run: there are no processes yet\n")
         else:
-            # On another thread, because this one may hold a lock.
+            # Use another thread, because the interrupted code may hold a lock.
             threading.Thread(target=write_dump, args=(self.node,), daemon=True).start()
 
     # The process that starts the tree.
@@ -292,7 +295,7 @@ class Program(Host):
         if isinstance(error, NoDirectory):
             advice = "set TMPDIR to a writable folder, or give another --discovery"
             return self._say(NOT_STARTED, f"local nodes cannot meet: {error.why}; {advice}")
-        if isinstance(error, NoDatabase):  # in full, because it may end with SQL to run
+        if isinstance(error, NoDatabase):  # do not shorten the text, which may end with SQL
             why = " ".join(str(error).split())
             return self._say(NOT_STARTED, f"{self.options.target} did not start: {why}")
         known = isinstance(error, OtpyError) or (self.node is None and isinstance(error, OSError))
@@ -329,29 +332,27 @@ class Program(Host):
                     event, _ = self.events.get(timeout=left)
                     if event == "ended":
                         break
-        gc.set_threshold(*gc.get_threshold()[:2], NO_FULL_COLLECTION)  # it would delay last saves
-        if self.orphan is not None:  # the last line names them as the cause
+        # A full garbage collection would delay the last saves.
+        gc.set_threshold(*gc.get_threshold()[:2], NO_FULL_COLLECTION)
+        # Do not report the orphans separately, because the program's last line names them.
+        if self.orphan is not None:
             node.deadline.killed_with_tree.update(list(node.orphans))
 
-    def cut_start_short(self, node: Node) -> bool:
-        """End a tree that is still starting, by the end of the process that starts it.
-
-        A child that hangs in its ``init`` is killed while there is time for the others to stop.
-        """
+    def call_off_start(self) -> PendingStart | None:
+        """Kill the process that starts the tree. The tree is linked to it, and therefore stops."""
         starter = self.starter
         if self.up or starter is None or (info := process.info(starter, "links")) is None:
-            return True
+            return None
         monitors = {process.monitor(pid): pid for pid in info["links"]}
         process.exit(starter, KILL)
         left = self.time_left()
-        if not await_ends(monitors, left - min(OTHERS_TIME, left / 2)):
-            self.kill_starting(node, spares_begun_work=False)
-        return await_ends(monitors, self.time_left())
+        grace = left - min(OTHERS_TIME, left / 2)
+        return PendingStart(partial(await_ends, monitors), [grace], spares_begun_work=False)
 
     def stop_children(self, node: Node, seconds: float) -> bool:
         if self.app is None:
             return super().stop_children(node, max(LEAST_STEP_TIME, seconds))
-        # Without a timeout of its own, because that would end in a kill that nobody names.
+        # Give the application no timeout, because it would then be killed without a report.
         work = threading.Thread(target=_stop_application, args=(node, self.app), daemon=True)
         work.start()
         work.join(self.time_left())
@@ -425,5 +426,5 @@ class Program(Host):
 
 
 def _stop_application(node: Node, app: str) -> None:
-    with suppress(OtpyError), node.attached():  # it may have ended, or its node may stop already
+    with suppress(OtpyError), node.attached():  # the application or its node may have stopped
         application.stop(app)
