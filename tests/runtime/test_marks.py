@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing, suppress
 from functools import cache
+from inspect import unwrap
 from pathlib import Path
 from types import FrameType, SimpleNamespace
 from typing import Any
@@ -701,4 +702,5 @@ def test_a_simulation_lets_otpy_use_the_files_that_were_asked_for(
 def test_each_loop_of_a_behaviour_marks_where_it_handles_a_message():
     """``otpy top`` finds the message of a running callback in that frame."""
     loops = {one for one in subclasses(BehaviourLoop) if "handle" in vars(one)}
-    assert {id(loop.handle.__code__) for loop in loops} == marks.handles_message.functions.keys()
+    handlers = [unwrap(loop.handle) for loop in loops]
+    assert {id(one.__code__) for one in handlers} == marks.handles_message.functions.keys()

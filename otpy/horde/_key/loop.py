@@ -14,6 +14,7 @@ to call a marked method, or any method that can reach one of the user's callback
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import wraps
 from math import inf
 from typing import Any, NoReturn
 
@@ -75,6 +76,7 @@ class Step(Notice):
 def waits(method: Callable[..., None]) -> Callable[..., Any]:
     """Let a method of a loop block. In an async process, the method then returns an awaitable."""
 
+    @wraps(method)
     def enter(loop: Loop, *arguments: Any) -> Any:
         if not loop.is_async:
             return method(loop, *arguments)

@@ -29,7 +29,7 @@ CIRCLES = {
     *("_stores.mysql", "_stores.postgres", "_stores.redis", "beam._mesh", "behaviours._loop"),
     *("cron.ledger", "cron.scheduler", "distribution.mesh", "distribution.outbox", "gen_server"),
     *("gen_stage._items", "gen_stage._loop", "horde._children.supervision", "peer._child"),
-    *("ra._applier", "runtime.node", "simulation.sandbox"),
+    *("horde._key.durable_loop", "ra._applier", "runtime.node", "simulation.sandbox"),
 }
 OWN_IMPORT = re.compile(r"^ *from (otpy[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
 
