@@ -108,7 +108,7 @@ class Answers:
             local.is_requested |= any(one.has_request for one in self.askers.get(identity, ()))
 
     def _hurry(self, local: LocalKey, failed: FailedStarts) -> None:
-        """Retry a failing key's start at once if a request waits; see ``failed_starts.py``."""
+        """Retry a failing key's start at once if a request waits; see ``FailedStarts``."""
         has_request = any(one.has_request for one in self.askers[local.identity])
         if has_request and failed.requested(self.node.clock.now()) and local.runner is not None:
             process.send(local.runner, HURRY)

@@ -104,7 +104,7 @@ class WorkBeforeStop:
         return not all(isinstance(write.job.result, StoreError) for write in batch)
 
     def finish_tasks(self) -> None:
-        """Wait for the running task functions, by the rules in ``graceful_stop.py``."""
+        """Wait for the running task functions, by the rules in ``_key/graceful_stop.py``."""
         if self.stop is None or not self.node.deadline.waits_for_tasks:
             return
         limits = {

@@ -51,8 +51,8 @@ class LocalHorde(Member):
     def __init__(self, options: Options, key_options: KeyOptions, me: Process) -> None:
         super().__init__(options, me, is_identity)
         self.key_options = key_options
-        # The keys on this node, except the keys that have a full record (an "entry") in the
-        # replicated map. ``host.py`` explains which keys need an entry.
+        # The keys on this node, except the keys that have a full description (an "entry") in the
+        # replicated map. ``_hosting/host.py`` explains which keys need an entry.
         self.keys = keys = dict[bytes, LocalKey]()
         self.resting = resting = OrderedDict[bytes, Moved]()
         self.directory = Directory(

@@ -6,7 +6,7 @@ that batch's error, so that their servers are not held up.
 
 While all workers are busy, a load or a save is queued without the lock. That avoids a lock convoy
 when thousands of servers with threads save at once. While all workers are idle, a server with a
-thread borrows a connection to check its row (``loan.py``). A save always goes to a worker, which
+thread borrows a connection to check its row (``Loan``). A save always goes to a worker, which
 finishes it even if the server has been killed or has stopped waiting.
 """
 
