@@ -75,7 +75,7 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
     code.work = partial(fn, *args, **kwargs)
     code.gr_context = greenlet.getcurrent().gr_context
     result: Any = _switch(code, code.switch)
-    while code.work is not None and not code.dead:
+    while result is not None and not code.dead:
         try:
             value = await result
         except GeneratorExit:  # the coroutine was closed: its event loop is gone, or its caller
@@ -105,11 +105,11 @@ def _run_code() -> None:
         if not is_reusable or len(THREAD.idle_greenlets or ()) >= MAX_IDLE_GREENLETS:
             return
         del code  # a greenlet that refers to itself would outlast its thread
-        parent.switch()
+        parent.switch(None)
 
 
 def _switch(code: SyncCode, switch: Callable[..., Any], /, *args: Any) -> Any:
-    """Let the code run until it ends or waits; return its result, or the awaitable."""
+    """Let the code run until it ends or waits; return None, or the awaitable."""
     code.parent = greenlet.getcurrent()  # a simulated loop runs on whichever greenlet is free
     outer = THREAD.proc
     if outer is None or outer.sched is None:

@@ -895,7 +895,11 @@ class DurableLoop(KeyLoop):
         if attempt.due is not None:
             node = self.proc.node
             node.own(Subjects).time("alarm_late", self.child[0], node.clock.wall() - attempt.due)
-        self.complete(self._run, lambda _, state: self.module.handle_alarm(state), None, Ringing())
+
+        def handle_alarm(_: None, state: Any) -> Any:
+            return self.module.handle_alarm(state)
+
+        self.complete(self._run, handle_alarm, None, Ringing())
         self._save()
 
     # Saved tasks, and the deletion that waits for them.
