@@ -57,6 +57,9 @@ AWAITABLE = (asyncio.Future, asyncio.TaskGroup)
 CLEAN_UP = 1.0  # seconds for which a loop that stops waits for the tasks that it has cancelled
 ARM_DELAY = 0.05  # seconds for which the wait of a temporary process needs no timer of its own
 MAX_SEARCHED_AWAITABLES = 1_000  # objects that are searched for the thread jobs of a task
+# The frames below a greenlet's first use count toward its recursion limit for good, so a greenlet
+# is reused only if there were fewer than this many.
+MAX_REUSED_DEPTH = 150
 
 
 async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -71,7 +74,7 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
     """
     if (idle := THREAD.idle_greenlets) is None:
         idle = THREAD.idle_greenlets = []
-    code = idle.pop() if idle else SyncCode(_run_code)
+    code = idle.pop() if idle else SyncCode(partial(_run_code, _is_stack_shallow()))
     code.work = partial(fn, *args, **kwargs)
     code.gr_context = greenlet.getcurrent().gr_context
     result: Any = _switch(code, code.switch)
@@ -93,7 +96,15 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
     return returned
 
 
-def _run_code() -> None:
+def _is_stack_shallow() -> bool:
+    try:
+        sys._getframe(MAX_REUSED_DEPTH)
+    except ValueError:
+        return True
+    return False
+
+
+def _run_code(is_shallow: bool) -> None:
     """Run the work of one ``run_sync`` after another. An exception ends the greenlet."""
     while True:
         code: Any = greenlet.getcurrent()
@@ -101,7 +112,7 @@ def _run_code() -> None:
         code.work = None
         parent = code.parent
         # An idle greenlet keeps its parent alive, which is harmless only for the main greenlet.
-        is_reusable = not code.closed and parent.parent is None
+        is_reusable = is_shallow and not code.closed and parent.parent is None
         if not is_reusable or len(THREAD.idle_greenlets or ()) >= MAX_IDLE_GREENLETS:
             return
         del code  # a greenlet that refers to itself would outlast its thread
@@ -112,13 +123,15 @@ def _switch(code: SyncCode, switch: Callable[..., Any], /, *args: Any) -> Any:
     """Let the code run until it ends or waits; return None, or the awaitable."""
     code.parent = greenlet.getcurrent()  # a simulated loop runs on whichever greenlet is free
     outer = THREAD.proc
-    if outer is None or outer.sched is None:
-        return switch(*args)
-    THREAD.proc = None  # the code runs as its task's process, not as the one that runs the loop
+    is_in_green_process = outer is not None and outer.sched is not None
+    if is_in_green_process:
+        THREAD.proc = None  # the code runs as its task's process, not as the one that runs the loop
     try:
         return switch(*args)
     finally:
-        THREAD.proc = outer
+        del args  # an exception in ``args`` would form a cycle with this frame in its traceback
+        if is_in_green_process:
+            THREAD.proc = outer
 
 
 def _close(code: SyncCode) -> None:

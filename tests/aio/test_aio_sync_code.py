@@ -5,9 +5,11 @@
 
 import asyncio
 import gc
+import sys
 import threading
 import traceback
 import weakref
+from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 
 import pytest
@@ -362,3 +364,18 @@ def test_an_idle_greenlet_ends_with_its_thread():
     thread.start()
     thread.join()
     eventually(lambda: used[0]() is None, 30)
+
+
+def test_a_deep_caller_leaves_later_functions_their_room_for_recursion():
+    def recurse(levels):
+        return recurse(levels - 1) if levels else "bottom"
+
+    async def from_depth(levels):
+        return await (from_depth(levels - 1) if levels else run_sync(int))
+
+    async def main():
+        await from_depth(200)
+        return await run_sync(recurse, sys.getrecursionlimit() - 150)
+
+    with ThreadPoolExecutor() as pool:  # a new thread has no idle greenlets
+        assert pool.submit(asyncio.run, main()).result() == "bottom"

@@ -1,10 +1,13 @@
 """The loop of an async key waits for its store, but the key's callbacks still must not block."""
 
+import gc
+import weakref
 from queue import SimpleQueue
 
 import pytest
 
 from otpy import GenServer, NoReply, Ok, Reply, WouldBlockLoop, gen_server, horde, process
+from otpy.testing import eventually
 
 PATIENCE = 60.0  # seconds
 NOTES = SimpleQueue()
@@ -30,6 +33,7 @@ class Blocker(GenServer):
     @gen_server.request
     async def coroutine(self, state):
         try_to_block("coroutine")
+        return process.self_pid()
 
     def init(self, key):
         try_to_block("init")
@@ -115,3 +119,18 @@ def test_a_blocking_call_raises_for_alarms_tasks_and_watchers(start_supervised, 
     expect_refusals({"plan", "handle_alarm", "then"})
     next(horde.watch("keys", (TableBlocker, 1), TableBlocker.read(), timeout=PATIENCE))
     expect_refusals({"read"})
+
+
+@pytest.mark.parametrize("cls", [Blocker, CallbackBlocker, TableBlocker])
+@pytest.mark.every_case
+def test_a_stopped_key_is_freed_without_a_garbage_collection(node, start_supervised, tmp_path, cls):
+    store = f"sqlite:///{tmp_path}/keys.db" if cls is TableBlocker else None
+    start_supervised(horde.child_spec(name="keys", store=store))
+    pid = horde.call("keys", (cls, 1), cls.coroutine(), PATIENCE)
+    server = weakref.ref(node.procs[pid].server.module)
+    gc.disable()
+    try:
+        horde.stop("keys", (cls, 1), timeout=PATIENCE)
+        eventually(lambda: server() is None, 20)
+    finally:
+        gc.enable()
