@@ -363,8 +363,8 @@ def keywords(what: str, of: str, arg: object, options: type | None) -> dict[str,
     if options is not None:
         check_keys(what, arg, options)
         return all_in_seconds(arg)
-    # Leave NumPy numbers unconverted, because the options that a subclass adds need not be
-    # durations. ``max_seconds`` is known to be a duration, so it is still converted.
+    # ``all_in_seconds`` turns NumPy numbers into Python's, but a subclass may expect its own
+    # options to keep their types. So restore them all, except for otpy's option ``max_seconds``.
     numbers = {name: one for name, one in arg.items() if plain_number(one) is not one}
     numbers.pop("max_seconds", None)
     return all_in_seconds(arg) | numbers

@@ -24,7 +24,7 @@ from otpy.terms.values import UNSET, in_seconds, is_seconds, is_whole
 MIN_MEMORY = 10_000_000  # bytes; less than Python itself needs, so the unit must be wrong
 SHUTDOWN_TIMEOUT = 5.0  # seconds for a worker to stop, unless its class says otherwise
 START_TIMEOUT = 60.0  # seconds for the imports of a new OS process, and for a server's ``init``
-# The calls that an isolated child makes before the user's code, if the child works for a leader.
+# A leader's isolated children repeat these calls at their start, for example to install a fence.
 # Each entry is (module name, function name, argument).
 REPEATED_IN_TERMS: set[tuple[str, str, str]] = set()
 

@@ -157,8 +157,8 @@ class DiscoveryThread:
                 if self._ending.is_set():
                     break
             else:
-                # Merge the results on the I/O thread, because that thread may correct a guessed
-                # name before this job runs.
+                # Merge the results inside the lambda. The I/O thread may call ``set_name`` before
+                # it runs the lambda, and results merged here would then have an outdated name.
                 wire.soon(lambda: on_found(merged(asked.last for asked in self._asked)))
                 self._polled.set()
                 self._ending.wait(POLL_INTERVAL)

@@ -47,7 +47,8 @@ from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # the node reads version 2 of the encoding: ``codec/format.py``
-WHOLE_VALUES = "attributes"  # the node reads attributes, exceptions and converted values
+# The node can decode exceptions, converted values, and an object's attributes beyond its fields.
+WHOLE_VALUES = "attributes"
 DIGESTS = "digests"  # the node reads the frames N, S and L
 DIRECT = "direct"  # the node reads the frames U and X
 EXITS = "exits"  # the node reads the frame E

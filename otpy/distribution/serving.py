@@ -21,8 +21,8 @@ from otpy.runtime._current import THREAD
 from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
 
 GUEST_IDLE_TIMEOUT = 0.01  # seconds without a message until the guest gives the sockets back
-# Seconds for which the scheduler of green processes may be too busy to serve the sockets, before
-# the scheduler of the cluster's own servers takes them back.
+# If green processes keep their scheduler from serving the sockets for this many seconds, the
+# scheduler of the cluster's own servers takes the sockets back.
 MAX_UNSERVED_TIME = 0.002
 
 

@@ -32,8 +32,8 @@ from otpy.terms.values import is_whole
 # The default number of events that a producer buffers while no consumer asks for them. With
 # partitions, the limit applies to each partition.
 BUFFER_SIZE = 10_000
-# A consumer that cannot read an event is sent another event instead, as long as no more than this
-# many unreadable events are waiting.
+# A stage keeps the events that a consumer cannot decode, and other events flow in their place. The
+# flow stops once the stage keeps this many.
 MAX_UNREAD = 10_000
 NO_LIMIT = float("inf")
 Send = tuple[Any, list[Any], bool]  # the subscriber's key, its events, True if each comes alone

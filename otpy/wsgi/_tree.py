@@ -186,7 +186,7 @@ class Tree(WebHost, Owner):
 
     def wait_for_tree(self) -> None:
         # Do not wait during ``start_wait``. No view runs that early, so the caller may be a thread
-        # for which a starting child is waiting.
+        # for which a starting child is waiting. To wait for the tree would then be a deadlock.
         if not self._tried.is_set() and time.monotonic() >= self._serves_from:
             self._tried.wait(self._boots_until - time.monotonic())
 

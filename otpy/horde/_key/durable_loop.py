@@ -3,7 +3,7 @@
 It carries out the rules of ``_machines/life.py``. Begin with ``handle``, from which a message takes
 three steps:
 
-1. ``_check_row`` makes sure that no other process has saved the key meanwhile.
+1. ``_check_row`` asks the database whether another process has saved the key meanwhile.
 2. ``_run_callback`` runs the user's code, and holds its reply back.
 3. ``_save_changes`` takes a snapshot, writes it, and releases the replies that waited for it.
 
@@ -182,11 +182,15 @@ class DurableLoop(KeyLoop):
         assert isinstance(self.store, TableStore)
         return self.store
 
+    def has_row(self) -> bool:
+        """Return whether this process has loaded or written a row of the horde's table."""
+        return self.has_table and self.store.known.version is not None
+
     def run(self, module: CallbackModule) -> None:
         KeyLoop.run(self, module)
         self.store.use(module)
         if self.saving.records_each_message:
-            self.handle_call = partial(self._holding_reply, self.handle_call)
+            self.handle_call = partial(self._run_handler, self.handle_call)
 
     def attach(self, proc: Process) -> None:
         KeyLoop.attach(self, proc)
@@ -239,6 +243,7 @@ class DurableLoop(KeyLoop):
             self._changed()
 
     def _begin(self) -> None:
+        """Note what ``init`` has changed, and resume the alarm and tasks, for ``init_done``."""
         life = self.life
         loaded, self.loaded = self.loaded, None
         has_moved_unsaved = loaded is None and not self.is_blank
@@ -275,8 +280,8 @@ class DurableLoop(KeyLoop):
             self._arm_alarm()
             self._look_at_tasks()
 
-    def _is_checked(self) -> bool:
-        return self.has_table or KeyLoop._is_checked(self)
+    def _skips_encoding_test(self) -> bool:
+        return self.has_table or KeyLoop._skips_encoding_test(self)
 
     def _refuse_first_state(self, error: Refused) -> NoReturn:
         text = f"{self.local.title} cannot be saved"
@@ -301,17 +306,6 @@ class DurableLoop(KeyLoop):
         self.recorded_state = UNSET
         return self.saving.digest(decode_exact(loaded.data))
 
-    def has_row(self) -> bool:
-        """Return whether this process has loaded or written a row of the horde's table."""
-        return self.has_table and self.store.known.version is not None
-
-    def _note_row(self) -> None:
-        if not self.local.has_had_row and self.has_row():
-            self.local.has_had_row = True
-            self.horde.changed_keys.append(self.local.identity)
-        if self.watchers is not None:
-            self.watchers.note_change()
-
     # A message.
 
     @waits
@@ -332,7 +326,7 @@ class DurableLoop(KeyLoop):
         if is_call and type(item.request) is MethodCall and item.request.owner == OWNER:
             self._handle_own_call(item)
         elif self.life.books.is_deleting and not (kind is TaskStep or self._is_of_own_task(item)):
-            self._hold(item)
+            self._set_aside(item)
         else:
             self.transact(item)
 
@@ -342,19 +336,21 @@ class DurableLoop(KeyLoop):
         self._save_changes(item)
 
     def _handle_without_table(self, item: Any) -> None:
-        """Handle a message for a class with ``save_state``. Only a recovered key checks its row."""
+        """Handle a message for a class with ``save_state``. Its row is checked only if in doubt."""
         life = self.life
         kind = type_of(item)
         is_call = issubclass(kind, Call)
-        if kind is Posted and item.previous == REMINDER:
+        if kind is Posted and item.previous == REMINDER:  # a router says that its callers wait
             return self.transact(Step(self._caller_waits))
         if life.rejection and is_call and still_waits(self.proc, item.from_):
             self._caller_waits()
         if life.must_check_row and (is_call or kind is Posted) and not self.suspended:
-            self._hold(item)  # the next process gets the request if the row check ends this process
+            # The next process gets the request if the row check ends this process.
+            self._set_aside(item)
             self._or_stop(self._check_version, None)
             return self._resume_requests()
         if self.overload is not None:
+            # Calls must take the slow path, which sets them aside if too many changes are unsaved.
             self.is_quick &= not life.gate.unsaved
             if life.saves == "each" and is_call and self.overload.sheds(item):
                 return None
@@ -368,10 +364,11 @@ class DurableLoop(KeyLoop):
         kind = type_of(item)
         if kind is Posted:
             return item.body is not None
+        # The exact type matters, because a ``TaskStep`` is treated like a request.
         return not (kind in (Step, Displaced, System) or (kind is Exit and self.of_parent(item)))
 
     def _resume_requests(self) -> None:
-        """Return the held messages to the mailbox, unless they must wait for longer."""
+        """Put the messages of ``_set_aside`` back into the mailbox, unless they must still wait."""
         is_holding = self.suspended or self.lost_lease is not None
         if not is_holding and self.life.takes_requests(self.now()):
             put_back(self.proc)
@@ -452,7 +449,7 @@ class DurableLoop(KeyLoop):
 
     def _leave_to_successor(self, taken: Maybe, is_request: bool) -> None:
         for item in taken:
-            self._hold(item)
+            self._set_aside(item)
             if not (is_request or issubclass(type_of(item), (OwnItem, Step))):
                 self.local.report_loss(
                     "restarts because another process has changed its row in the database, and "
@@ -489,7 +486,7 @@ class DurableLoop(KeyLoop):
     # Step 2: run the callback.
 
     def _run_callback(self, item: Any) -> None:
-        """Handle a message as any key does, which leads to the methods below."""
+        """Dispatch a message. The base classes then use ``call_method`` or ``cast_method``."""
         self.life.begin_message(unread(self.proc), self.now())
         self.is_reading = False
         self.complete(KeyLoop.handle, self, item)
@@ -497,7 +494,7 @@ class DurableLoop(KeyLoop):
     def call_method(self, request: MethodCall, from_: Any, state: Any, /) -> Any:
         self.note_method(request)
         if self.saving.records_each_message:
-            return self._holding_reply(partial(call_method, self), request, from_, state)
+            return self._run_handler(partial(call_method, self), request, from_, state)
         return call_method(self, request, from_, state)
 
     def cast_method(self, request: MethodCall, state: Any, /) -> Any:
@@ -516,6 +513,7 @@ class DurableLoop(KeyLoop):
 
     @waits
     def go_on(self, arg: Any) -> None:
+        """Run ``handle_continue``, after a callback has returned ``continue_=``."""
         self.is_reading = False
         if self.answers_are_held:
             self.life.end_batch()  # save now, so that replies do not wait for ``handle_continue``
@@ -533,7 +531,7 @@ class DurableLoop(KeyLoop):
     def answers_by_itself(self) -> bool:
         return self.answers_are_held or super().answers_by_itself
 
-    def _holding_reply(
+    def _run_handler(
         self, handler: Callable[..., Any], request: Any, from_: From, state: Any
     ) -> Any:
         """Run the handler of a call, and hold its reply back until the state is saved."""
@@ -552,26 +550,27 @@ class DurableLoop(KeyLoop):
         if self.receipts is not None:
             self.receipts.answers_later(from_)
         if type_of(result) is Stop and result.reply is not UNSET:
-            return replace(result, reply=self._noted(HeldReply(from_, result.reply)).value())
+            return replace(result, reply=self._with_receipt(HeldReply(from_, result.reply)).value())
         if self.has_table and self.life.saves != "interval":
+            # A task may reply later. Create the part now, because ``hurry`` needs it before that.
             self._task_replies()
         return result
 
-    def _held(self, from_: From, value: Any) -> HeldReply:
+    def _new_reply(self, from_: From, value: Any) -> HeldReply:
         is_shared = type(value) in PLAIN or not self.has_table
         copy = value if is_shared else copy_of_reply(self, from_, value)
         return HeldReply(from_, copy, is_copy=copy is not value)
 
     def _hold_reply(self, from_: From, value: Any) -> None:
-        self.life.hold(self._noted(self._held(from_, value)))
+        self.life.hold(self._with_receipt(self._new_reply(from_, value)))
 
-    def _noted(self, reply: HeldReply) -> HeldReply:
+    def _with_receipt(self, reply: HeldReply) -> HeldReply:
         """Record the receipt of a request with an id; return the reply to hold back."""
         return reply if self.receipts is None else self.receipts.note_reply(reply)
 
     def pass_on(self, reply: HeldReply) -> None:
         """Hold a reply that was given outside a callback until the next save."""
-        self.life.hold(self._noted(reply))
+        self.life.hold(self._with_receipt(reply))
         self._changed()
 
     def holds_reply(self, from_: From, value: Any) -> bool:
@@ -589,11 +588,11 @@ class DurableLoop(KeyLoop):
             if is_own_call:
                 answer_later(me, from_, True, copy_of_reply(self, from_, value))
             return is_own_call
-        reply = self._held(from_, value)
+        reply = self._new_reply(from_, value)
         reply.detach()
         is_from_callback = me is self.proc and not self._is_beside_callbacks()
         if is_from_callback and self.life.ending is None:
-            self.life.hold(self._noted(reply))
+            self.life.hold(self._with_receipt(reply))
         else:
             self._task_replies().add(reply, me, is_from_terminate=is_from_callback)
         return True
@@ -616,6 +615,7 @@ class DurableLoop(KeyLoop):
         """Save whatever a message has changed. A read-only method needs no snapshot of its own."""
         life = self.life
         kind = type_of(item)
+        # These messages save their own changes, if they make any. A ``TaskStep`` does not.
         is_internal = kind is Step or kind is Displaced or (kind is Posted and item.body is None)
         if is_internal and not life.gate.unsaved:
             return None
@@ -705,10 +705,18 @@ class DurableLoop(KeyLoop):
         for waiter in waiters:
             if isinstance(waiter, HeldReply):
                 waiter.send(self.proc)
-            elif isinstance(waiter, Attempt):
+            elif isinstance(waiter, Attempt):  # the alarm may fire now
                 self.proc.put_first([Step(partial(self._ring, waiter))])
             else:
                 waiter()
+
+    def _note_row(self) -> None:
+        """Let the horde and the watchers know that the row may have been created or changed."""
+        if not self.local.has_had_row and self.has_row():
+            self.local.has_had_row = True
+            self.horde.changed_keys.append(self.local.identity)
+        if self.watchers is not None:
+            self.watchers.note_change()
 
     def _save_in(self, seconds: float) -> None:
         if self.save_timer is not None:
@@ -727,7 +735,7 @@ class DurableLoop(KeyLoop):
     # Failures of the store.
 
     def _or_stop(self, work: Callable[..., T], *arguments: Any) -> T:
-        """Do work with the store, and end the process if its state can never be saved."""
+        """Do work with the store, and end the process if the work raises."""
         try:
             return work(*arguments)
         except (Refused, Superseded) as error:
@@ -785,7 +793,7 @@ class DurableLoop(KeyLoop):
         self.life.has_had_request = True
         self.local.is_requested = False
         if self.now() >= self.life.refuses_from or self.lost_lease is not None:
-            return self._hold(call)
+            return self._set_aside(call)
         if request.name in (TASK_COMMAND, FAIL_TASK):
             return self.transact(TaskStep(partial(self._obey, call)))
         if request.name == WATCH:
@@ -803,7 +811,7 @@ class DurableLoop(KeyLoop):
         books = self.life.books
         is_new_call = once.sender is None and once.id not in books.receipts
         if books.is_deleting and is_new_call and not self._is_of_own_task(call):
-            return self._hold(call)
+            return self._set_aside(call)
         receipts = self.receipts = self.receipts or KeyReceipts(self)
         self._or_stop(receipts.admit, call.from_, once)
         if call.from_ not in receipts.open:
@@ -883,6 +891,7 @@ class DurableLoop(KeyLoop):
             self._or_stop(self._save_attempt)
 
     def _save_attempt(self) -> None:
+        """Save a later alarm before this one fires, so that a crash leads to a delayed retry."""
         node = self.proc.node
         data = self.store.encoded(self.kept_state())
         wall = node.clock.wall()

@@ -7,9 +7,10 @@
 
 ``_machines/life.py`` has its phases, and ``durable_loop.py`` the subclass for keys with a store.
 
-Steps, and the methods that are marked ``@waits``, are plain blocking code. In an async process they
-run in a greenlet, which lets the event loop go on while they wait. Such code must use ``complete``
-to call a marked method, or any method that can reach one of the user's callbacks.
+The methods that are marked ``@waits`` are plain blocking code, and so is the function of a
+``Step``. In an async process they run in a greenlet, which lets the event loop go on while they
+wait. Such code must use ``complete`` to call a marked method, or any method that can reach one of
+the user's callbacks.
 """
 
 from collections.abc import Callable
@@ -229,13 +230,13 @@ class KeyLoop(ChildLoop):
         self.local.start_error = IGNORED if isinstance(start_error, Ignore) else start_error
         Loop.quit(self, reason, start_error)
 
-    def _is_checked(self) -> bool:
+    def _skips_encoding_test(self) -> bool:
         # Do not test whether the state can be encoded if the class has ``hand_off``. The test would
         # have to call that callback, which may expect to run only when the process ends.
         return is_checked(self.horde, self.child[0]) or self.has_hand_off
 
     def _check_state(self) -> None:
-        if not self._is_checked():
+        if not self._skips_encoding_test():
             check_movable(self.horde, self.local, self.state)
 
     def _check_request(self) -> None:
@@ -255,7 +256,7 @@ class KeyLoop(ChildLoop):
             return self._call(item)
         is_step = issubclass(kind, Step)
         if self.suspended and (kind is Posted or is_step or kind is Displaced):
-            return self._hold(item)
+            return self._set_aside(item)
         if is_step:
             return self._run_step(item)
         if kind is Displaced:
@@ -271,7 +272,7 @@ class KeyLoop(ChildLoop):
             return self._then(outcome, self._note_timers) if has_timeout else outcome
         self.last_request = self.now()
         if not self.life.takes_requests(self.last_request) and self._can_wait(item):
-            return self._hold(item)
+            return self._set_aside(item)
         if kind is Posted and (item := self._take(item)) is None:
             return None
         if issubclass(kind, Cast):
@@ -280,7 +281,7 @@ class KeyLoop(ChildLoop):
             self.life.has_had_request = True
             self.local.is_requested = False
             self.is_blank = False
-            if self.watch is not None or not self._is_checked():
+            if self.watch is not None or not self._skips_encoding_test():
                 return self._then(Loop.handle(self, item), self._check_request)
             self.is_quick = not self.life.is_moving
         return Loop.handle(self, item)
@@ -308,7 +309,7 @@ class KeyLoop(ChildLoop):
         # A router resends its casts, but a cast sent directly to the pid would be lost.
         return isinstance(request, Posted)
 
-    def _hold(self, item: Any) -> None:
+    def _set_aside(self, item: Any) -> None:
         hold(self.proc, item)
         if self.proc.limit is not None:
             self.proc.limit.settle_held()

@@ -334,7 +334,7 @@ class Program(Host):
                         break
         # A full garbage collection would delay the last saves.
         gc.set_threshold(*gc.get_threshold()[:2], NO_FULL_COLLECTION)
-        # Do not report the orphans separately, because the program's last line names them.
+        # Do not report the orphans separately, because the program's last log line names them.
         if self.orphan is not None:
             node.deadline.killed_with_tree.update(list(node.orphans))
 
