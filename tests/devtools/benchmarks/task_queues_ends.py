@@ -14,12 +14,19 @@ from uuid import uuid4
 import otpy
 from otpy import GenServer, Ok, OtpyError, gen_server, horde, supervisor
 from otpy.distribution.codec import encode_stored
-from otpy.horde._key.horde import Hordes
-from otpy.horde._routing.key_values import identity
 from otpy.horde._storage._machines.books import Books, Task
 from otpy.horde._storage.row_body import Body, packed
-from otpy.horde._storage.table import StateRow, Write, table_at
+from otpy.horde._storage.table import Write, table_at
 from otpy.runtime._current import current
+
+try:
+    from otpy.horde._key.horde import find
+    from otpy.horde._routing.key_values import identity
+    from otpy.horde._storage.table import StateRow
+except ImportError:  # release 0.5
+    from otpy.horde._hosting.horde import find
+    from otpy.horde._key_values import identity
+    from otpy.horde._storage.table import Row as StateRow
 
 BATCH = 1000  # rows that are written at a time
 CALLERS = 16
@@ -137,7 +144,7 @@ class Shop:
 
     def serve(self, seconds):
         """Call new keys for some time; return the most running keys, and how the calls went."""
-        keys = current().node.own(Hordes).by_name["shop"].keys
+        keys = find(current().node, "shop").keys
         until = time.monotonic() + seconds
         durations = []
         failures = []
