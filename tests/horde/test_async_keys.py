@@ -7,6 +7,7 @@ from queue import SimpleQueue
 import pytest
 
 from otpy import GenServer, NoReply, Ok, Reply, WouldBlockLoop, gen_server, horde, process
+from otpy.runtime._current import has_gil
 from otpy.testing import eventually
 
 PATIENCE = 60.0  # seconds
@@ -123,6 +124,7 @@ def test_a_blocking_call_raises_for_alarms_tasks_and_watchers(start_supervised, 
 
 @pytest.mark.parametrize("cls", [Blocker, CallbackBlocker, TableBlocker])
 @pytest.mark.every_case
+@pytest.mark.skipif(not has_gil(), reason="Python may postpone freeing what threads have shared")
 def test_a_stopped_key_is_freed_without_a_garbage_collection(node, start_supervised, tmp_path, cls):
     store = f"sqlite:///{tmp_path}/keys.db" if cls is TableBlocker else None
     start_supervised(horde.child_spec(name="keys", store=store))
