@@ -90,9 +90,12 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
             result = _switch(code, code.switch, value)
     returned: T = code.result
     code.result = None
+    last_work, code.last_work = code.last_work, None
     if not code.dead:
         code.gr_context = None
         idle.append(code)
+    if last_work is not None:
+        raise LastWork(last_work)
     return returned
 
 
@@ -105,10 +108,13 @@ def _is_stack_shallow() -> bool:
 
 
 def _run_code(is_shallow: bool) -> None:
-    """Run the work of one ``run_sync`` after another. An exception ends the greenlet."""
+    """Run the work of one ``run_sync`` after another. An error ends the greenlet."""
     while True:
         code: Any = greenlet.getcurrent()
-        code.result = code.work()
+        try:
+            code.result = code.work()
+        except LastWork as last:  # thousands of servers may stop at once, so keep the greenlet
+            code.last_work = last.rest
         code.work = None
         parent = code.parent
         # An idle greenlet keeps its parent alive, which is harmless only for the main greenlet.
@@ -573,10 +579,19 @@ async def await_step(step: Callable[..., Any], *args: Any) -> None:
 
 
 def step_in_task(step: Callable[..., Any], *args: Any) -> None:
-    """Have the task do ``await_step``, while the code that it runs through ``run_sync`` waits."""
+    """Have the task call and await a method of a loop, while the code of ``run_sync`` waits.
+
+    ``LastWork`` passes through that code, so that its greenlet is free before ``terminate`` runs.
+    """
     code = greenlet.getcurrent()
     assert isinstance(code, SyncCode)
-    _have_awaited(code, await_step(step, *args))
+    _have_awaited(code, _call_step(step, args))
+
+
+async def _call_step(step: Callable[..., Any], args: tuple[Any, ...]) -> None:
+    result = step(*args)
+    if result is not None and is_awaitable(result):
+        await result
 
 
 def _in_scopes(node: "Node", loop: BehaviourLoop) -> Any:

@@ -998,12 +998,6 @@ class DurableLoop(KeyLoop):
             return "deletion"
         return ending
 
-    @waits
-    def run_terminate(self, reason: Any) -> None:
-        self.complete(KeyLoop.run_terminate, self, reason)
-        if self.task_replies is not None:
-            self.task_replies.send_last()
-
     def _finish(self, reason: Any) -> None:
         """Save for the last time, and encode what is still unsaved for a successor."""
         if self.task_replies is not None:
@@ -1028,6 +1022,11 @@ class DurableLoop(KeyLoop):
         if self.life.phase == "deleted" and (self.life.books.tasks or self.tasks is not None):
             log_dropped(self.local.title, self.life.books.tasks.values())
             self.saved_tasks().kill_runs()
+
+    def _call_terminate(self, reason: Any) -> None:
+        KeyLoop._call_terminate(self, reason)
+        if self.task_replies is not None:
+            self.task_replies.send_last()
 
     def _last_save(self, reason: Any) -> Any:
         """Do the final save or deletion; return the reason to fail callers with, or None."""

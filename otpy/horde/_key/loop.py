@@ -444,6 +444,9 @@ class KeyLoop(ChildLoop):
         if self.life.is_moving and self.horde.key_options.idle_timeout is not None:
             self._note_timers()
         self._finish(reason)
+        self._call_terminate(reason)
+
+    def _call_terminate(self, reason: Any) -> None:
         self.complete(Loop.run_terminate, self, reason)
 
     def _finish(self, reason: Any) -> None:

@@ -7,6 +7,7 @@ cast, so a key without a store must not use one.
 import pytest
 
 from otpy import GenServer, Ok, aio, gen_server, horde, self_pid, task
+from otpy.runtime._current import SyncCode
 from tests.across.hot_paths.counting import Calls
 
 PATIENCE = 60.0  # seconds
@@ -62,3 +63,20 @@ def test_ten_casts_and_a_call(calls, start_supervised, tmp_path, monkeypatch, cl
     start_supervised(horde.child_spec(name="counters", **options))
     task.await_(task.async_(body), PATIENCE)
     calls.check(budget)
+
+
+def test_stopping_keys_do_not_make_a_greenlet_each(start_supervised, tmp_path, monkeypatch):
+    """A node may have to stop thousands of keys within its deadline."""
+    made = []
+    create = SyncCode.__init__
+
+    def counted(code, run):
+        made.append(None)
+        create(code, run)
+
+    start_supervised(horde.child_spec(name="counters", store=f"sqlite:///{tmp_path}/keys.db"))
+    monkeypatch.setattr(SyncCode, "__init__", counted)
+    for key in range(30):
+        horde.call("counters", (Counter, key), Counter.add(), PATIENCE)
+        horde.stop("counters", (Counter, key), PATIENCE)
+    assert 0 < len(made) < 10
