@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from otpy.runtime._current import THREAD
 from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
+from otpy.runtime.wakeups import WakeupLock
 
 GUEST_IDLE_TIMEOUT = 0.01  # seconds without a message until the guest gives the sockets back
 # If green processes keep their scheduler from serving the sockets for this many seconds, the
@@ -103,7 +104,7 @@ class SchedulerPoller:
     def __init__(self, serving: Serving, sched: Scheduler) -> None:
         self.serving = serving
         self.sched = sched
-        self._wakeup_lock = threading.Lock()  # released by a wakeup
+        self._wakeup_lock = WakeupLock()  # released by a wakeup
         self._wakeup_lock.acquire()
         self._polls = False  # true while the thread waits at the sockets
         self._woken = float("-inf")  # when the other scheduler last woke this one with a message

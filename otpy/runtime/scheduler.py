@@ -34,6 +34,7 @@ from otpy.runtime.process_state import (
     Process,
 )
 from otpy.runtime.reports import outcome
+from otpy.runtime.wakeups import WakeupLock
 from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:
@@ -287,7 +288,7 @@ class WakeupPoller:
     """A poller that waits for ``wake`` only."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
+        self._lock = WakeupLock()
         self._lock.acquire()
 
     def wait(self, seconds: float) -> None:

@@ -28,6 +28,7 @@ from otpy.runtime.process_state import (
 )
 from otpy.runtime.reports import outcome
 from otpy.runtime.scheduler import TIMED_OUT
+from otpy.runtime.wakeups import WakeupLock
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
@@ -226,7 +227,7 @@ class Parking(LockedProcess):
     """A process whose thread blocks on its wakeup lock until another thread releases that."""
 
     __slots__ = ()
-    _wakeup_lock: threading.Lock  # held, except from a wakeup until the thread runs
+    _wakeup_lock: WakeupLock  # held, except from a wakeup until the thread runs
 
     def wake(self) -> None:
         if self.waiting:  # else a signal handler has just woken it
@@ -338,7 +339,7 @@ class ThreadProcess(Parking):
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
         super().__init__(node, pid, fn, args)
-        self._wakeup_lock = threading.Lock()
+        self._wakeup_lock = WakeupLock()
         self._wakeup_lock.acquire()
         self.actor: ThreadActor | None = None
         self.thread: threading.Thread | None = None

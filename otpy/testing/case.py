@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import inspect
 import secrets
-import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
 from functools import wraps
@@ -35,6 +34,7 @@ from otpy.runtime.process_state import behaviour_of
 from otpy.runtime.reports import shown_reason
 from otpy.runtime.tasks import TaskProcess
 from otpy.runtime.threads import Parking, ThreadProcess
+from otpy.runtime.wakeups import WakeupLock
 from otpy.terms.errors import (
     AlreadyStarted,
     BadArgument,
@@ -75,7 +75,7 @@ class CaseProcess(Parking, TaskProcess):
     def __init__(self, node: Node) -> None:
         # It awaits on the loop of its current task, and has no loop without one.
         super().__init__(node, node.new_pid(), None, (), None)  # type: ignore[arg-type]
-        self._wakeup_lock = threading.Lock()
+        self._wakeup_lock = WakeupLock()
         self._wakeup_lock.acquire()
         node.procs[self.pid] = self
 
