@@ -8,8 +8,7 @@ All functions raise ``BadArgument`` for an index that does not exist, and for a 
 int.
 """
 
-import threading
-
+from otpy._system.thread_locks import RLock
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import is_whole
@@ -22,7 +21,7 @@ class Counters:
 
     def __init__(self, size: int) -> None:
         self.values = [0] * size
-        self.lock = threading.RLock()  # reentrant, because a destructor may use the counters
+        self.lock = RLock()  # reentrant, because a destructor may use the counters
 
     def __repr__(self) -> str:
         return f"Counters({self.values.copy()})"

@@ -6,7 +6,6 @@ the package an upper bound.
 """
 
 import ssl
-import threading
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from otpy._stores.address import Changing
 from otpy._stores.dialer import Dialer, seconds_until
 from otpy._stores.mysql import IS_READ_ONLY, MySQLUrl
 from otpy._stores.route import is_socket_path
+from otpy._system.thread_locks import RLock
 from otpy.terms.errors import StoreError, StoreRefused
 
 # Relies on internals of PyMySQL: a connection's timeouts, ``_execute_command``,
@@ -63,7 +63,7 @@ class Connection(pymysql.Connection):  # type: ignore[type-arg,unused-ignore]
     """PyMySQL's connection, with a time limit that can change and a ping from another thread."""
 
     def __init__(self, **options: Any) -> None:
-        self._busy = threading.RLock()
+        self._busy = RLock()
         self._is_answered = True
         self._was_closed = False
         self._result: Any = None

@@ -10,7 +10,6 @@ import ctypes
 import os
 import socket
 import sys
-import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache
@@ -19,6 +18,7 @@ from typing import Any
 
 from otpy._system.forks import register_at_fork
 from otpy._system.sockets import NO_SIGPIPE
+from otpy._system.thread_locks import RLock
 
 # Relies on internals of CPython: ctypes can load the C library, for ``send`` and ``recv``. If that
 # changes, busy connections silently stay on ZeroMQ. Check with
@@ -30,7 +30,7 @@ PACKET_OVERHEAD = 32  # bytes of the send buffer that the kernel does not let a 
 
 _OPEN: set[socket.socket] = set()
 # A fork waits for this lock, so that the child inherits no socket that is missing from ``_OPEN``.
-_CHANGING = threading.RLock()
+_CHANGING = RLock()
 
 
 def _opened(

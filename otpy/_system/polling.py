@@ -4,10 +4,11 @@ import os
 import select
 import socket
 import sys
-import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol
+
+from otpy._system.thread_locks import RLock
 
 READABLE: int = getattr(select, "POLLIN", 1)
 WRITABLE: int = getattr(select, "POLLOUT", 4)
@@ -88,7 +89,7 @@ class Waker:
             self._read = reader.recv
             self._closers = [writer.close, reader.close]
         # Prevents a write after the close, because the OS soon reuses the descriptor's number.
-        self._closing = threading.RLock()  # reentrant, because a signal handler may wake it, too
+        self._closing = RLock()  # reentrant, because a signal handler may wake it, too
 
     def wakeup(self) -> None:
         """Make the descriptor readable, from any thread."""

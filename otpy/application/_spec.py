@@ -6,7 +6,6 @@ controller clears the tables of the previous one.
 """
 
 import inspect
-import threading
 import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
@@ -15,6 +14,7 @@ from importlib.metadata import entry_points
 from pathlib import Path
 from typing import Any, TypeGuard
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import current_or_none
 from otpy.runtime._default import surrounding_node
 from otpy.runtime.marks import may_use_files
@@ -349,7 +349,7 @@ class Tables:
     """A node's tables of applications."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.loaded: dict[str, ApplicationSpec] = {}
         self.env: dict[str, dict[str, Any]] = {}
         self.persistent: dict[str, dict[str, Any]] = {}

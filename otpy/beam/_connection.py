@@ -7,13 +7,13 @@ runs on the I/O thread.
 
 import itertools
 import socket
-import threading
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+from otpy._system.thread_locks import RLock
 from otpy.beam._machines.etf import BadTerm
 from otpy.beam._machines.fragments import FRAGMENT_BYTES, HEADER, PIECES, Assembly, cut
 from otpy.beam._machines.frames import Frames
@@ -89,7 +89,7 @@ class BeamConnection:
         self._interruptible = beams.mesh.routing.interruptible
         # Sending. The lock is held for an instant only. It is reentrant, because a destructor may
         # send at any time.
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._queue: deque[tuple[Data, Signal | None, Pid | None]] = deque()  # with the sender
         self._waiting = 0  # about how many bytes wait in the queue
         self._cuts = False  # true if long messages are sent in fragments

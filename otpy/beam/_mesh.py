@@ -18,11 +18,11 @@ any other by Erlang's distribution protocol, if EPMD knows it.
 """
 
 import socket
-import threading
 from collections.abc import Callable
 from errno import EADDRINUSE
 from typing import Any
 
+from otpy._system.thread_locks import RLock
 from otpy.beam._connection import BeamConnection
 from otpy.beam._epmd import Places, Unreachable, epmd_port
 from otpy.beam._functions import Published
@@ -83,7 +83,7 @@ class Beams:
         self._plain_tcp = options.allow_plain_tcp
         self._ports = ports_of(options.port)
         self._here = Here(node.name, 0, "")
-        self._lock = threading.RLock()  # a session begins and ends under it
+        self._lock = RLock()  # a session begins and ends under it
         self._listener: socket.socket | None = None
         self._registration: socket.socket | None = None
         self._greetings: dict[Greeting, None] = {}  # the handshakes that other nodes have begun

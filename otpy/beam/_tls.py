@@ -10,11 +10,11 @@ for new keys, which must be allowed.
 import os
 import socket
 import ssl
-import threading
 from dataclasses import dataclass
 from errno import ENOTCONN
 from typing import Any
 
+from otpy._system.thread_locks import RLock
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 
@@ -113,11 +113,11 @@ class TlsSocket(ssl.SSLSocket):
     After ``BlockingIOError`` the next call of ``send`` must begin with the same data.
     """
 
-    lock: threading.RLock
+    lock: RLock
 
     def __new__(cls, *args: Any, **options: Any) -> "TlsSocket":
         self = super().__new__(cls, *args, **options)
-        self.lock = threading.RLock()  # now, because ``wrap_socket`` reads already
+        self.lock = RLock()  # now, because ``wrap_socket`` reads already
         return self
 
     def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:

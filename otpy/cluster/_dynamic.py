@@ -1,10 +1,10 @@
 """Starting and stopping the distribution of a running node: the work behind ``node.py``."""
 
-import threading
 from collections.abc import Callable
 from typing import Any
 
 from otpy import gen_server
+from otpy._system.thread_locks import RLock
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import start_global_names
 from otpy.distribution.mesh import Mesh
@@ -35,7 +35,7 @@ class Dynamic:
     """The state of a distribution that was started while the node ran."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.before: str | None = None  # the node's name before; None if not started so
         self.first = NodeOptions()  # the options with which the name server was started
 

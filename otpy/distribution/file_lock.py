@@ -6,11 +6,11 @@ program has the same pid each time.
 """
 
 import os
-import threading
 from pathlib import Path
 
 from otpy._system.forks import register_at_fork
 from otpy._system.locks import close_locked, open_locked
+from otpy._system.thread_locks import RLock
 
 
 class FileLock:
@@ -51,7 +51,7 @@ class FileLock:
 
 _TAKEN: set[FileLock] = set()
 # Prevents a fork between taking a lock and adding it to the set: the child would keep the lock.
-_CHANGING = threading.RLock()
+_CHANGING = RLock()
 
 
 def _forked() -> None:

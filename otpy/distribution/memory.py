@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from otpy._system.thread_locks import RLock
 from otpy.distribution._machines.dialing import Entry, tcp
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.transport import Handler, OutboxLock, Transport
@@ -54,7 +55,7 @@ class Network:
         self.heap: list[tuple[float, int, Job, Direction | None, MemoryTransport | None]] = []
         self.held: list[tuple[float, int, Job, Direction | None, MemoryTransport | None]] = []
         self.numbers = itertools.count(1)  # numbers for jobs and links, in their order
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.changed = threading.Condition(self.lock)
         self.listening: dict[str, MemoryTransport] = {}
         self.entries: dict[str, Entry] = {}

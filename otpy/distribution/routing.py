@@ -8,13 +8,13 @@ A signal is encoded by its sender, in the form that the peer has asked for in it
 session the form is not known, so the signal is encoded in both.
 """
 
-import threading
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.thread_locks import RLock
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, SIMPLE, Buffer, Form, encode_apart, write
 from otpy.distribution.fragments import MAX_MESSAGE, PIECE_BYTES, copied
 from otpy.distribution.frames import Stream, encode_run, encode_signal_apart, run_head
@@ -68,7 +68,7 @@ class Routing:
         self.early: deque[Early] = deque()
         self.waiters: dict[Congested, list[Callable[[], None]]] = {}
         self.closed = False  # true once the mesh has stopped: every signal is unreachable
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self._has_handlers = False  # whether the user has had signal handlers at any check
         self._next_check = float("-inf")
         self._sent = 0  # messages of the main thread

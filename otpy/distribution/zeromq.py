@@ -54,6 +54,7 @@ from zmq.utils import z85
 from otpy._system import packet_sockets
 from otpy._system.polling import READABLE, Waker, new_poll
 from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
+from otpy._system.thread_locks import RLock
 from otpy.distribution import _direct, libzmq
 from otpy.distribution._exit_watch import KernelExitWatch
 from otpy.distribution._listing import KEY_REFUSED, Listing
@@ -191,7 +192,7 @@ class ZeroLink:
         self.controls_due = self.accepted = False
         self.open = True
         self.sending_loop: object = None  # the event loop that is about to send the queue
-        self.lock: Any = threading.RLock()  # held while the socket is used
+        self.lock: Any = RLock()  # held while the socket is used
         # The TCP endpoints, which are known once the other host has accepted the connection.
         self.ends: Ends | None = None
         self.frames = 0  # frames of signals that have been sent

@@ -1,11 +1,11 @@
 """The internals of ``ets``: a table, the tables of a node, and the process that only owns one."""
 
-import threading
 from collections.abc import Iterator
 from functools import partial
 from typing import Any, Required, TypedDict
 
 from otpy import gen_server
+from otpy._system.thread_locks import RLock
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start, keywords
 from otpy.behaviours.results import Ok
@@ -66,7 +66,7 @@ class Table:
         self.named = named
         self.owner: Process | Nobody = owner
         self.data: Rows = TYPES[type](self.at)
-        self.lock = threading.RLock()  # reentrant, because a destructor may use the table
+        self.lock = RLock()  # reentrant, because a destructor may use the table
 
     def __repr__(self) -> str:
         return f"Table({shown(self.name)})"
@@ -136,7 +136,7 @@ class Owners:
     def __init__(self) -> None:
         self.tables: dict[Pid, dict[Table, None]] = {}
         self.named: dict[str, Table] = {}
-        self.lock = threading.RLock()  # guards changes to ``tables`` and ``named``
+        self.lock = RLock()  # guards changes to ``tables`` and ``named``
 
     def owner_of(self, name: str) -> Pid | None:
         """Return the process that owns the table with this name."""

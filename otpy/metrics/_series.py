@@ -5,11 +5,12 @@ a mistake in a program cannot create series without limit.
 """
 
 import operator
-import threading
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Literal
+
+from otpy._system.thread_locks import RLock
 
 MAX_LABEL_VALUES = 100  # values of a label
 OTHER = "other"  # stands for all further values
@@ -43,7 +44,7 @@ class Series:
     numbers: dict[Key, float] = field(default_factory=dict[Key, float])
     histograms: dict[Key, Histogram] = field(default_factory=dict[Key, Histogram])
     _values: list[set[str]] = field(init=False)
-    _lock: threading.RLock = field(default_factory=threading.RLock)  # a destructor may count, too
+    _lock: RLock = field(default_factory=RLock)  # a destructor may count, too
 
     def __post_init__(self) -> None:
         self._values = [set() for _ in self.metric.labels]

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from otpy._system import processes
 from otpy._system.futexes import grow_futex_table
+from otpy._system.thread_locks import RLock
 from otpy.peer import (
     _callbacks,
     _context,
@@ -110,7 +111,7 @@ class Child(Side):
         super().__init__()
         self.here = _ThreadState()
         self._control = control
-        self._sending = threading.RLock()
+        self._sending = RLock()
         self._max_memory: int | None = plan["max_memory"]
         self._modules = _loading.Modules(plan)
         self._is_fork = False  # True in a process that code of the user has forked

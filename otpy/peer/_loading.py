@@ -13,6 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
+from otpy._system.thread_locks import RLock
 from otpy.behaviours.isolation import pinned_file
 from otpy.distribution.codec import DecodeError
 from otpy.peer import _output, _surroundings
@@ -59,7 +60,7 @@ class Modules:
     def __init__(self, plan: dict[str, Any]) -> None:
         self._command: bytes | None = plan["command"]
         self._django = plan["django"]  # None once it is set up; its models need that
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._loaded = sys.modules.keys() - {"__main__"}
 
     def find(self, talk: Conversation, module: str, name: str) -> Any:

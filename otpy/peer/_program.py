@@ -30,6 +30,7 @@ from typing import Any, NamedTuple
 
 from otpy._system import processes
 from otpy._system.shared_memory import unnamed_file
+from otpy._system.thread_locks import RLock
 from otpy.behaviours.isolation import REPEATED_IN_TERMS
 from otpy.peer import _forwarding, _loading, _output, _surroundings
 from otpy.peer._conversation import MAIN_IN_CHILD, Conversation, Gone, Result, Side
@@ -176,7 +177,7 @@ class Program(Side):
         self.began: Callable[[], None] = lambda: None  # a function has all its imports
         self.guests: dict[Pid, tuple[ThreadProcess, Conversation]] = {}
         self.crash: Crash | None = None  # why it has ended, unless the parent wanted that
-        self._lock = threading.RLock()  # a leaf; a death may take it under a process's lock
+        self._lock = RLock()  # a leaf; a death may take it under a process's lock
         self._sending = threading.Lock()
         self._wanted = True
         self._leaseholder = owner if ends_with_lease else None

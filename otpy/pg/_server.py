@@ -5,7 +5,6 @@ of the table. Only the server changes it, with one exception: a process sets and
 monitors itself, so that it need not wait for an answer and can do so in a coroutine.
 """
 
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -13,6 +12,7 @@ from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
 from otpy import process
+from otpy._system.thread_locks import RLock
 from otpy.behaviours.results import Ok, Reply
 from otpy.distribution.codec import DecodeError, decode, encode_key
 from otpy.gen_server import GenServer
@@ -101,7 +101,7 @@ class Scope:
         self.name = name
         self.pid = pid
         self.groups = groups or Groups(pid)
-        self.lock = threading.RLock()
+        self.lock = RLock()
         # For each group that cannot be read here, the monitors that do not know its members.
         self.missed: dict[Key, dict[Ref, None]] = {}
 

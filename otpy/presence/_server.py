@@ -8,12 +8,12 @@ The entries belong to the node, not to the server. So they survive a crash of th
 read and written while it restarts.
 """
 
-import threading
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
 from otpy import process
+from otpy._system.thread_locks import RLock
 from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
@@ -63,7 +63,7 @@ class Tracker:
         self.name = name
         self.fetch = fetch
         self.node = me.node
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.replica = Replica(me, local_key(name))
         self.replica.lock = self.lock
         self.presences = Presences(self.replica.map)

@@ -12,7 +12,6 @@ for a node, the message joins that node's *backlog*, which this node's server se
 can. The process's next messages join it, too, so that they keep their order.
 """
 
-import threading
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -20,6 +19,7 @@ from functools import partial
 from typing import Any
 
 from otpy import pg, process
+from otpy._system.thread_locks import RLock
 from otpy.behaviours._ended import Ended
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours.results import Ok
@@ -71,7 +71,7 @@ class PubSubTable:
         self.scope = scope_of(name)
         self.server = server
         self.running = False  # True from the first start to a graceful stop, also during a restart
-        self.lock = threading.RLock()  # held while the subscriptions or ``missed`` are changed
+        self.lock = RLock()  # held while the subscriptions or ``missed`` are changed
         self.subscriptions = Subscriptions()
         self.ended = Ended(server, ENDED)
         self.backlogs: dict[str, Backlog] = {}  # by node, if something waits for it

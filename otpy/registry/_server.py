@@ -1,11 +1,11 @@
 """The internals of a registry: its table, the servers of its partitions, its supervisor."""
 
-import threading
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Literal, Required, TypedDict, cast
 
 from otpy import gen_server, process, supervisor
+from otpy._system.thread_locks import RLock
 from otpy.behaviours._internal_server import InternalServer
 from otpy.behaviours._machines.supervision import Strategy
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_keys, of_class
@@ -57,9 +57,9 @@ class Table:
 
     def _make(self, index: int, owner: Pid | None) -> Partition:
         if self.kind == "duplicate":
-            return Partition(DuplicateEntries(), threading.RLock(), owner)
+            return Partition(DuplicateEntries(), RLock(), owner)
         if index == 0:
-            return Partition(UniqueEntries({}), threading.RLock(), owner)
+            return Partition(UniqueEntries({}), RLock(), owner)
         first = self.partitions[0]
         assert isinstance(first.entries, UniqueEntries)
         return Partition(UniqueEntries(first.entries.table), first.lock, owner)

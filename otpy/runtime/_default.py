@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import TASK_PROCESS, THREAD, current_or_none, running_task
 from otpy.runtime.node import Node
 from otpy.terms.errors import BadArgument
@@ -14,7 +15,7 @@ if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
     from otpy.runtime.threads import ThreadProcess
 
-_lock = threading.RLock()
+_lock = RLock()
 _node: Node | None = None
 _borrowed: Node | None = None  # the default node, as long as only ``borrowed_node`` has returned it
 _provider: Callable[[], Node] = Node  # it makes the default node when there is none

@@ -14,6 +14,7 @@ import pykka
 from pykka import messages
 from pykka._envelope import Envelope
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, in_task, may_wait, running_loop, sync_code
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Internal, Monitor, Process
@@ -176,7 +177,7 @@ class Answer(pykka.ThreadingFuture[Any]):
     def __init__(self) -> None:
         super().__init__()
         self.of: Pid | None = None
-        self._guard = threading.RLock()
+        self._guard = RLock()
         self._settled = False
         self._waiters: list[Callable[[], None]] = []
 

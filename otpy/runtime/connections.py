@@ -1,12 +1,12 @@
 """The connections of a node: its peers, their sessions, node monitors and busy peers."""
 
-import threading
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, may_wait
 from otpy.runtime.offload import wait_until
 from otpy.runtime.ports import Congested, NodeType
@@ -40,7 +40,7 @@ class Sessions:
     """
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()  # nothing else is taken under it
+        self.lock = RLock()  # nothing else is taken under it
         self.ended: dict[str, int] = {}  # how many, which is the number of the present session
         self.up: dict[str, int] = {}  # the number of each session that was announced as up
         self.users: dict[str, dict[Process, None]] = {}
@@ -136,7 +136,7 @@ class NodeMonitors:
     """Node monitors, numbered so that a failed attempt to connect ends only its own monitor."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.table: dict[str, dict[Pid, list[int]]] = {}
         self.ended: dict[str, dict[Pid, list[int]]] = {}  # the monitors of sessions that are over
 

@@ -1,9 +1,9 @@
 """The counters of one node, which are added up where things happen."""
 
-import threading
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Any, Literal
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime.mailbox import count_messages
 from otpy.runtime.reports import class_of
 from otpy.terms.pid import Pid
@@ -32,7 +32,7 @@ class Counts:
     """
 
     def __init__(self) -> None:
-        self._lock = threading.RLock()  # a destructor may end a process, too
+        self._lock = RLock()  # a destructor may end a process, too
         self.handled: dict[Any, int] = {}  # messages, by the class of processes that have ended
         self.crashes = 0
         self.call_timeouts = 0

@@ -1,8 +1,8 @@
 """Processes of other nodes that this node knows to have ended."""
 
-import threading
 from collections.abc import Callable
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime.node import Node
 from otpy.terms.pid import Pid
 
@@ -19,7 +19,7 @@ class DeadPids:
     def __init__(self, held: Callable[[Pid], bool]) -> None:
         self.held = held
         self.pids: dict[Pid, None] = {}  # the oldest first
-        self.lock = threading.RLock()
+        self.lock = RLock()
 
     def mark_dead(self, pid: Pid) -> None:
         """Note that a process of another node has ended. Called on the I/O thread."""

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import ends_caller
 from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.logger import logger
@@ -70,7 +71,7 @@ class EventHistory:
 
     def __init__(self, wall: Callable[[], float]) -> None:
         self._wall = wall
-        self._lock = threading.RLock()  # a destructor may emit an event, too
+        self._lock = RLock()  # a destructor may emit an event, too
         self._of: dict[str, deque[KeptEvent | LateEvent]] = {}
         self._count = 0
         self._size = 0

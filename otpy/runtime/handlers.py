@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, shares_thread
 from otpy.runtime.offload import wait_until
 
@@ -44,7 +45,7 @@ class HandlerThread:
         # ``put`` may be interrupted by a finalizer that logs, so the queue must be reentrant.
         self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._unfinished: deque[None] = deque()  # one entry for each call queued or under way
-        self._starting = threading.RLock()
+        self._starting = RLock()
         self._thread: threading.Thread | None = None
         self._since: float | None = None  # when the call under way began, by time.monotonic
         self.dropped = 0

@@ -12,12 +12,12 @@ nothing is decided in advance: the message enters, and the oldest one leaves.
 the process record. Waiters are woken, and callers answered, when no lock is held.
 """
 
-import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Literal, NamedTuple, get_args
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, may_wait, shares_thread
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import BYPASSING, commonest
@@ -124,7 +124,7 @@ class Limit:
         # This gets each message with its sender, if that is a process of this node.
         self.on_arrival: Callable[[Any, Process | None], None] | None = None
         self.own_items: list[Any] | None = None  # collects what the process sends to itself
-        self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else threading.RLock()
+        self.lock: Any = proc.lock if isinstance(proc, LockedProcess) else RLock()
         self.is_holding = False  # True if the process calls ``settle_held`` after each item
         self.used = 0  # places of the messages that are counted or on their way
         self.waiters: OrderedDict[Any, tuple[Waiter, bool]] = OrderedDict()  # True: keep its place

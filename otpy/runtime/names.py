@@ -3,10 +3,10 @@
 A local name belongs to one process of the node at a time, whose death releases it.
 """
 
-import threading
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import current
 from otpy.runtime.arguments import checked_pid
 from otpy.terms._advice import NO_CLUSTER
@@ -24,7 +24,7 @@ class LocalNames:
     """The table of registered names."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()  # a signal handler may run while it is held
+        self.lock = RLock()  # a signal handler may run while it is held
         self.table: dict[str, Pid] = {}
 
     def enter(self, name: object, proc: "Process", procs: "dict[Pid, Process]") -> None:

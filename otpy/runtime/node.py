@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from otpy._system.clocks import LONGEST_WAIT
 from otpy._system.forks import own_pid
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, forked_from, running_loop, why_no_threads
 from otpy.runtime._ending.deadline import Deadline
 from otpy.runtime._ending.deadlocks import Deadlocks
@@ -192,7 +193,7 @@ class Node:
         self.watchdog = self._new_watchdog(green_limit) if watchdog else None
         self._loop: LoopThread | None = None
         self.outer_loop: asyncio.AbstractEventLoop | None = None
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.owned: dict[type, Any] = {}  # the per-node objects that ``own`` has created, by class
         # The start time of each server that otpy has started on demand, by the server's name.
         self.on_demand: dict[str, float] = {}

@@ -7,6 +7,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from otpy._system.futexes import grow_futex_table
+from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime._ending.origins import context_for_helper
 from otpy.runtime.arguments import check_function
@@ -43,7 +44,7 @@ class Pool:
     def __init__(self, name: str) -> None:
         self.name = name
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._idle = 0
         self._stopped = False
 
@@ -58,9 +59,13 @@ class Pool:
                 self._idle -= 1
         if reuse:
             self._jobs.put(job)
-        else:
+            return
+        try:
             threading.Thread(target=self._main, args=(job,), name=self.name, daemon=True).start()
             grow_futex_table()
+        except BaseException as error:
+            recover_from_thread_start(error)
+            raise
 
     def _main(self, first: Callable[[], None]) -> None:
         first()

@@ -17,12 +17,12 @@ because its simulation would never go quiet. The simulator calls ``check`` as it
 
 import logging
 import re
-import threading
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import current_or_none
 from otpy.runtime.logger import Logger
 from otpy.terms._doubling import Doubling
@@ -134,7 +134,7 @@ class Problems:
 
     def __init__(self, node: "Node") -> None:
         self._node = node
-        self._lock = threading.RLock()  # a destructor may report a problem, too
+        self._lock = RLock()  # a destructor may report a problem, too
         self._armed = False
         self._checked_at = 0.0
         self.open: dict[tuple[str, str], _Open] = {}

@@ -18,12 +18,12 @@ limit, but for ``ANSWER_TIMEOUT`` at most, because a silent node must not stop t
 process without one. Credit ends with its session.
 """
 
-import threading
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import may_wait
 from otpy.runtime.limits import Limit, LimitOptions, bypasses, check_can_wait, must_wait
 from otpy.runtime.offload import wait_until
@@ -71,7 +71,7 @@ class RemoteLimits:
         self.has_limits = False
         self._unaware: set[str] = set()  # the peers that have not answered "limits"
         self._all_aware: Callable[[], None] | None = None
-        self._lock = threading.RLock()  # a leaf
+        self._lock = RLock()  # a leaf
 
     # The sending node.
 

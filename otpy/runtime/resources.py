@@ -20,6 +20,7 @@ import msgspec
 
 from otpy._system import socket_waits
 from otpy._system.sockets import lingers
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import (
     TASK_PROCESS,
     THREAD,
@@ -193,7 +194,7 @@ class ResourceTable:
 
     def __init__(self, node: "Node") -> None:
         self._node = node
-        self._lock = threading.RLock()  # a signal handler may run while it is held
+        self._lock = RLock()  # a signal handler may run while it is held
         self._idle = threading.Condition(self._lock)
         self.table: dict[Pid, _ProcessResources] = {}
         self._owners: dict[int, Pid] = {}

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Protocol, get_args
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from otpy._system.clocks import own_cpu_clock
+from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.runtime._current import THREAD
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import begins_process, runs_processes
@@ -63,7 +64,10 @@ def start_thread(thread: threading.Thread) -> None:
     """Start a node's own thread. Raises ``NodeError`` if the system has no more threads."""
     try:
         thread.start()
-    except RuntimeError as error:
+    except BaseException as error:
+        recover_from_thread_start(error)
+        if not isinstance(error, RuntimeError):
+            raise
         raise NodeError(f"the node cannot start {thread.name}: {error}") from error
 
 
@@ -333,7 +337,7 @@ class Scheduler:
         self.over = False
         self.thread: threading.Thread | None = None
         self.cpu_clock: int | None = None
-        self._begun = threading.RLock()
+        self._begun = RLock()
 
     # Called from any thread.
 

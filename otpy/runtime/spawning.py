@@ -262,14 +262,20 @@ def spawn_here(node: "Node", signal: SpawnSignal) -> None:
         proc.links = {sender: None}
     if signal.monitor:
         proc.monitored_by = {signal.ref: (sender, False)}
-    node.procs[proc.pid] = proc
-    if not node.is_here(sender):
-        node.connections.sessions.enter(proc, sender.node)
-    node.delivery.signal(SpawnedSignal(sender, signal.ref, proc.pid, None))
     try:
+        node.procs[proc.pid] = proc
+        if not node.is_here(sender):
+            node.connections.sessions.enter(proc, sender.node)
+        node.delivery.signal(SpawnedSignal(sender, signal.ref, proc.pid, None))
         start(proc, signal.trace)
     except RuntimeError:  # no more threads: the requester sees the process end
         _end_unstarted(proc, SYSTEM_LIMIT)
+    except BaseException:  # such as KeyboardInterrupt: nobody would ever start the process
+        if (requester := node.procs.get(sender)) is not None:
+            _undo(requester, proc, KILL)
+        else:
+            _end_unstarted(proc, KILL)
+        raise
 
 
 def undefined(text: str) -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 import greenlet
 
+from otpy._system.thread_locks import recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
 from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
@@ -224,13 +225,18 @@ class TaskProcess(LockedProcess):
     def wake(self) -> None:
         self.waiting = RUNNING
         future, self._future = self._future, None
-        if future is not None:
+        if future is None:
+            return
+        try:
             if asyncio._get_running_loop() is self.loop:
                 _finish(future)
             elif self.node.simulated:  # the seed decides about each wake-up
                 self.on_loop(_finish, future)
             else:
                 self._waits.wake(self, future)
+        except BaseException:  # Ctrl-C, maybe before the task was woken
+            self.on_loop(_finish, future)
+            raise
 
     def abandon(self) -> None:
         if self.waiting:
@@ -631,8 +637,11 @@ class LoopThread:
         self.thread = threading.Thread(target=self._main, name=name, daemon=True)
         try:
             self.thread.start()
-        except RuntimeError as error:  # the system has no more threads
-            self.loop.close()
+        except BaseException as error:
+            recover_from_thread_start(error)
+            if not isinstance(error, RuntimeError):
+                raise
+            self.loop.close()  # the system has no more threads
             raise StartError("system_limit", f"no event loop for {node.name}: {error}") from error
 
     def _main(self) -> None:

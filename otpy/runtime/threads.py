@@ -2,7 +2,6 @@
 
 import contextvars
 import threading
-from _thread import RLock  # ``threading.RLock`` is a function that calls this
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -10,6 +9,7 @@ import pykka
 
 from otpy._system.clocks import own_cpu_clock
 from otpy._system.futexes import grow_futex_table
+from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
 from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._ending.phases import LingeringWork
@@ -366,8 +366,12 @@ class ThreadProcess(Parking):
 
     def start(self) -> None:
         self.actor = ThreadActor(self)
-        self.actor.begin()
-        grow_futex_table()
+        try:
+            self.actor.begin()
+            grow_futex_table()
+        except BaseException as error:
+            recover_from_thread_start(error)
+            raise
 
     @begins_process
     def run(self) -> None:
@@ -474,13 +478,14 @@ class ThreadActor(pykka.ThreadingActor):
 class PooledProcess(ThreadProcess):
     """A process that runs on threads of the node's pool, one at a time."""
 
-    __slots__ = ("_body_over", "_context", "_started")
+    __slots__ = ("_body_over", "_context", "_due", "_started")
     pooled = True
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
         super().__init__(node, pid, fn, args)
         self._started = False
-        self._context: contextvars.Context | None = None
+        self._context = contextvars.Context()
+        self._due: list[contextvars.Context] = []  # has the context until a thread takes the work
         self._body_over: threading.Event | None = None
 
     @property
@@ -494,6 +499,7 @@ class PooledProcess(ThreadProcess):
     def start(self) -> None:
         self._context = contextvars.copy_context()
         self._context.run(TASK_PROCESS.set, None)  # it does not run in the task that starts it
+        self._due.append(self._context)
         self._employ()
 
     def runs_elsewhere(self) -> bool:
@@ -504,7 +510,12 @@ class PooledProcess(ThreadProcess):
             super().wake()
         elif self.waiting:
             self.waiting = RUNNING
-            self._employ()
+            try:
+                self._due.append(self._context)
+                self._employ()
+            except BaseException:  # Ctrl-C, maybe before the pool got the job
+                self._employ()
+                raise
 
     def abandon(self) -> None:
         if self.thread is not None:
@@ -517,15 +528,20 @@ class PooledProcess(ThreadProcess):
 
     def _employ(self) -> None:
         """Let a thread of the pool handle the pending items."""
-        context = self._context
-        assert context is not None
         try:
-            self.node.pool.submit(lambda: context.run(self._work))
+            self.node.pool.submit(self._take_work)
         except RuntimeError:
             if not self._started:
                 raise  # the process that starts it gets the error
             if self.node.state == "running":
                 self.node.timers.call_later(NO_THREAD_RETRY, self._employ)
+
+    def _take_work(self) -> None:
+        try:
+            context = self._due.pop()
+        except IndexError:
+            return  # an interrupted wakeup has submitted two jobs, and the other came first
+        context.run(self._work)
 
     @begins_process
     def _work(self) -> None:

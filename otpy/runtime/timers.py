@@ -1,10 +1,10 @@
 """Timers, which send a message or call a function later. They run on the kernel scheduler."""
 
 import heapq
-import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
 from otpy.terms.pid import Pid, Ref
@@ -51,7 +51,7 @@ class Timers:
 
     def __init__(self, node: "Node") -> None:
         self.node = node
-        self.lock = threading.RLock()  # a signal handler may run while it is held
+        self.lock = RLock()  # a signal handler may run while it is held
         self.heap: list[tuple[float, int, Ref]] = []  # may hold references of cancelled timers
         self.armed: dict[Ref, Timer] = {}
         self.by_pid: dict[Pid, dict[Ref, None]] = {}

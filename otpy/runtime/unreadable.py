@@ -6,12 +6,12 @@ program has. A server that must not miss the rest of a message asks for ``Unread
 """
 
 import logging
-import threading
 from collections.abc import Callable, Hashable
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from weakref import WeakValueDictionary
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.terms.messages import Notice
@@ -72,7 +72,7 @@ class Unread(Generic[K]):
         self.level = level
         self.causes: dict[K, str] = {}
         self.by_cause: dict[str, dict[K, None]] = {}
-        self._lock = threading.RLock()
+        self._lock = RLock()
 
     def __len__(self) -> int:
         return len(self.causes)

@@ -15,13 +15,13 @@ for it. It is dead, but its names stay taken, and its links and monitors wait. T
 or that of the processes, pool calls and OS processes that end with it.
 """
 
-import threading
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, cast
 
 import msgspec
 
+from otpy._system.thread_locks import RLock
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import NORMAL, is_word
 from otpy.terms.signals import ExitSignal, Signal
@@ -77,7 +77,7 @@ class LingeringWork:
     def __init__(self, holder: "Process", names: Sequence[Any] = ()) -> None:
         self.holder = holder
         self.names = list(names)  # the cluster-wide names that stay taken until the work ends
-        self._lock = threading.RLock()  # a leaf: no other lock is taken under it
+        self._lock = RLock()  # a leaf: no other lock is taken under it
         self._who: set[Any] = set()
 
     def __bool__(self) -> bool:

@@ -14,11 +14,11 @@ does not end callbacks when it wakes up. A simulated node has no timer. Instead,
 ``fire`` as simulated time passes.
 """
 
-import threading
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
+from otpy._system.thread_locks import RLock
 from otpy.runtime._watch.debugger import is_prompt_open, was_paused_within
 from otpy.runtime._watch.frames import frames_now, user_places
 from otpy.runtime._watch.interrupt import callback_of
@@ -115,7 +115,7 @@ class Stalls:
 
     def __init__(self, node: "Node") -> None:
         self._node = node
-        self.lock = threading.RLock()  # a leaf: no other lock is taken under it
+        self.lock = RLock()  # a leaf: no other lock is taken under it
         self._shortest = STALL_TIME  # the shortest of all allowances
         self._interval = CHECK_INTERVAL
         self._checked_at = node.clock.now()
