@@ -4,8 +4,6 @@ Python runs a handler between any two instructions of the main thread. Each prog
 itself some hundred times, so that the signal also comes while otpy holds one of its locks.
 """
 
-import sys
-
 import pytest
 
 from tests.helpers import programs
@@ -140,7 +138,6 @@ def test_an_exception_of_a_handler_leaves_the_connection_usable(use):
     run(INTERRUPTS.replace("USE", use))
 
 
-@pytest.mark.skipif(sys.version_info[:2] == (3, 14), reason="CPython issue 148874")
 @pytest.mark.parametrize("use", ["call", "cast"])
 def test_ctrl_c_leaves_the_connection_usable(use):
     run(CTRL_C.replace("USE", use))
