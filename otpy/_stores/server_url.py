@@ -10,6 +10,7 @@ from urllib.parse import unquote
 
 from otpy._stores.credentials import TlsFiles
 from otpy._stores.route import Host
+from otpy._system.gil import IS_FREE_THREADED
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.secrets import HIDDEN, without
 from otpy.terms.texts import shown_address
@@ -122,4 +123,6 @@ def needing(store: str, driver: str, extra: str) -> Generator[None, None, None]:
         lacks_libpq = "no pq wrapper" in str(error)  # as on a Mac that has the extra
         package = "psycopg[binary]" if lacks_libpq else f"otpy-actors[{extra}]"
         remedy = f"install it with: pip install '{package}'"
+        if lacks_libpq and IS_FREE_THREADED:  # psycopg[binary] has no wheel for this build
+            remedy = "install your system's libpq, for example with: apt install libpq5"
         raise StoreRefused(f"{store} needs {driver} ({error}); {remedy}") from error

@@ -8,10 +8,12 @@ from collections.abc import Iterable
 from typing import Any, TypeVar
 
 from otpy import process, sys
+from otpy._system.gil import IS_FREE_THREADED, is_gil_requested
 from otpy.behaviours._internal_server import supervises
 from otpy.inspection.answers import Subjects
 from otpy.inspection.finding import find, number_of
 from otpy.inspection.rows import message_text, row, work
+from otpy.runtime._current import has_gil
 from otpy.runtime._watch.sampling import Sampling
 from otpy.runtime.mailbox import queued
 from otpy.runtime.node import Node
@@ -59,6 +61,7 @@ def details(
         "initial_call": plain(initial_call(proc)),
         "cluster_names": [name_text(name) for name in node.cluster_names(proc.pid)],
         "trap_exit": proc.trap_exit,
+        "gil": _gil(proc),
         "ancestors": [_target(one) for one in proc.ancestors],
         "links": [pid_text(pid) for pid in _first(proc.links or ())],
         "supervisor": _supervisor(node, proc),
@@ -76,6 +79,18 @@ def details(
         else _no_status(None)
     )
     return {"found": [one], "process": about}
+
+
+def _gil(proc: Process) -> str | None:
+    """Return the state of the GIL on free-threaded Python, or None on ordinary Python.
+
+    An isolated process gets None too, because its code runs in another interpreter.
+    """
+    if not IS_FREE_THREADED or proc.os_process is not None:
+        return None
+    if not has_gil():
+        return "off"
+    return "on_by_request" if is_gil_requested() else "on_by_import"
 
 
 def _first(found: Iterable[T]) -> list[T]:

@@ -39,6 +39,7 @@ function alive(one, allowed, now) {
     ["Kind", one.os_process ? h("span", {}, "isolated", osProcess(one)) : one.kind],
     ["Traps exits", one.trap_exit ? "yes" : "no"],
   ];
+  if (one.gil) facts.push(["GIL", one.gil.replaceAll("_", " ")]);
   const waiting = Object.entries(one.messages ?? {}).slice(0, 12);
   return [
     allowed.includes("stop") && stopButtons(one),

@@ -32,6 +32,10 @@ STATE_TIMEOUT = 1.0  # seconds in which the process must answer with its state
 MAX_EVENTS = 5  # the latest events of the process that are shown
 MAX_PREDECESSORS = 3  # the latest predecessors of the process that are shown
 LABEL_WIDTH = 12  # columns
+GIL_TEXTS = {
+    "on_by_import": "turned on by an import; Python's RuntimeWarning names the module",
+    "on_by_request": "turned on by PYTHON_GIL=1 or -X gil=1",
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -139,6 +143,8 @@ def _living(about: dict[str, Any], short: Short) -> Iterator[Part]:
         yield "watchers", f"{about['watchers']:,}"
     busy, often = share(about["busy_ratio"]), rate(about["messages_per_second"])
     yield "work", f"busy {busy}, {often} messages/s, {_handled(about)} since its start"
+    if gil := about.get("gil"):
+        yield "GIL", GIL_TEXTS.get(gil) or clean(gil)
     yield "restarts", _restarts(about)
     if about.get("uptime_seconds") is not None:
         yield "up", period(about["uptime_seconds"])

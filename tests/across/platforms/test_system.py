@@ -118,9 +118,15 @@ def test_a_restarted_node_does_not_wait_for_a_slow_refusal_at_its_old_port():
             assert list(b.peers) == [a.name]
 
 
-def test_a_system_without_libpq_is_told_which_package_has_it():
+@pytest.mark.parametrize(
+    ("is_free_threaded", "advice"),
+    [(False, r"pip install 'psycopg\[binary\]'"), (True, "apt install libpq5")],
+    ids=["ordinary", "free_threaded"],
+)
+def test_a_system_without_libpq_is_told_which_package_has_it(monkeypatch, is_free_threaded, advice):
+    monkeypatch.setattr("otpy._stores.server_url.IS_FREE_THREADED", is_free_threaded)
     with (
-        pytest.raises(StoreRefused, match=r"pip install 'psycopg\[binary\]'"),
+        pytest.raises(StoreRefused, match=advice),
         needing("PostgreSQL", "psycopg", "postgres"),
     ):
         raise ImportError("no pq wrapper available.")

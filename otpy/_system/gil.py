@@ -1,0 +1,11 @@
+"""Whether Python is a free-threaded build, and why such a build runs with the GIL."""
+
+import sys
+
+# This depends on the build, so it stays true if an import turns the GIL back on.
+IS_FREE_THREADED = "free-threading" in sys.version
+
+
+def is_gil_requested() -> bool:
+    """Return whether Python was started with ``PYTHON_GIL=1`` or ``-X gil=1``."""
+    return bool(getattr(sys.flags, "gil", None))
