@@ -513,7 +513,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
         sched = me.sched
     elif not me.alive:
         me.raise_dead()
-    if me.call_tag or me.reply is not None:
+    if me.call_tag or me.is_taking_reply or me.reply is not None:
         with Interrupted(me):
             return call(server, request, timeout, wait)
     timeout = 5.0 if timeout == 5.0 else check_timeout(timeout)

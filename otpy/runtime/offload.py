@@ -151,7 +151,7 @@ def offload(me: Process, begin: Starter[T], code: bool = False) -> T:
     ``result()`` returns the value or raises. ``code``: the work is user code. If the process dies,
     its names in the cluster then stay taken while that runs.
     """
-    if me.call_tag or me.reply is not None:
+    if me.call_tag or me.is_taking_reply or me.reply is not None:
         with Interrupted(me):
             return offload(me, begin, code)
     start_offload(me, begin, code)

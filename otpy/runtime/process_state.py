@@ -390,6 +390,7 @@ class Process:
         "handling",
         "held",
         "is_busy",
+        "is_taking_reply",
         "kind",
         "limit",
         "links",
@@ -451,6 +452,9 @@ class Process:
         self.call_tag = 0
         self.call_to: tuple[int, Pid | At] | None = None  # the latest call's tag and destination
         self.reply: tuple[bool, Any] | None = None
+        # True while another thread has cleared ``call_tag``, but has not yet set ``reply``. Without
+        # the GIL, a signal handler can run then, and must not conclude that there is no call.
+        self.is_taking_reply = False
         # See ``Interrupted``.
         self.suspended_calls: dict[int, tuple[bool, Any] | None] | None = None
         self.cause: tuple[Any, BaseException] | None = None  # see ``behaviours/_causes.py``
@@ -623,8 +627,11 @@ class Process:
 
     @property
     def is_calling(self) -> bool:
-        """True from a call until its answer is read, as a signal handler may find it."""
-        return bool(self.call_tag) or self.reply is not None
+        """True from a call until its answer is read, as a signal handler may find it.
+
+        The fields are read without the lock, so their order matters. Hot paths inline this check.
+        """
+        return bool(self.call_tag) or self.is_taking_reply or self.reply is not None
 
     @property
     def callee(self) -> Pid | At | None:
@@ -919,8 +926,11 @@ class Process:
     def take_reply(self, tag: int, ok: bool, value: Any) -> None:
         """Store the answer to a call of this process, or drop it if it is no longer wanted."""
         if self.call_tag == tag:
+            reply = (ok, value)  # first, because making a tuple may run destructors
+            self.is_taking_reply = True
             self.call_tag = 0
-            self.reply = (ok, value)
+            self.reply = reply
+            self.is_taking_reply = False
             if self.waiting:
                 self.wake()
         elif self.suspended_calls and tag in self.suspended_calls:

@@ -1,5 +1,6 @@
 """A signal handler may use otpy while the main thread is in the midst of another otpy call."""
 
+import itertools
 import signal
 import subprocess
 import sys
@@ -163,6 +164,46 @@ def test_a_call_is_answered_while_a_signal_handler_waits_for_a_busy_node(
     monkeypatch.setattr(node, "router", Router())
     assert interrupted(work)
     assert sent == ["late"]
+
+
+@pytest.mark.parametrize("line", range(7))
+@pytest.mark.parametrize("use", ["call", "sys", "start"])
+def test_a_signal_handler_may_wait_while_another_thread_stores_the_answer(node, use, line):
+    """Without the GIL, a handler can begin between any two lines of ``take_reply``."""
+    me, echo = current(), gen_server.start_link(Echo, None)
+    lines, halted, go = itertools.count(), threading.Event(), threading.Event()
+
+    def halt(frame, event, _):
+        if event == "line" and frame.f_code.co_name == "take_reply" and next(lines) == line:
+            halted.set()
+            go.wait(60)
+        return halt
+
+    def resume(frame, event, _):
+        if frame.f_code.co_name in ("__enter__", "launch", "park"):  # these need the lock
+            go.set()
+
+    def answer():
+        sys.settrace(halt)
+        me.submit_reply(me.call_tag, True, "of the program")
+
+    me.call_tag = next(node.numbers)
+    thread = threading.Thread(target=answer)
+    thread.start()
+    assert halted.wait(60)
+    sys.setprofile(resume)
+    try:
+        if use == "call":
+            assert gen_server.call(echo, "of the handler", 60) == "of the handler"
+        elif use == "sys":
+            assert sys_.get_status(echo, 60)["pid"] == echo
+        else:
+            gen_server.stop(gen_server.start(Echo, None))
+    finally:
+        sys.setprofile(None)
+    thread.join()
+    reply, me.reply = me.reply, None
+    assert reply == (True, "of the program")
 
 
 def test_an_answer_is_kept_while_two_signal_handlers_wait(node):
