@@ -64,9 +64,10 @@ that code, such as a failing ``__repr__``, harms at most the process that it con
 On free-threaded builds, a destructor may run late. So do not rely on the end of a process to close
 a file or socket that the process refers to. Close the resource yourself, or pass it to ``own``.
 
-On Python 3.14, a ``KeyboardInterrupt`` can leave any lock held (CPython issue 148874). This
-concerns you if your main thread sends messages and carries on after Ctrl-C, for example at the
-interactive prompt. ``otpy run`` is not affected.
+On Python 3.14, a ``KeyboardInterrupt`` can leave a lock held (CPython issue 148874). Starts, calls
+and messages are protected against this, but other features, such as hordes, are not. This concerns
+you if your main thread uses them and carries on after Ctrl-C, for example at the interactive
+prompt. ``otpy run`` is not affected.
 """
 
 from collections.abc import Callable
