@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.devtools.benchmarks import beam, border, cluster, page, tasks, versions
+from tests.devtools.benchmarks import beam, border, cluster, cores, page, tasks, versions
 from tests.devtools.benchmarks.__main__ import ROWS, run
 from tests.devtools.benchmarks.plan import TINY
 from tests.devtools.benchmarks.table import (
@@ -96,10 +96,33 @@ def test_a_figure_that_a_run_lacks_is_reported_and_leaves_no_older_one_on_the_pa
     assert not complete.missing
 
 
-def test_the_chart_shows_the_first_table_of_the_speed_page():
+def test_the_chart_shows_the_figures_of_the_speed_page():
     drawn = page.draw(page.PAGE.read_text("utf-8"))
     assert drawn == page.CHART.read_text("utf-8")
-    assert all(request in drawn for request in page.OVERVIEW)
+    assert all(request in drawn for request, *_ in page.BARS)
+
+
+def test_the_readme_gives_the_ratios_of_the_speed_page():
+    readme, text = page.README.read_text("utf-8"), page.PAGE.read_text("utf-8")
+    assert page.quote(readme, text) == readme
+    measured = page.Run([])
+    measured.values = defaultdict(lambda: 1.0)
+    measured.values["durable web read, 1, CPU", "ORM"] = 5.0
+    measured.values["durable web write, 32, CPU", page.REMOTE_KEY] = 7.0
+    quoted = page.quote(readme, page.fill(text, measured, ["durable_web"]))
+    assert re.findall(r"(\S+) to (\S+)\stimes\sthe\sCPU", quoted) == [
+        ("0.2", "7.0"),
+        ("1.0", "7.0"),
+    ]
+
+
+def test_a_run_of_one_table_changes_only_its_figures_and_its_machine():
+    text = page.PAGE.read_text("utf-8")
+    machine = document([], TINY, "none")["machine"] | {"processor": "Z80", "cpus": 3}
+    filled = page.fill(text, page.Run([], machine), ["cores", "beside_release"])
+    changed = set(filled.splitlines()) - set(text.splitlines())
+    assert {one.split("|")[1].strip() for one in changed} == {*page.ON_CORES, "the second"}
+    assert "| the second | Z80, 3 cores |" in filled
 
 
 def test_the_rows_of_the_speed_page_exist():
@@ -165,6 +188,15 @@ def test_bgs_13_a_call_across_the_border_is_judged_beside_one_between_beam_nodes
     made = border.call(replace(TINY, beam=True))
     judged = {figure.candidate: figure.reach for figure in made if figure.met is not None}
     assert judged == dict.fromkeys(("otpy calls Elixir", "Elixir calls otpy"), "<= 2 x BEAM")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("elixir")
+def test_cores_are_measured_beside_the_beam_without_a_free_threaded_python(monkeypatch):
+    monkeypatch.delenv("OTPY_FREE_THREADED", raising=False)
+    made = cores.calls(replace(TINY, beam=True))
+    assert "BEAM, 1 core" in {figure.candidate for figure in made if figure.value}
+    assert any("OTPY_FREE_THREADED" in figure.skipped for figure in made)
 
 
 @pytest.mark.long

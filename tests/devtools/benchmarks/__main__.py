@@ -18,14 +18,17 @@ from pathlib import Path
 from tests.devtools.benchmarks import (
     backlog,
     beam,
+    beside_release,
     border,
     checked_requests,
     cluster,
     computing,
+    cores,
     cron,
     cron_workers,
     defaults,
     durable,
+    durable_web,
     elections,
     groups,
     growth,
@@ -71,6 +74,7 @@ from tests.devtools.benchmarks.table import Figure, document, head, line
 ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "default_process": defaults.default_process,
     "beside_threads": defaults.beside_threads,
+    "beside_release": beside_release.requests,
     "call": local.call,
     "call_method": methods.call,
     "cast": local.cast,
@@ -83,7 +87,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "savina": savina.savina,
     "computing_call": computing.call,
     "computing_lease": computing.lease,
-    "computing_cores": computing.cores,
+    "cores": cores.calls,
     "tasks": tasks.tasks,
     "isolated_start": isolated.start,
     "isolated_restart": isolated.restart,
@@ -147,6 +151,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "keys_stop": key_costs.stop,
     "thread_keys_new": key_costs.new_threads,
     "thread_keys_stop": key_costs.stop_threads,
+    "durable_web": durable_web.requests,
     "keys_web": web.request,
     "keys_web_saved_and_new": web.saved_and_new,
     "horde_slow_saves": saved_keys.slow_saves,
@@ -229,9 +234,10 @@ def main() -> int:
     plan = QUICK if options.quick else FULL
     rows = list(ROWS)
     if options.page:
-        if missing := [name for name in page.PACKAGES if not find_spec(name)]:
+        plan, rows = FOR_PAGE, options.only or page.ROWS
+        packages = {name for part in page.parts_with(rows) for name in part.packages}
+        if missing := [name for name in sorted(packages) if not find_spec(name)]:
             parser.error(f"--page needs more packages: pip install {' '.join(missing)}")
-        plan, rows = FOR_PAGE, page.ROWS
     failed = run(options.only or rows, plan, options.json)
     if failed:
         print(f"These rows failed: {', '.join(failed)}", file=sys.stderr)

@@ -4,12 +4,12 @@ The CPU time includes PostgreSQL's, which runs without ``fsync``.
 """
 
 import tempfile
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from tests.devtools.benchmarks.load import costs, family
+from tests.devtools.benchmarks.load import costs, family, steady_postgres
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.table import Figure, Reach, judge, show_peer
 from tests.devtools.benchmarks.worker import worker
@@ -64,6 +64,5 @@ def requests(plan: Plan) -> list[Figure]:
         made += _measured(plan, "SQLite", f"sqlite:///{folder}/keys.db", releases)
         if postgres.MISSING:
             return [*made, Figure("PostgreSQL", OURS, "s", skipped=postgres.MISSING)]
-        # An OS process that ends during a round would take its CPU time with it.
-        with closing(postgres.Server(settings=postgres.SETTINGS | {"autovacuum": "off"})) as server:
+        with steady_postgres() as server:
             return made + _measured(plan, "PostgreSQL", server.url(), releases, server)

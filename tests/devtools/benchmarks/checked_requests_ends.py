@@ -3,12 +3,13 @@
 import asyncio
 import inspect
 import logging
+import os
 import sqlite3
 
 import psycopg
 
 import otpy
-from otpy import aio, horde, supervisor
+from otpy import aio, asgi, horde, supervisor
 from tests.devtools.benchmarks.counters import Async, Thread
 from tests.devtools.benchmarks.load import repeat
 
@@ -37,9 +38,12 @@ class Key(Caller):
         super().__init__()
         logging.disable(logging.WARNING)  # of ``fsync``
         self.name = name
-        supervisor.start_link([horde.child_spec(name=name, store=url)])
+        self.start([horde.child_spec(name=name, store=url)])
         self.write()  # so that the reads find a row
         self.runner.run(self.async_write())
+
+    def start(self, children):
+        supervisor.start_link(children)
 
     def source(self):
         return otpy.__file__
@@ -55,6 +59,24 @@ class Key(Caller):
 
     async def async_write(self):
         return await aio.horde.call(self.name, (Async, "a"), Async.add(1), PATIENT)
+
+
+class KeyOnOneLoop(Key):
+    """Inside ``asgi.running``, an async key shares the loop of its caller."""
+
+    def start(self, children):
+        started = asyncio.Event()
+
+        async def lifespan():
+            async with asgi.running(children):
+                started.set()
+                await asyncio.Event().wait()
+
+        self.lifespan = self.runner.get_loop().create_task(lifespan())
+        self.runner.run(asyncio.wait_for(started.wait(), PATIENT))
+
+    def close(self):
+        os._exit(0)  # a graceful stop would need the loop, which runs only during requests
 
 
 class PostgreSQL(Caller):

@@ -26,11 +26,14 @@ def _started(stack: ExitStack, classes: dict[str, str]) -> dict[str, Worker]:
     }
 
 
-def _measured(row: str, operation: str, ends: dict[str, Worker], plan: Plan) -> list[Figure]:
+def measured(
+    row: str, operation: str, ends: dict[str, Worker], plan: Plan, rounds: int
+) -> list[Figure]:
+    """Return the CPU time of an operation in each program of ``defaults_ends``."""
     command = "cpu_time", operation.replace(" ", "_"), plan.count(COUNTS[operation])
     candidates = {name: partial(end.do, *command) for name, end in ends.items()}
     alternate(candidates, 1)  # the first round pays for imports and for fresh memory
-    return figures(row, "op", alternate(candidates, 3 * plan.rounds))
+    return figures(row, "op", alternate(candidates, rounds))
 
 
 def default_process(plan: Plan) -> list[Figure]:
@@ -39,13 +42,13 @@ def default_process(plan: Plan) -> list[Figure]:
     with ExitStack() as stack:
         on_threads, on_loops = _started(stack, ON_THREADS), _started(stack, ON_LOOPS)
         for operation, limit in TIMES_PYKKA.items():
-            row = _measured(f"thread {operation}, CPU", operation, on_threads, plan)
+            row = measured(f"thread {operation}, CPU", operation, on_threads, plan, 3 * plan.rounds)
             for ours in (CALLBACKS, METHODS):
                 judge(row, ours, Reach(f"<= {limit:g} x Pykka", limit, PYKKA))
             show_peer(row, METHODS, PROXY)
             made += row
         for operation in COUNTS:
-            row = _measured(f"async {operation}, CPU", operation, on_loops, plan)
+            row = measured(f"async {operation}, CPU", operation, on_loops, plan, 3 * plan.rounds)
             for ours in (ONE_LOOP, TWO_LOOPS):
                 show_peer(row, ours, TASK)
             made += row
@@ -58,7 +61,9 @@ def beside_threads(plan: Plan) -> list[Figure]:
         worker("defaults_ends:Methods", plan.count(100)) as few,
         worker("defaults_ends:Methods", plan.count(10_000)) as many,
     ):
-        made = _measured("beside threads, CPU", "call", {FEW: few, MANY: many}, plan)
+        made = measured(
+            "beside threads, CPU", "call", {FEW: few, MANY: many}, plan, 3 * plan.rounds
+        )
     judge(made, MANY, Reach("<= 1.2 x beside 100", 1.2, FEW))
     show_peer(made, MANY, FEW)
     return made

@@ -1,10 +1,9 @@
 """Rows about one caller of a stored key, beside plain SQL. The CPU time includes PostgreSQL's."""
 
-from contextlib import closing
 from functools import partial
 from importlib import import_module
 
-from tests.devtools.benchmarks.load import costs, family
+from tests.devtools.benchmarks.load import costs, family, steady_postgres
 from tests.devtools.benchmarks.plan import Plan
 from tests.devtools.benchmarks.saved_keys import CHECKED, UNCHECKED
 from tests.devtools.benchmarks.table import Figure, Reach, judge
@@ -29,8 +28,7 @@ def requests(plan: Plan) -> list[Figure]:
     if postgres.MISSING:
         return [Figure("durable", CHECKED, "s", skipped=postgres.MISSING)]
     with (
-        # An OS process that ends during a round would take its CPU time with it.
-        closing(postgres.Server(settings=postgres.SETTINGS | {"autovacuum": "off"})) as server,
+        steady_postgres() as server,
         worker("durable_ends:Key", server.url(), "checked", True) as checked,
         worker("durable_ends:Key", server.url(), "unchecked", False) as unchecked,
         worker("durable_ends:Key", server.url(), "green", False, True) as green,

@@ -5,6 +5,7 @@ import time
 from collections import defaultdict
 from contextlib import closing
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 
 from tests.devtools.benchmarks.plan import alternate
@@ -26,25 +27,35 @@ def family(pid: int) -> list[int]:
     return found
 
 
+def steady_postgres() -> closing:
+    """Start a PostgreSQL without ``fsync`` and without autovacuum, for a ``with`` block.
+
+    A worker of autovacuum that ended during a round would take its CPU time with it.
+    """
+    postgres = import_module("tests.helpers.servers.postgres")
+    return closing(postgres.Server(settings=postgres.SETTINGS | {"autovacuum": "off"}))
+
+
 def _cpu_time(pids) -> float:
     # Python lacks clock_getcpuclockid, which computes this number on Linux.
     return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
 
 
-def costs(row, ways, count, rounds) -> tuple[list[Figure], list[Figure]]:
+def costs(row, ways, count, rounds, factors=None) -> tuple[list[Figure], list[Figure]]:
     """Return the CPU time and the elapsed time for one request. The first round is not counted.
 
     Each way is a pair: the OS processes whose CPU time counts, and a function that makes ``count``
-    requests.
+    requests. ``factors`` multiplies that count for the ways that it names.
     """
     elapsed = defaultdict(list)
+    counts = {name: count * (factors or {}).get(name, 1) for name in ways}
 
     def cost(name):
         pids, make = ways[name]
         before, began = _cpu_time(pids), time.perf_counter()
-        make(count)
-        elapsed[name].append((time.perf_counter() - began) / count)
-        return (_cpu_time(pids) - before) / count
+        make(counts[name])
+        elapsed[name].append((time.perf_counter() - began) / counts[name])
+        return (_cpu_time(pids) - before) / counts[name]
 
     for _, make in ways.values():
         make(count)

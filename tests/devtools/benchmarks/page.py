@@ -1,6 +1,7 @@
 """``python -m tests.devtools.benchmarks.page FILE``: fill docs/speed.md and its chart.
 
-FILE is the JSON of a run.
+FILE is the JSON of a run. Only those parts of the page are filled for which the run has a row.
+The chart and the README's sentence on speed are then made from the page.
 A line of a table is known by its first cell. The text around the tables is left as it is.
 If the run lacks a figure, its cell gets a question mark, and the exit code is 1.
 """
@@ -9,15 +10,17 @@ import json
 import math
 import re
 import sys
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
 from pathlib import Path
 
 from tests.devtools.benchmarks import chart
-from tests.helpers.paths import DOCS
+from tests.helpers.paths import DOCS, ROOT
 
 PAGE = DOCS / "speed.md"
 CHART = PAGE.parent / "images" / "speed.svg"
-PACKAGES = ("dbos", "hiredis", "httptools", "uvloop")  # beyond those that the tests need
-ROWS = [
+README = ROOT / "README.md"
+OTHER_ROWS = [
     "default_process",
     "same_host",
     "keys_web",
@@ -54,7 +57,6 @@ ROWS = [
     "hand_over",
     "ledgers",
     "joining_start",
-    "joining_call",
     "joining_idle",
     "horde_payment",
     "horde_task_costs",
@@ -72,29 +74,52 @@ FORMS = ("otpy, callbacks", "Pykka", METHODS, "Pykka, proxy")
 LOOPS = ("otpy, one loop", "otpy, asyncio.run", "asyncio task")
 REMOTE_KEY = "otpy, remote thread key"
 OTHER_KEYS = "FastAPI, other keys"
-# The first table and the chart: for each request, the row of the run, our candidate and the peer.
-OVERVIEW = {
-    "call to a thread server": ("thread call", METHODS, "Pykka"),
-    "cast to a thread server": ("thread cast", METHODS, "Pykka"),
-    "start and stop of a thread server": ("thread start and stop", METHODS, "Pykka"),
-    "call to an async server": ("async call", "otpy, one loop", "asyncio task"),
-    "call to a node of the same host": ("same host, threads", "otpy", "plain stream"),
-    "call to a node of another host": (
-        "same host, threads",
-        "otpy, as between hosts",
-        "TLS stream",
-    ),
-    "FastAPI to an async key of its own worker": ("FastAPI, 32", "otpy, local async key", "Redis"),
-    "FastAPI to a thread key of its own worker": ("FastAPI, 32", "otpy, local thread key", "Redis"),
-    "FastAPI to a thread key of another worker": ("FastAPI, 32", REMOTE_KEY, "Redis"),
-    "the same with a single client": ("FastAPI, 1", REMOTE_KEY, "Redis"),
-    "read of a small saved key": ("PostgreSQL read", "otpy", "plain SQL"),
-    "write to a small saved key": ("PostgreSQL write", "otpy", "plain SQL"),
-    "read from a saved key of 1 MB": ("durable read, 1 MB", "otpy", "plain SQL, msgspec"),
-    "small job for a pool": ("pool, thread x a tuple", "otpy pool", EXECUTOR),
-    "job of 1 MB for a pool": ("pool, 4 x 1 MB", "otpy pool", EXECUTOR),
-    "broadcast to 1,000 tasks": ("broadcast, 1,000", "otpy", "Redis"),
+# The lines of the first table, each with its candidate.
+DURABLE_SERVERS = {
+    "a thread server in its own worker": "otpy, local thread key",
+    "an async server in its own worker": "otpy, local async key",
+    "a thread server in another worker": REMOTE_KEY,
+    "an async server in another worker": "otpy, remote async key",
 }
+ORM, ASYNCPG = "SQLAlchemy's async ORM", "plain SQL with asyncpg"
+HANDLERS = DURABLE_SERVERS | {ORM: "ORM", ASYNCPG: "asyncpg"}
+# The same for the second table.
+ON_CORES = {
+    "otpy with the GIL": "otpy, GIL",
+    "otpy without it": "otpy, no GIL",
+    "Pykka with the GIL": "Pykka, GIL",
+    "Pykka without it": "Pykka, no GIL",
+    "the BEAM": "BEAM",
+}
+ELSEWHERE = "a thread server in another worker"
+# Each bar of the chart has a request, an alternative, and either the cell with their ratio or the
+# two cells with their times. A cell is the label of a line, and the index of one of its figures.
+BARS = [
+    ("FastAPI reads a durable server", "ORM", (ELSEWHERE, 1), (ORM, 1)),
+    ("FastAPI writes to a durable server", "ORM", (ELSEWHERE, 3), (ORM, 3)),
+    ("FastAPI reads a durable server", "asyncpg", (ELSEWHERE, 1), (ASYNCPG, 1)),
+    ("FastAPI writes to a durable server", "asyncpg", (ELSEWHERE, 3), (ASYNCPG, 3)),
+    ("FastAPI calls a server in memory", "Redis", ("calls a thread key of another worker", 1)),
+    ("call to a thread server", "Pykka", ("one call", 2), ("one call", 1)),
+    ("cast to a thread server", "Pykka", ("one cast", 2), ("one cast", 1)),
+    (
+        "call to an async server",
+        "asyncio task",
+        ("call from a coroutine", 0),
+        ("call from a coroutine", 2),
+    ),
+    (
+        "call to a node of another host",
+        "TLS stream",
+        ("a thread calls a thread server", 2),
+        ("a thread calls a thread server", 3),
+    ),
+    ("one caller reads a small durable server", "plain SQL", ("a thread reads a thread key", 2)),
+    ("one caller reads from a state of 1 MB", "plain SQL", ("read, 1 MB", 2)),
+    ("small job for a pool", EXECUTOR, ("a tuple, from a thread", 2)),
+    ("job of 1 MB for a pool", EXECUTOR, ("1 MB, four callers", 2)),
+    ("broadcast to 1,000 tasks", "Redis", ("1,000 tasks", 2)),
+]
 
 
 def rounded(value: float) -> str:
@@ -108,7 +133,8 @@ def rounded(value: float) -> str:
 class Run:
     """The figures of a run, as cells. ``missing`` collects those that the run lacks."""
 
-    def __init__(self, figures):
+    def __init__(self, figures, machine=None):
+        self.machine = machine
         measured = [one for one in figures if one["value"] is not None]
         self.values = {(one["row"], one["candidate"]): one["value"] for one in measured}
         self.missing = set()
@@ -147,8 +173,23 @@ class Run:
     def compared(self, row, ours="otpy", peer="plain SQL"):
         return [*self.cpu(row, ours, peer), self.cpu_ratio(row, ours, peer)]
 
-    def overview(self, row, ours, peer):
-        return [peer, *self.compared(row, ours, peer)]
+    def conditions(self) -> list[str]:
+        """Return the cells that say where the run took place, and which otpy it measured."""
+        if not (facts := self.machine):
+            return ["?"] * 3
+        python, otpy = facts["python"].split()[0], facts["versions"]["otpy-actors"]
+        return [f"{facts['processor']}, {facts['cpus']} cores", otpy, f"Python {python}"]
+
+    def handler(self, request: str, candidate: str) -> list[str]:
+        return [self.cpu(f"durable web {request}, {clients}", candidate)[0] for clients in (1, 32)]
+
+    def cores(self, candidate: str) -> list[str]:
+        one, two = f"{candidate}, 1 core", f"{candidate}, 2 cores"
+        return [
+            *self.numbers("µs", "computing calls", one, two),
+            *self.numbers("µs", "empty calls", one, two),
+            *self.cpu("empty calls", two),
+        ]
 
     def web(self, handler, row="FastAPI"):
         ratios = [self.cpu_ratio(f"{row}, {callers}", handler, "Redis") for callers in (1, 32)]
@@ -182,11 +223,30 @@ class Run:
         return [self.numbers("ms", row.format(store), "otpy")[0] for store in stores]
 
 
-def lines(run: Run) -> dict[str, list[str]]:
-    """Return the other cells for each first cell."""
+def web_lines(run: Run) -> dict[str, list[str]]:
+    lines = {
+        label: run.handler("read", candidate) + run.handler("write", candidate)
+        for label, candidate in HANDLERS.items()
+    }
+    writes = run.handler("write", "asyncpg, one statement")
+    return lines | {
+        "the same with a single `UPDATE`": ["-", "-", *writes],
+        "the first": run.conditions(),
+    }
+
+
+def cores_lines(run: Run) -> dict[str, list[str]]:
+    lines = {label: run.cores(candidate) for label, candidate in ON_CORES.items()}
+    conditions = run.conditions()
+    if facts := run.machine:
+        conditions[-1] += f", free-threaded {facts['free_threaded'] or '?'}, {facts['beam']}"
+    return lines | {"the second": conditions}
+
+
+def other_lines(run: Run) -> dict[str, list[str]]:
     ledgers = "postgres", "mariadb", "redis"
     return {
-        **{request: run.overview(*source) for request, source in OVERVIEW.items()},
+        "all others": run.conditions(),
         "one call": run.numbers("µs", "thread call, CPU", *FORMS),
         "one cast": run.numbers("µs", "thread cast, CPU", *FORMS),
         "a start and a stop": run.numbers("µs", "thread start and stop, CPU", *FORMS),
@@ -202,7 +262,6 @@ def lines(run: Run) -> dict[str, list[str]]:
         ),
         "starts a thread key in another worker": run.web("otpy, new thread key", OTHER_KEYS),
         "a tuple, from a thread": run.beside("pool, thread x a tuple", "otpy pool", EXECUTOR),
-        "a tuple, one caller": run.beside("pool, 1 x a tuple", "otpy pool", EXECUTOR),
         "a tuple, 32 callers": run.beside("pool, 32 x a tuple", "otpy pool", EXECUTOR),
         "1,000 dicts, four callers": run.beside("pool, 4 x 1,000 dicts", "otpy pool", EXECUTOR),
         "1 MB, four callers": run.beside("pool, 4 x 1 MB", "otpy pool", EXECUTOR),
@@ -300,7 +359,6 @@ def lines(run: Run) -> dict[str, list[str]]:
             "ms", "gc_pause, 100,000", "otpy"
         ),
         "`start_node` beside a running node": run.amounts("ms", "joining_start", *JOINING),
-        "a call to a node of the same host": run.amounts("µs", "joining_call", *JOINING),
         "connections of 50 idle nodes": [run.count("joining_idle", "otpy, connections"), "none"],
         "their statements a second": [run.count("joining_idle", "otpy, statements/s"), "none"],
         "otpy's files, without bytecode": run.amounts("MB", "installed", "otpy-actors"),
@@ -308,9 +366,32 @@ def lines(run: Run) -> dict[str, list[str]]:
     }
 
 
-def fill(page: str, run: Run) -> str:
-    """Return the page with the figures of the run."""
-    for label, cells in lines(run).items():
+@dataclass(frozen=True)
+class Part:
+    """Tables whose figures come from one run. The page has a line that describes this run."""
+
+    rows: list[str]
+    lines: Callable[[Run], dict[str, list[str]]]  # returns the other cells for each first cell
+    packages: tuple[str, ...] = ()  # beyond those that the tests need
+
+
+PARTS = (
+    Part(["durable_web"], web_lines, ("asyncpg", "httptools", "uvloop")),
+    Part(["cores"], cores_lines),
+    Part(OTHER_ROWS, other_lines, ("dbos", "hiredis", "httptools", "uvloop")),
+)
+ROWS = [row for part in PARTS for row in part.rows]
+
+
+def parts_with(rows: Collection[str]) -> list[Part]:
+    """Return the parts of the page that show any of these rows."""
+    return [part for part in PARTS if any(row in rows for row in part.rows)]
+
+
+def fill(page: str, run: Run, rows: Collection[str] = ROWS) -> str:
+    """Return the page with the figures of a run of these rows."""
+    lines = [line for part in parts_with(rows) for line in part.lines(run).items()]
+    for label, cells in lines:
         line = f"| {' | '.join([label, *cells])} |"
         page, count = re.subn(rf"(?m)^\| {re.escape(label)} \|.*$", line, page)
         if count != 1:
@@ -318,18 +399,45 @@ def fill(page: str, run: Run) -> str:
     return page
 
 
+def _figures(page: str, label: str) -> list[float]:
+    """Return the figures in a line of the page."""
+    (cells,) = re.findall(rf"(?m)^\| {re.escape(label)} \| (.*) \|$", page)
+    return [float(cell.replace(",", "").replace("?", "nan")) for cell in cells.split(" | ")]
+
+
 def draw(page: str) -> str:
-    """Return the chart of the page's first table."""
-    rows = [line.strip("| ").split(" | ") for line in page.splitlines()]
-    return chart.draw([(row[0], row[1], row[-1]) for row in rows if row[0] in OVERVIEW])
+    """Return the chart of the page."""
+    bars = []
+    for request, alternative, *cells in BARS:
+        ours, *theirs = (_figures(page, label)[index] for label, index in cells)
+        bars.append((request, alternative, rounded(ours / theirs[0] if theirs else ours)))
+    return chart.draw(bars)
+
+
+def quote(readme: str, page: str) -> str:
+    """Return the README with the least and the greatest ratio to each peer in the first table."""
+    for peer in (ORM, ASYNCPG):
+        ratios = [
+            ours / theirs
+            for label in DURABLE_SERVERS
+            for ours, theirs in zip(_figures(page, label), _figures(page, peer), strict=True)
+        ]
+        span = f"{min(ratios):.1f} to {max(ratios):.1f}".replace("nan", "?")
+        pattern = rf"\S+ to \S+(?= times the CPU time of {peer})".replace(" ", r"\s")
+        readme, count = re.subn(pattern, span, readme)
+        if count != 1:
+            raise ValueError(f"the README has {count} comparisons with {peer}")
+    return readme
 
 
 def main(file: str) -> int:
-    """Write the page and its chart, and return the exit code."""
-    run = Run(json.loads(Path(file).read_text())["figures"])
-    page = fill(PAGE.read_text("utf-8"), run)
+    """Write the page, its chart and the README, and return the exit code."""
+    saved = json.loads(Path(file).read_text())
+    run = Run(saved["figures"], saved["machine"])
+    page = fill(PAGE.read_text("utf-8"), run, rows=list(saved["seconds"]))
     PAGE.write_text(page, "utf-8")
     CHART.write_text(draw(page), "utf-8")
+    README.write_text(quote(README.read_text("utf-8"), page), "utf-8")
     for row, candidate in sorted(run.missing):
         print(f"The run has no figure for {candidate!r} in {row!r}.", file=sys.stderr)
     return 1 if run.missing else 0

@@ -9,7 +9,6 @@ from tests.devtools.benchmarks.worker import worker
 
 LOADS = [  # the value, a thread or so many coroutines, and the requests of a round
     ("a tuple", "thread", 2000),
-    ("a tuple", 1, 2000),
     ("a tuple", 32, 4000),
     ("1,000 dicts", 4, 400),
     ("1 MB", 4, 200),

@@ -2,12 +2,17 @@
 
 import os
 import platform
+import re
 import statistics
+import subprocess
 import sys
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field
 from importlib import metadata
+from pathlib import Path
 from typing import Any, Literal
+
+from tests.devtools.benchmarks.worker import free_threaded_python
 
 # Seconds for one operation, seconds, bytes, cores in use, a plain number.
 Unit = Literal["op", "s", "B", "core", "n"]
@@ -129,13 +134,27 @@ def line(figure: Figure, made: list[Figure]) -> str:
     return _cells((*cells, _verdict(figure)))
 
 
+def _processor() -> str:
+    info = Path("/proc/cpuinfo")
+    if info.exists() and (model := re.search(r"model name\s*: (.+)", info.read_text())):
+        return re.sub(r"\((R|TM)\)| Processor", "", model[1])
+    return platform.processor() or platform.machine()
+
+
+def _free_threaded_version() -> str | None:
+    if python := free_threaded_python():
+        return subprocess.check_output([python, "--version"], text=True).split()[1]
+    return None
+
+
 def document(made: list[Figure], plan: Any, beam: str) -> dict[str, Any]:
     """Everything, for the JSON file."""
     versions = {name: metadata.version(name) for name in ("otpy-actors", "Pykka", "pyzmq")}
     facts = {
         "python": sys.version,
+        "free_threaded": _free_threaded_version(),
         "system": platform.platform(),
-        "processor": platform.processor() or platform.machine(),
+        "processor": _processor(),
         "cpus": os.cpu_count(),
         "load": os.getloadavg(),
         "switch_interval": sys.getswitchinterval(),

@@ -1,8 +1,9 @@
-"""The programs of ``web.py``: a FastAPI application, and the two ends of a broadcast."""
+"""The programs of ``web.py`` and ``durable_web.py``: web servers, and the ends of a broadcast."""
 
 import asyncio
 import itertools
 import json
+import logging
 import os
 from contextlib import suppress
 from functools import partial
@@ -48,12 +49,34 @@ class OtherWorker(Member):
         super().__init__(folder, horde.child_spec(name="keys"))
 
 
-class Web:
+class WebServer:
+    """FastAPI under uvicorn. The path of a request names one of ``handlers``, and a key."""
+
+    def __init__(self, handlers, lifespan):
+        app = FastAPI(lifespan=lifespan)
+
+        @app.post("/{handler}/{key}")
+        async def count(handler: str, key: str) -> int:
+            return await handlers[handler](key)
+
+        self.server = uvicorn.Server(uvicorn.Config(app, "127.0.0.1", 0, log_level="error"))
+
+    def run_on_main_thread(self):
+        self.server.run()
+
+    def port(self):
+        eventually(lambda: self.server.started, PATIENT)
+        return self.server.servers[0].sockets[0].getsockname()[1]
+
+    def close(self):
+        os._exit(0)
+
+
+class Web(WebServer):
     """A web server. Its node is the only member of the horde "near", and no member of "keys"."""
 
     def __init__(self, folder, url):
         children = [horde.child_spec(name="near")]
-        app = FastAPI(lifespan=asgi.lifespan(children, node=partial(join, folder)))
         store, Saved.client = Redis.from_url(url), redis.Redis.from_url(url)
         save = store.register_script(SAVE)
         Saved.script = Saved.client.register_script(SAVE)
@@ -80,21 +103,25 @@ class Web:
             "remote-green": partial(call, "keys", Green),
         }
 
-        @app.post("/{handler}/{key}")
-        async def count(handler: str, key: str) -> int:
-            return await handlers[handler](key)
+        super().__init__(handlers, asgi.lifespan(children, node=partial(join, folder)))
 
-        self.server = uvicorn.Server(uvicorn.Config(app, "127.0.0.1", 0, log_level="error"))
 
-    def run_on_main_thread(self):
-        self.server.run()
+class DurableWeb(WebServer):
+    """A web server whose node is the only member of the horde ``name``: "local" or "remote"."""
 
-    def port(self):
-        eventually(lambda: self.server.started, PATIENT)
-        return self.server.servers[0].sockets[0].getsockname()[1]
+    def __init__(self, folder: str, url: str, name: str) -> None:
+        logging.disable(logging.WARNING)  # of ``fsync``
 
-    def close(self):
-        os._exit(0)
+        async def call(place, cls, request, key):
+            return await aio.horde.call(place, (cls, key), request(), PATIENT)
+
+        handlers = {}
+        for place in ("local", "remote"):
+            for kind, cls in (("thread", Thread), ("async", Async)):
+                handlers[f"{place}-{kind}-read"] = partial(call, place, cls, cls.read)
+                handlers[f"{place}-{kind}-write"] = partial(call, place, cls, cls.add)
+        children = [horde.child_spec(name=name, store=url)]
+        super().__init__(handlers, asgi.lifespan(children, node=partial(join, folder)))
 
 
 class Listeners(Member):

@@ -66,20 +66,28 @@ class Talker:
 class Worker(Talker):
     """A Python process with one object of this package in it.
 
-    ``release`` is a folder with the otpy that it imports in place of the checkout's.
+    ``release`` is a folder with the otpy that it imports in place of the checkout's, and
+    ``python`` is its interpreter.
     """
 
-    def __init__(self, what: str, *args: Any, release: Path | None = None) -> None:
-        python, env = [sys.executable], None
+    def __init__(
+        self, what: str, *args: Any, release: Path | None = None, python: str = sys.executable
+    ) -> None:
+        command, env = [python], None
         if release is not None:
-            python.append("-P")
+            command.append("-P")
             env = os.environ | {"PYTHONPATH": f"{release}{os.pathsep}{ROOT}"}
         arguments = [what, json.dumps(args), str(sys.getswitchinterval())]
-        super().__init__([*python, "-m", "tests.devtools.benchmarks.worker", *arguments], env)
+        super().__init__([*command, "-m", "tests.devtools.benchmarks.worker", *arguments], env)
 
     def do(self, method: str, *args: Any) -> Any:
         """Call a method of the object."""
         return self.ask(json.dumps([method, *args]))
+
+
+def free_threaded_python() -> str | None:
+    """Return the interpreter for the candidates without the GIL, if the user has named one."""
+    return os.environ.get("OTPY_FREE_THREADED")
 
 
 def at_once(asked: Iterable[Callable[[], Any]]) -> list[Any]:
@@ -90,9 +98,11 @@ def at_once(asked: Iterable[Callable[[], Any]]) -> list[Any]:
 
 
 @contextlib.contextmanager
-def worker(what: str, *args: Any, release: Path | None = None) -> Generator[Worker, None, None]:
+def worker(
+    what: str, *args: Any, release: Path | None = None, python: str = sys.executable
+) -> Generator[Worker, None, None]:
     """A worker for the time of a block."""
-    made = Worker(what, *args, release=release)
+    made = Worker(what, *args, release=release, python=python)
     try:
         yield made
     finally:
