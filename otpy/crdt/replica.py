@@ -74,7 +74,8 @@ class Replica:
             case Down(ref, _, reason) if ref in self.watched:
                 pid = self.watched.pop(ref)
                 with self.lock:
-                    self.exchange.lost(pid, not is_word(reason, NOCONNECTION), now)
+                    effects = self.exchange.lost(pid, not is_word(reason, NOCONNECTION), now)
+                self.do(effects)
             case Down(ref, At(_, node), _) if self.greeted.get(node) == ref:
                 del self.greeted[node]
                 self.exchange.nobody_on(node)
@@ -123,9 +124,8 @@ class Replica:
             match effect:
                 case Send(pid, message):
                     self._send(pid, message)
-                case SendChanges(pid, changes):
-                    steps = packing(self.me.pid, changes, True)
-                    self._send(pid, in_steps(steps, yield_between_steps))
+                case SendChanges():
+                    self._answer(effect)
                 case Discover(node):
                     self._greet(node)
                 case Watch(pid):
@@ -135,6 +135,10 @@ class Replica:
                     for ref in [ref for ref, one in self.watched.items() if one == pid]:
                         del self.watched[ref]
                         process.demonitor(ref, flush=True)
+
+    def _answer(self, answer: SendChanges) -> None:
+        steps = packing(self.me.pid, answer.changes, True)
+        self._send(answer.pid, in_steps(steps, yield_between_steps))
 
     def _greet(self, node: str) -> None:
         with self.lock:

@@ -13,6 +13,7 @@ one such answer is on its way to a peer at a time.
 | a vector that lacks old events   | send them                                          |
 | an answer to our vector          | apply it, and send our new vector                  |
 | events that ask for an answer    | the same, and again if they had to wait for others |
+| events that wait for a second    | send our vector to all peers                       |
 | own events                       | send them to all peers                             |
 | peer lost                        | remember what it has seen: deletes are kept for it |
 | peer ended, or a newer one there | drop its number when no member needs it            |
@@ -29,6 +30,9 @@ from otpy.terms.node_messages import Unwatch, Watch
 from otpy.terms.pid import Creation, Pid
 
 ANSWER_TIMEOUT = 5.0  # seconds after which an answer counts as lost
+# An answer gets this many more seconds for each of its keys. A slow peer would otherwise be sent a
+# large map again while it is still reading the first copy.
+TIMEOUT_PER_KEY = 0.0002
 MANY_KEYS = 1000  # keys: from here on only one replica sends them to a new one
 REQUEST_INTERVAL = 1.0  # seconds between two requests for the same changes
 VECTOR_INTERVAL = 10.0  # seconds between vectors to a peer while nothing changes
@@ -79,10 +83,18 @@ class Peer:
     new: bool = True  # until its first vector has been handled
     answer: Vector = field(default_factory=dict[Pid, int])  # the vector of the latest answer
     answer_due: float = 0.0  # until then the answer may be on its way
+    answered_by: Pid | None = None  # the replica that is to send that answer
     met_at: float = 0.0
     first: Vector | None = None  # its first vector in this session
     synced: bool = False  # True once this replica has seen all of ``first``
     needs_whole: bool = False  # True if deletes may have been forgotten that it has not seen
+
+    def expect(self, changes: Changes, sender: Pid, now: float) -> None:
+        """Note that an answer is on its way to the peer."""
+        self.new = False
+        self.answered_by = sender
+        self.answer = changes.vector
+        self.answer_due = now + ANSWER_TIMEOUT + len(changes.entries) * TIMEOUT_PER_KEY
 
 
 class Exchange:
@@ -102,6 +114,9 @@ class Exchange:
         self.recent: Vector = {}  # the vector at the last tick
         self.settled: Vector = {}  # and at the tick before: peers that lack this need an answer
         self.early_at = 0.0  # when no changes waited last
+        # True from meeting a peer with a long history, if this replica has hardly any, until this
+        # replica has seen all that its peers have.
+        self.is_catching_up = False
 
     def node_up(self, node: str) -> Effects:
         """Handle a node that came up, or that was up when the replica started."""
@@ -111,33 +126,44 @@ class Exchange:
         """Return the message that makes this replica known to another one."""
         return Seen(self.me, list(self.map.vector), list(self.map.vector.values()))
 
-    def lost(self, pid: Pid, ended: bool, now: float) -> None:
+    def lost(self, pid: Pid, ended: bool, now: float) -> Effects:
         """Handle the end of a peer, or the loss of its node."""
         peer = self.peers.get(pid.node)
         if peer is None or peer.pid != pid:
-            return
+            return []
         del self.peers[pid.node]
         if ended:
             self.ended[pid] = now
         else:
             self.away[pid] = (peer.seen, now)
+        self.is_catching_up = self.is_catching_up and self.is_behind()
+        effects: Effects = []
+        for other in self.peers.values():
+            if other.answered_by == pid and not _covers(other.seen, other.answer):
+                other.new = True
+                other.answer_due = now
+                effects += self._answer(other, now)
+        return effects
 
     def exited(self, creation: Creation, now: float) -> Effects:
         """Mark the replicas of a node that has exited as ended, rather than merely unreachable."""
         peer = self.peers.get(creation.node)
+        effects: Effects = []
         if peer is not None and peer.pid.creation == creation:
-            self.lost(peer.pid, False, now)  # the peer's ``Down`` message has not arrived yet
+            effects = self.lost(peer.pid, False, now)  # its ``Down`` message has not arrived yet
         may_run = {*self.away, *self.map.vector} - self.ended.keys()
         ended = sorted(one for one in may_run if one.creation == creation)
         if not ended:
-            return []
+            return effects
         for pid in ended:
             _, lost_at = self.away.pop(pid, (None, now))
             self.ended[pid] = lost_at
             # The replica's last events may have reached only some peers. Count them as old events,
             # so that ``_answer`` sends them to the other peers now.
             self.settled[pid] = self.recent[pid] = self.map.seen(pid)
-        return [effect for one in self.peers.values() for effect in self._answer(one, now)]
+        for one in self.peers.values():
+            effects += self._answer(one, now)
+        return effects
 
     def refuse(self, replicas: Iterable[Pid]) -> None:
         """Set the replicas that get no messages, but run and so do not count as absent."""
@@ -181,11 +207,14 @@ class Exchange:
         peer.latest = heard.vector
         if peer.first is None:
             peer.first = heard.vector
+            lacking = {one: max(0, last - self.map.seen(one)) for one, last in peer.first.items()}
+            self.is_catching_up |= _has_many(lacking) and not _has_many(self.map.vector)
         for replica, number in peer.latest.items():
             peer.seen[replica] = max(number, peer.seen.get(replica, 0))
         changed = [] if heard.changes is None else self.map.receive(heard.changes) or []
         for other in self.peers.values():
             other.synced = other.synced or (other.first is not None and self._has_seen(other.first))
+        self.is_catching_up = self.is_catching_up and self.is_behind()
         if heard.changes is None:
             return [], effects + self._answer(peer, now)
         if heard.answer:
@@ -230,9 +259,9 @@ class Exchange:
         if lacking and (peer.sent_vector != vector or now - peer.sent_at > REQUEST_INTERVAL):
             effects += self._send_vector(peer, now)
         if peer.needs_whole:
+            peer.needs_whole = False
             whole = self.map.whole()
-            peer.new = peer.needs_whole = False
-            peer.answer, peer.answer_due = whole.vector, now + ANSWER_TIMEOUT
+            peer.expect(whole, self.me, now)
             return [*effects, SendChanges(peer.pid, whole)]
         on_its_way = now < peer.answer_due and not _covers(peer.seen, peer.answer)
         old = vector if peer.new else self.settled  # newer events have only just been sent
@@ -242,10 +271,13 @@ class Exchange:
         changes = self.map.changes_since(peer.seen)
         if changes is None:
             return effects
-        first = min((one.pid for one in self.peers.values() if one is not peer), default=self.me)
-        others_turn = peer.new and first < self.me and len(changes.entries) > MANY_KEYS
-        peer.new, peer.answer, peer.answer_due = False, changes.vector, now + ANSWER_TIMEOUT
-        if others_turn:
+        sender = self.me
+        if peer.new and len(changes.entries) > MANY_KEYS:
+            # Leave a large answer to the oldest replica that is not waiting for the map itself.
+            able = (x.pid for x in self.peers.values() if x is not peer and _has_many(x.seen))
+            sender = min([self.me, *able])
+        peer.expect(changes, sender, now)
+        if sender != self.me:
             return effects  # later vectors show whether anything is left to send
         return [*effects, SendChanges(peer.pid, changes)]
 
@@ -271,13 +303,23 @@ class Exchange:
     def is_synced(self) -> bool:
         """Return whether this replica has what the others within reach had when it met them.
 
-        A node that does not answer is waited for only for ``ANSWER_TIMEOUT``.
+        A node that does not answer is waited for only for ``ANSWER_TIMEOUT``. A peer that has
+        answered, and has a large map to send, is waited for as long as it is within reach.
         """
         return not self.unanswered and all(peer.synced for peer in list(self.peers.values()))
 
     def is_behind(self) -> bool:
         """Return whether a peer has seen an event that this replica has not."""
         return not all(self._has_seen(peer.latest) for peer in self.peers.values())
+
+    def newcomers(self) -> set[Pid]:
+        """Return the peers that had hardly any history when they met this replica.
+
+        Return none while the map is so small that they can catch up at once.
+        """
+        if not (self.is_catching_up or _has_many(self.map.vector)):
+            return set()
+        return {peer.pid for peer in self.peers.values() if not _has_many(peer.first or {})}
 
     def awaits(self, replica: Pid) -> bool:
         """Return whether events of a replica are known to exist that are not applied here yet."""
@@ -331,10 +373,12 @@ class Exchange:
         """Exchange vectors and forget what nobody needs. Called about once per second."""
         vector = self.map.vector
         effects: Effects = []
+        # Changes that wait for so long may depend on others that were lost. Busy peers rarely send
+        # their vectors, so this replica has to ask.
+        is_stuck = bool(self.map.early) and now - self.early_at > REQUEST_INTERVAL
         for peer in self.peers.values():
-            if (
-                peer.sent_vector != vector and self.recent == vector
-            ) or now - peer.sent_at > VECTOR_INTERVAL:
+            has_settled = peer.sent_vector != vector and self.recent == vector
+            if is_stuck or has_settled or now - peer.sent_at > VECTOR_INTERVAL:
                 effects += self._send_vector(peer, now)
         self.settled, self.recent = self.recent, dict(vector)
         self._stop_waiting(now)
@@ -387,10 +431,15 @@ class Exchange:
             if pid not in self.map.vector and now - since > WRITTEN_OFF_TIME:
                 del self.unmet[pid]
         for peer in self.peers.values():
-            peer.synced = peer.synced or now - peer.met_at >= ANSWER_TIMEOUT
+            if now - peer.met_at >= ANSWER_TIMEOUT and not self.is_catching_up:
+                peer.synced = True
             for one in [one for one in peer.seen if one not in peer.latest]:
                 if not self.map.seen(one):
                     del peer.seen[one]
+
+
+def _has_many(events: Vector) -> bool:
+    return sum(events.values()) > MANY_KEYS
 
 
 def _covers(seen: Vector, wanted: Vector) -> bool:

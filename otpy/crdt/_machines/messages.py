@@ -120,15 +120,10 @@ def reading(message: Any) -> Generator[None, None, Received | None]:
         return None
     entries: dict[Key, Versions] = {}
     for key, events, values in typed.entries:
-        puts = sum(number > 0 for number in events[1::2])
-        good = len(events) % 2 == 0 and all(0 <= index < count for index in events[::2])
-        if not (good and _is_key(key) and puts == len(values)):
+        versions = _read_versions(events, values, typed.replicas)
+        if versions is None or not _is_key(key):
             return None
-        value = iter(values)
-        entries[key] = tuple(
-            Version(typed.replicas[index], abs(number), next(value) if number > 0 else DELETED)
-            for index, number in zip(events[::2], events[1::2], strict=True)
-        )
+        entries[key] = versions
     for number, block in enumerate(typed.blocks):
         if number:
             yield
@@ -140,6 +135,22 @@ def reading(message: Any) -> Generator[None, None, Received | None]:
     floor = dict(zip(typed.replicas, typed.floor or (), strict=whole))
     changes = Changes(dict(vector), after, entries, whole, floor, dict(typed.dropped))
     return Received(typed.pid, vector, changes, typed.answer)
+
+
+def _read_versions(events: list[int], values: list[Any], replicas: list[Pid]) -> Versions | None:
+    """Return the versions of an entry of an ``Update``, or None if the entry is not valid."""
+    if len(events) % 2:
+        return None
+    versions: list[Version] = []
+    puts = 0
+    for at in range(0, len(events), 2):
+        index, number = events[at], events[at + 1]
+        puts += number > 0
+        if puts > len(values) or not 0 <= index < len(replicas):
+            return None
+        value = values[puts - 1] if number > 0 else DELETED
+        versions.append(Version(replicas[index], abs(number), value))
+    return tuple(versions) if puts == len(values) else None
 
 
 def _is_key(key: Any) -> bool:

@@ -28,7 +28,7 @@ from otpy.terms.values import is_tuple
 
 Key = Any
 Vector = dict[Pid, int]
-MAX_EARLY_CHANGES = 100  # changes that wait; the next exchange of vectors replaces those beyond
+MAX_EARLY_CHANGES = 1_000  # changes that wait; the next exchange of vectors replaces those beyond
 # Numbers of ended replicas without any version that are remembered. Other members may name one for
 # half an hour more, and their changes wait for as long if it is forgotten here.
 MAX_DROPPED_REPLICAS = 1_000

@@ -52,7 +52,7 @@ class Network:
             if here in self.replicas:
                 peer = self.replicas[here].peers.get(there)
                 if peer is not None:
-                    self.replicas[here].lost(peer.pid, ended, self.now)
+                    self.do(here, self.replicas[here].lost(peer.pid, ended, self.now))
 
     def end(self, name):
         for other in self.names:

@@ -5,7 +5,7 @@ import os
 import msgspec
 import pytest
 
-from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT, Exchange
+from otpy.crdt._machines.exchange import ABSENCE_TIMEOUT, ANSWER_TIMEOUT, Exchange, SendChanges
 from otpy.crdt._machines.messages import Rows, Update, packed, read
 from otpy.crdt._machines.replicated_map import ReplicatedMap, Version
 from otpy.distribution.codec import decode, encode
@@ -310,3 +310,64 @@ def test_only_one_replica_sends_a_large_map_to_a_new_one():
     assert len({one[1] for one in large}) == 1  # the senders
     network.settle()
     network.check()
+
+
+def joining_a_large_map():
+    """Return a network in which n2 has met the others, and n0's map is on its way to n2."""
+    network = Network(0, size=3)
+    network.end("n2")
+    for key in range(20_000):
+        network.replicas["n0"].map.put(key, True)
+    network.deliver_all()
+    for _ in range(2):
+        network.tick()
+        network.deliver_all()
+    network.start("n2")
+    for other in ("n0", "n1"):
+        network.deliver(other, "n2")
+        network.deliver("n2", other)
+    return network
+
+
+def answers_to_a_request(network, name):
+    greeting = read(network.replicas["n2"].greeting().to_tuple())
+    _, effects = network.replicas[name].message(greeting, network.now)
+    return [one for one in effects if isinstance(one, SendChanges)]
+
+
+def test_a_large_map_is_waited_for_and_not_sent_again_while_it_may_be_on_its_way():
+    network = joining_a_large_map()
+    new = network.replicas["n2"]
+    for _ in range(int(ANSWER_TIMEOUT) + 2):
+        network.tick()
+    assert answers_to_a_request(network, "n0") == answers_to_a_request(network, "n1") == []
+    assert (new.is_catching_up, new.is_synced()) == (True, False)
+    network.deliver_all()
+    assert (new.is_catching_up, new.is_synced()) == (False, True)
+
+
+def test_another_replica_sends_the_large_map_if_the_first_one_is_lost():
+    network = joining_a_large_map()
+    network.end("n0")
+    network.deliver_all()
+    assert network.replicas["n2"].map.versions(0)
+
+
+def test_a_new_replica_stops_waiting_for_a_map_that_nobody_has_any_more():
+    network = joining_a_large_map()
+    network.end("n0")
+    network.end("n1")
+    assert not network.replicas["n2"].is_catching_up
+
+
+def test_a_replica_asks_for_missing_changes_although_its_peer_never_pauses():
+    network = Network(0, size=2)
+    network.deliver_all()
+    busy, lagging = network.replicas.values()
+    busy.map.put("missing", 1)
+    busy.flush()  # this change never arrives, as if too many had been waiting
+    for number in range(4):
+        busy.map.put(number, 1)
+        network.tick()
+        network.deliver_all()
+    assert lagging.map.versions("missing")

@@ -79,7 +79,7 @@ class Supervisor:
             case Up():
                 self.do(self.exchange.node_up(sender.node))
             case Down(has_ended):
-                self.exchange.lost(sender, has_ended, self.cluster.now)
+                self.do(self.exchange.lost(sender, has_ended, self.cluster.now))
             case Claim() | Grant() | Release():
                 self.inbox.append((sender, message))
             case _:
