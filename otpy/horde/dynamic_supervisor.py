@@ -326,7 +326,7 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     themselves. If the next request or alarm is soon enough, pass False. Other nodes then need not
     know of each server, which saves memory. Classes with ``every=``, ``backoff=`` or
     ``restart="transient"`` are restarted in either case. With False, the servers of a node that
-    stops gracefully start again in the background, at about 1,000 a second.
+    stops gracefully start again in the background, at up to 1,000 a second.
 
     ``quorum`` is a fixed list of node names. By default, both sides of a long network split run
     every child. With a quorum, children run only on nodes that reach more than half of the listed

@@ -6,6 +6,8 @@ from functools import partial
 import pytest
 
 from otpy import CallExit, horde, process
+from otpy.crdt._machines.exchange import MANY_KEYS
+from otpy.horde._key.horde import find
 from otpy.testing import ClusterSimulation
 from tests.horde.carts import Cart, Store, start
 
@@ -69,6 +71,14 @@ def shop():
     yield make
     for one in made:
         one.sim.close()
+
+
+def enlarge_map(sim):
+    """Make the horde's replicated map large, at a fraction of the cost of so many running keys."""
+    replicated = find(sim.nodes[A], "carts").replica.map
+    for number in range(MANY_KEYS + 1):
+        replicated.put(("filler", number), True)
+    sim.let_pass(1.0)  # until the next tick has sent the changes
 
 
 def errors(caplog):

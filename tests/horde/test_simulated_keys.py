@@ -6,6 +6,7 @@ twice, and the items of a client are in its order. What else must be there depen
 
 import os
 from collections import Counter
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from random import Random
@@ -24,6 +25,7 @@ from otpy.horde._storage.sqlite import twin_of
 from otpy.simulation.faults import KINDS
 from tests.helpers.simulations import in_parts
 from tests.horde.carts import Cart, SavedCart, Store, processes, start
+from tests.horde.key_shop import enlarge_map
 from tests.horde.stored_shop import URL
 from tests.horde.stored_shop import batches as batches
 from tests.simulation.searches import NAMES, Search, breaks_within
@@ -332,6 +334,20 @@ QUORUM = Search(with_a_quorum_no_key_runs_twice, partial(start, quorum=NAMES, ta
 )
 def test_the_promises_hold(search, seeds):
     search.run(seeds)
+
+
+@in_parts(SEEDS, 3)
+@pytest.mark.parametrize(
+    "search", [FAULTS, DEPLOYS, CHURN, KILLS, QUORUM], ids=lambda one: one.test.__name__
+)
+def test_the_promises_hold_if_new_nodes_must_catch_up_before_they_get_shards(search, seeds):
+    def with_a_large_map(sim):
+        sim.wait(sim.meshed)
+        sim.let_pass(0.1)
+        enlarge_map(sim)
+        search.test(sim)
+
+    replace(search, test=with_a_large_map).run(seeds)
 
 
 # Mistakes, each of which a search must find.

@@ -52,10 +52,14 @@ class Answers:
         self.adders: dict[Ref, bytes] = {}  # the key of each running ``_add``, by its monitor
         self.adding: set[bytes] = set()
         self.is_ticking = False
+        # The askers' clock. It adds up the planned intervals of the ticks, so that it leaves out a
+        # pause of this node. An asker that is told to wait asks again through its router, and a
+        # node that is behind does not need that extra work.
+        self.ticked = 0.0
 
     def ask(self, from_: From, identity: bytes, dead: Pid | None, start: Start) -> None:
         """Handle a lookup of a key's pid. The answer is sent now, or once the key has started."""
-        asker = Asker(from_, dead, start, self.node.clock.now())
+        asker = Asker(from_, dead, start, self.ticked)
         self.askers.setdefault(identity, []).append(asker)
         self.check(identity)
         self._arm()
@@ -63,7 +67,7 @@ class Answers:
     def tick(self) -> None:
         """Check all awaited keys again, and tell long-waiting askers the reason for the delay."""
         self.is_ticking = False
-        long_ago = self.node.clock.now() - ANSWER_TIME
+        long_ago = self.ticked - ANSWER_TIME
         for identity in list(self.askers):
             why = self.check(identity)
             self.askers.answer(identity, ("pending", why), lambda one: one.since <= long_ago)
@@ -72,7 +76,9 @@ class Answers:
     def _arm(self) -> None:
         if self.askers and not self.is_ticking:
             self.is_ticking = True
-            process.send_after(self.horde.pid, TICK, tick_interval(len(self.askers)))
+            interval = tick_interval(len(self.askers))
+            self.ticked += interval
+            process.send_after(self.horde.pid, TICK, interval)
 
     def close(self) -> None:
         """Tell all askers that there is no answer, because the horde server is stopping."""
@@ -170,6 +176,9 @@ class Answers:
         if server != horde.pid:
             if server not in horde.members():
                 return f"the node {server.node}, where it may be running, is out of reach"
+            if horde.replica.exchange.is_catching_up:
+                # A node of otpy 0.6 takes this node for the owner, and would send the askers back.
+                return f"the node {self.node.name} is still joining the horde"
             self.askers.answer(identity, ("ask", server, [*directory.servers]))
         elif is_resting:
             self.host.wake(identity)

@@ -23,7 +23,7 @@ class Asker:
     from_: From
     dead: Pid | None
     start: Start
-    since: float
+    since: float  # by ``Answers.ticked``
     has_seen_failure: bool = False
     # True once this lookup has caused a start of the key. To cause another start, the waiting
     # process must send a new lookup, which it does only after a pause.

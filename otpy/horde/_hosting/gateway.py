@@ -67,7 +67,10 @@ class Gateway(InternalServer[Errands]):
                 if (horde := _hosted(name, from_)) is None:
                     return Reply(ELSEWHERE)
                 owners = [*horde.directory.servers] if learns else None
-                _go_on(state, Errand(from_, Search(horde.pid, identity, dead, start), owners))
+                # A horde server that is still joining would keep the search waiting.
+                is_joining = horde.replica.exchange.is_catching_up
+                first = horde.server_for(identity) if is_joining else horde.pid
+                _go_on(state, Errand(from_, Search(first, identity, dead, start), owners))
             case (str("locate"), *_):
                 # This form of the request comes from an outdated otpy, which shows the text of the
                 # refusal to the user.

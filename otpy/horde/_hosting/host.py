@@ -11,7 +11,10 @@ which is a helper process that restarts the child, and an *entry* in the replica
 | both, from its start | the horde places or counts each child |
 | an entry, until it moves | no node takes keys, so that its shard has no owner |
 
-A key that has moved here *rests* until a request needs it or its turn to start comes.
+A key that has moved here *rests* until a request needs it or its turn to start comes. A request
+starts its key at once. Of the other keys, only ``AT_ONCE`` at a time wait for the CPU or the store,
+so a request never queues behind all the keys of a departed node. A key stops counting when its
+``init`` begins, because ``init`` may wait for something that delays nobody else.
 """
 
 import logging
@@ -55,6 +58,7 @@ from otpy.terms.values import same
 AT_ONCE = 50  # keys that get a process or an entry before the horde server reads its mailbox again
 WAKE_INTERVAL = 0.05  # seconds between two batches of starts for moved keys that are not urgent
 OUTAGE_PAUSE = 1.0  # replaces ``WAKE_INTERVAL`` while the store is failing
+SLOW_START = 1.0  # seconds after which a starting key no longer holds back the resting keys
 WAKE = ("$wake",)
 TOO_LATE = "the child was taken over before its hand-off arrived"
 # The keys are sorted by their last use. The pause between two sorts grows by this many seconds per
@@ -78,7 +82,9 @@ class KeyHost:
         self.without_runner: dict[Pid, LocalKey] = {}
         self.askers = Askers()
         self.classes: dict[type, KeyClass] = {}
-        self.urgent: OrderedDict[bytes, None] = OrderedDict()  # moved keys to start without delay
+        self.urgent: OrderedDict[bytes, None] = OrderedDict()  # moved keys to start first
+        # The keys that are starting without a request, with the time at which each start began.
+        self.waking: dict[LocalKey, float] = {}
         self.wakes_at = 0.0  # when the next batch of moved keys that are not urgent may start
         self.failed_loads = 0  # loads that have failed since the last batch of starts
         self.eviction = Eviction(self.node, self.local_keys, horde.key_options.max_running_keys)
@@ -382,6 +388,8 @@ class KeyHost:
         self.resting[identity] = moved
         if moved.is_unsaved or (identity in self.records.active and self._has_room()):
             self.urgent[identity] = None
+        if moved.is_unsaved:  # its changes exist only in this node's memory
+            self.urgent.move_to_end(identity, last=False)
         # Another node is listed for the key too. Usually that is its previous node, whose
         # ``Release`` message has not arrived yet.
         if directory.hosts(identity):
@@ -419,30 +427,47 @@ class KeyHost:
     def wake_some(self) -> bool:
         """Start a batch of the keys that have moved here; return whether to go on at once."""
         now = self.node.clock.now()
-        hurries = self.horde.needs_entries
-        batch = [self.urgent.popitem(last=False)[0] for _ in range(min(AT_ONCE, len(self.urgent)))]
-        if self.resting and now >= self.wakes_at:
-            store_fails = 2 * self.failed_loads >= min(AT_ONCE, len(self.resting))
+        count = len(self.resting)
+        room = self._room_to_wake(now)
+        batch = [self.urgent.popitem(last=False)[0] for _ in range(min(room, len(self.urgent)))]
+        is_due = bool(self.resting) and now >= self.wakes_at
+        if is_due:
+            store_fails = 2 * self.failed_loads >= min(AT_ONCE, count)
             self.failed_loads = 0
             self.wakes_at = now + (OUTAGE_PAUSE if store_fails else WAKE_INTERVAL)
             process.send_after(self.me.pid, WAKE, self.wakes_at, abs=True)
-            batch += islice(self.resting, AT_ONCE)
-        elif hurries:
-            batch += islice(self.resting, AT_ONCE)
-        count = len(self.resting)
+        if is_due or self.horde.needs_entries:
+            batch += islice(self.resting, room - len(batch))
         for identity in batch:
-            moved = self.resting.get(identity)
-            if moved is None:
-                continue
-            if self.horde.directory.hosts(identity):
-                self.resting.move_to_end(identity)
-            elif (
-                self.eviction.is_full and moved.data is None and identity not in self.records.active
-            ):
-                self._release(identity)
-            else:
-                self.wake(identity)
-        return bool(self.urgent) or (hurries and 0 < len(self.resting) < count)
+            if (moved := self.resting.get(identity)) is not None:
+                self._wake_unasked(moved, now)
+        if self.urgent:
+            return bool(batch)
+        return self.horde.needs_entries and 0 < len(self.resting) < count
+
+    def _room_to_wake(self, now: float) -> int:
+        """Return how many more keys may start now without a request."""
+        self.waking = {
+            local: since
+            for local, since in self.waking.items()
+            if not local.has_reached_init
+            and self.local_keys.get(local.key) is local
+            and now - since < SLOW_START
+        }
+        room = AT_ONCE - len(self.waking)
+        # Wait until a fair number can start together, because their loads then share a query.
+        return room if 2 * room >= AT_ONCE else 0
+
+    def _wake_unasked(self, moved: Moved, now: float) -> None:
+        identity = moved.identity
+        if self.horde.directory.hosts(identity):
+            self.resting.move_to_end(identity)
+        elif self.eviction.is_full and moved.data is None and identity not in self.records.active:
+            self._release(identity)
+        else:
+            self.wake(identity)
+            if (local := self.local_keys.get(identity)) is not None:
+                self.waking[local] = now
 
 
 def _as_child(local: LocalKey, starts: int = 1) -> Child:
@@ -507,7 +532,9 @@ class Eviction:
 
     def tick(self) -> None:
         """Repeat the eviction, because keys that were too busy to stop may be idle now."""
-        self.stopping.clear()
+        # A key whose ``Exit`` is still in the mailbox has made room already. If it counted again, a
+        # horde server that lags behind would stop more and more keys.
+        self.stopping = {key for key in self.stopping if self._loop(key) is None}
         self.check()
 
     def check(self) -> None:

@@ -2,6 +2,11 @@
 
 It exchanges the directory's messages with the other members, takes in the keys that move to its
 shards, and restarts the keys of lost nodes.
+
+A member can start keys only once it has the replicated map, which takes seconds to arrive in a
+large horde. So a new member claims no shards until it has caught up, and the others go on owning
+its shards until its first claim arrives. A node of otpy 0.6 claims at once, and expects the same of
+others. Requests then wait for the map, but the directory's rules hold whoever wants which shards.
 """
 
 from itertools import islice
@@ -82,6 +87,7 @@ class Shards:
         # joined or is leaving before this node learns that the member has ended.
         self.joined: set[Pid] = set()
         self.leaving: set[Pid] = set()
+        self.claimants: set[Pid] = set()  # members that have claimed shards from this one
         self.stopped: set[Pid] = set()  # members whose exit reason shows a graceful stop
         # Nodes that a majority has declared gone, each with the end of its ``RETURN_TIME``.
         self.returning: dict[str, float] = {}
@@ -181,6 +187,7 @@ class Shards:
         # member.
         directory.advance(now)
         self._follow(gone)
+        self.claimants &= directory.known
         for sender, message in inbox:
             # Claims are handled after ``_follow``, because the directory may not have known the
             # sender before.
@@ -192,6 +199,8 @@ class Shards:
 
     def _handle(self, sender: Pid, message: NodeMessage | None, now: float) -> None:
         match message:
+            case Claim():
+                self.claimants.add(sender)  # the caller passes the claim to the directory
             case Grant() | Release():
                 self.directory.receive(sender, message, now)
             case InUse():
@@ -201,7 +210,7 @@ class Shards:
             case Copies():
                 drop_losers(self.host, sender, message)
             case _:
-                pass  # the caller handles a ``Claim``; messages of a newer otpy are ignored
+                pass  # messages of a newer otpy are ignored
 
     def contest(self) -> None:
         """Have the nodes that run duplicates of a key decide which of them keeps it."""
@@ -238,6 +247,10 @@ class Shards:
                 others[pid] = None
         owners = children.able([me, *others])
         horde.is_stranded = not owners and me not in self.leaving
+        catching_up = exchange.newcomers() - self.claimants
+        if exchange.is_catching_up:
+            catching_up.add(me)
+        owners = [one for one in owners if one not in catching_up] or owners
         # Use this node's current name, because a node that was named after its start still has the
         # old name in its own pids.
         servers = {one: self.node.name if one == me else one.node for one in owners}

@@ -38,6 +38,7 @@ class LocalKey(LocalChild):
     life: Life | None = field(default=None, repr=False)
     saving: Saving | None = field(default=None, repr=False)
     start_error: Any = None  # why the start failed, where the exit reason does not tell
+    has_reached_init: bool = False  # True once a process has loaded the state, and calls ``init``
     has_refused_start: bool = False  # True if the latest ``init`` returned ``Stop``
     # If this process is being stopped as a duplicate, the process on another node that stays.
     winner: Pid | None = None

@@ -166,6 +166,7 @@ class KeyLoop(ChildLoop):
                 check_rows_of(cls, rows, None if horde.storage.queue else horde.name)
             except BadArgument as error:
                 self._init_failed(error)
+        self.local.has_reached_init = True
         return ChildLoop.run_init(self)
 
     def handed_over(self, default: Any) -> Any:

@@ -4,11 +4,14 @@
 network split, but their nodes stay connected.
 """
 
+import gc
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
 from typing import Any, Protocol
 
 from otpy import erpc, process
+from otpy.crdt._machines.exchange import MANY_KEYS, SendChanges
 from otpy.crdt._machines.messages import Received
 from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution._outdated import is_recent
@@ -27,6 +30,21 @@ from otpy.terms.signals import DownSignal
 # an answer when it first makes contact.
 PATIENCE = 3.0
 LOOKUP_PAUSE = 1.0  # seconds after which a connected node is asked for its server again
+
+
+@contextmanager
+def _without_collections() -> Generator[None]:
+    """Turn the garbage collector off for work that makes many objects and frees them all again.
+
+    They would cause a full collection, which stops a node with many servers for a second or more.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 class StoreUser(Protocol):
@@ -56,6 +74,25 @@ class StoreReplica(HordeReplica):
         self.keys: StoreUser | None = None
         self.admission = Admission()
         self.other_store = Problem(me.node, LOG, "horde_other_store", name)
+        self.large_answers: list[SendChanges] = []
+
+    def _answer(self, answer: SendChanges) -> None:
+        if len(answer.changes.entries) > MANY_KEYS:
+            self.large_answers.append(answer)
+        else:
+            super()._answer(answer)
+
+    def send_large_answers(self) -> None:
+        """Send the large parts of the map that peers lack. Call this after claiming the shards.
+
+        This node starts no key until a new peer has granted its claim, so the claim must not wait
+        behind a map that takes seconds to read.
+        """
+        while self.large_answers:
+            answer = self.large_answers.pop(0)
+            if answer.pid in self.watched.values():
+                with _without_collections():
+                    super()._answer(answer)
 
     def handle(self, message: Any) -> list[Key] | None:
         match message:
@@ -154,7 +191,8 @@ class StoreReplica(HordeReplica):
         if pid in self.watched.values():
             self.do([Unwatch(pid)])
             with self.lock:
-                self.exchange.lost(pid, False, me.node.clock.now())
+                effects = self.exchange.lost(pid, False, me.node.clock.now())
+            self.do(effects)
             self.keys.parted()
 
     def _publish(self) -> None:

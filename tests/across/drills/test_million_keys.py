@@ -135,6 +135,8 @@ def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(
         for _ in range(3):
             stops.append(counters.replace_oldest(signal.SIGTERM))
             phases.append(counters.work("replaced"))
+        pause, usual = max(phase["slowest"] for phase in phases[2:]), phases[1]["slowest"]
+        print(f"slowest call: {pause} s in the deploy, {usual} s before it", flush=True)
         before_kill = phases[-1]["doubtful"], counters.logged()
         counters.replace_oldest(signal.SIGKILL)
         phases.append(counters.work("killed"))
