@@ -31,7 +31,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 import otpy
 from otpy.behaviours._methods import MethodCall
-from otpy.runtime.process_state import Call, Process, Timed
+from otpy.runtime.process_state import Call, LastWork, Process, Timed
 from otpy.runtime.reports import class_of, user_function
 from otpy.runtime.traces import TRACING, Trace
 from otpy.terms.errors import CallExit, CallTimeout, ProcessExit
@@ -339,7 +339,7 @@ def _failed(span: Span | None, error: BaseException) -> None:
     """Note in a span what it ended with. The graceful end of a server is no error."""
     if span is None:
         return
-    if isinstance(error, ProcessExit) and is_shutdown(error.reason):
+    if isinstance(error, (ProcessExit, LastWork)) and is_shutdown(error.reason):
         return
     kind = _error_type(error)
     span.set_attribute("error.type", kind)
@@ -348,7 +348,7 @@ def _failed(span: Span | None, error: BaseException) -> None:
 
 def _error_type(error: BaseException) -> str:
     """Return the class of the exception behind an error, or the word of an exit reason."""
-    if isinstance(error, CallTimeout) or not isinstance(error, (CallExit, ProcessExit)):
+    if isinstance(error, CallTimeout) or not isinstance(error, (CallExit, ProcessExit, LastWork)):
         return error_name(error)
     reason: Any = error.reason
     if isinstance(reason, Crash):

@@ -612,7 +612,7 @@ class BehaviourLoop:
         except BaseException as failed:  # noqa: BLE001 - replaces the reason, as in OTP
             reason, error = self._terminate_failed(failed)
         if self.is_async and is_awaitable(last):
-            raise LastWork(self._stop_async(last, reason, item, then, error)) from None
+            raise LastWork(self._stop_async(last, reason, item, then, error), reason) from None
         self._exit(reason, item, then, error)
 
     async def _stop_async(

@@ -134,7 +134,7 @@ class SyncCode(greenlet):
     closed = False  # True if the coroutine that runs the code was closed: the code cannot wait
     work: Callable[[], Any] | None = None  # the code, until it has returned
     result: Any = None  # the code's return value, until ``run_sync`` takes it
-    last_work: Any = None  # likewise, the ``rest`` of a ``LastWork`` that the code has raised
+    last_work: Any = None  # likewise, the arguments of a ``LastWork`` that the code has raised
 
 
 def sync_code() -> SyncCode | None:

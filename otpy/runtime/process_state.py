@@ -291,9 +291,10 @@ class LastWork(BaseException):
     The process awaits ``rest`` first, which also raises the exit reason.
     """
 
-    def __init__(self, rest: Coroutine[Any, Any, NoReturn]) -> None:
+    def __init__(self, rest: Coroutine[Any, Any, NoReturn], reason: Any) -> None:
         super().__init__()
         self.rest = rest
+        self.reason = reason
 
 
 class Alias:

@@ -96,7 +96,7 @@ async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> 
         code.gr_context = None
         idle.append(code)
     if last_work is not None:
-        raise LastWork(last_work)
+        raise LastWork(*last_work)
     return returned
 
 
@@ -115,7 +115,7 @@ def _run_code(is_shallow: bool) -> None:
         try:
             code.result = code.work()
         except LastWork as last:  # thousands of servers may stop at once, so keep the greenlet
-            code.last_work = last.rest
+            code.last_work = last.rest, last.reason
         code.work = None
         parent = code.parent
         # An idle greenlet keeps its parent alive, which is harmless only for the main greenlet.

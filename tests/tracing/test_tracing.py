@@ -2,11 +2,24 @@
 
 import subprocess
 import sys
+from contextlib import suppress
 
 import msgspec
 import pytest
 
-from otpy import CallExit, CallTimeout, aio, gen_server, gen_statem, process, self_pid, task, timer
+from otpy import (
+    CallExit,
+    CallTimeout,
+    GenServer,
+    Stop,
+    aio,
+    gen_server,
+    gen_statem,
+    process,
+    self_pid,
+    task,
+    timer,
+)
 from otpy.distribution.frames import encode_signal
 from otpy.terms.signals import CastSignal
 from otpy.testing import eventually
@@ -317,3 +330,20 @@ from otpy.tools import cli
 assert not [name for name in sys.modules if name.startswith("opentelemetry")]
 """
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+class Closing(GenServer):
+    async def handle_call(self, request, from_, state):
+        if request == "crash":
+            raise LookupError
+        return Stop(request, reply=None)
+
+    async def terminate(self, reason, state):
+        pass
+
+
+@pytest.mark.parametrize(("ending", "kind"), [("crash", "LookupError"), ("normal", None)])
+def test_a_span_has_the_exit_reason_if_terminate_is_async(node, quiet_log, ending, kind):
+    with TRACER.start_as_current_span("order"), suppress(CallExit):
+        gen_server.call(gen_server.start(Closing, None), ending)
+    assert only("SERVER").get("error.type") == kind
