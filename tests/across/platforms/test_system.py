@@ -29,6 +29,7 @@ from otpy.distribution.zeromq import Wire
 from otpy.runtime.connections import NodeEnded
 from otpy.runtime.threads import ThreadProcess
 from otpy.testing import eventually
+from tests.helpers.free_threads import IS_FREE_THREADED
 from tests.helpers.ports import free_port
 
 
@@ -118,13 +119,8 @@ def test_a_restarted_node_does_not_wait_for_a_slow_refusal_at_its_old_port():
             assert list(b.peers) == [a.name]
 
 
-@pytest.mark.parametrize(
-    ("is_free_threaded", "advice"),
-    [(False, r"pip install 'psycopg\[binary\]'"), (True, "apt install libpq5")],
-    ids=["ordinary", "free_threaded"],
-)
-def test_a_system_without_libpq_is_told_which_package_has_it(monkeypatch, is_free_threaded, advice):
-    monkeypatch.setattr("otpy._stores.server_url.IS_FREE_THREADED", is_free_threaded)
+def test_a_system_without_libpq_is_told_which_package_has_it():
+    advice = "apt install libpq5" if IS_FREE_THREADED else r"pip install 'psycopg\[binary\]'"
     with (
         pytest.raises(StoreRefused, match=advice),
         needing("PostgreSQL", "psycopg", "postgres"),
