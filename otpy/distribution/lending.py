@@ -4,7 +4,6 @@ The sender may change an array as soon as the send has returned. So it waits unt
 left. If it may not wait, or the peer reads slowly, the message gets a copy after all.
 """
 
-import threading
 from collections.abc import Callable
 from typing import Any
 
@@ -14,6 +13,7 @@ from otpy.distribution.transport import OutboxLock
 from otpy.runtime._current import THREAD, running_loop, shares_thread
 from otpy.runtime.node import Node
 from otpy.runtime.offload import wait_until
+from otpy.runtime.wakeups import Wakeup
 
 
 class Loan(list[Buffer]):
@@ -53,8 +53,8 @@ class Loan(list[Buffer]):
             if me.sched is node.user and THREAD.pending_signals is None:
                 wait_until(me, self._on_done, node.clock.now() + seconds)
         elif running_loop() is None and not shares_thread():
-            done = threading.Event()
-            self._on_done(done.set)
+            done = Wakeup()
+            self._on_done(done.wake)
             done.wait(seconds)
 
 

@@ -22,6 +22,7 @@ from otpy.runtime import waiting
 from otpy.runtime._current import running_task
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.offload import Pool
+from otpy.runtime.wakeups import Wakeup
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.pid import Pid
 
@@ -60,7 +61,11 @@ class Coroutines:
             finally:
                 self._given.pop(running_task(), None)
 
-        result, error = asyncio.run_coroutine_threadsafe(run(), self._loop).result()
+        done = Wakeup()
+        future = asyncio.run_coroutine_threadsafe(run(), self._loop)
+        future.add_done_callback(lambda _: done.wake())
+        done.wait()  # without the GIL, ``result`` would spin before it sleeps
+        result, error = future.result()
         if error is not None:
             raise error
         return result

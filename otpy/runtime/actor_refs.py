@@ -19,6 +19,7 @@ from otpy.runtime._current import THREAD, in_task, may_wait, running_loop, sync_
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Internal, Monitor, Process
 from otpy.runtime.threads import LockedProcess
+from otpy.runtime.wakeups import Wakeup
 from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop
 from otpy.terms.handover import Failure
 from otpy.terms.names import local_key
@@ -209,14 +210,20 @@ class Answer(pykka.ThreadingFuture[Any]):
         check_may_block()
         me = sender()
         if me is None:
-            return super().get(timeout=timeout)
-        if me.pid == self.of:
+            settled = Wakeup()
+            self._when_settled(settled.wake)
+            settled.wait(-1 if timeout is None else max(0.0, timeout))
+            with self._guard:
+                if not self._settled:  # a thread that polls must not pile up waiters
+                    self._waiters.remove(settled.wake)
+        elif me.pid == self.of:
             raise CallExit("calling_self", ("pykka", "get", (self.of,)))
-        deadline = None if timeout is None else me.node.clock.now() + timeout
-        wait_until(me, self._when_settled, deadline)
+        else:
+            deadline = None if timeout is None else me.node.clock.now() + timeout
+            wait_until(me, self._when_settled, deadline)
         if not self._settled:
             raise pykka.Timeout(f"{timeout} seconds")
-        return super().get()
+        return super().get(timeout=timeout)
 
     def __await__(self) -> Generator[Any, None, Any]:
         loop = running_loop()

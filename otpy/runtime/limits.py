@@ -33,6 +33,7 @@ from otpy.runtime.process_state import (
 )
 from otpy.runtime.reports import called, class_of, initial_call, name_of, note_crash
 from otpy.runtime.threads import NOTHING, LockedProcess
+from otpy.runtime.wakeups import wakes_after_unlocking
 from otpy.terms._overflow import admission
 from otpy.terms.errors import BadArgument, Busy
 from otpy.terms.handover import unhandled
@@ -281,6 +282,7 @@ class Limit:
                 self._posted = None
         self._discard(self._append(batch))
 
+    @wakes_after_unlocking
     def _append(self, items: Iterable[Any]) -> list[Any]:
         proc = self.proc
         with proc.owned:

@@ -35,7 +35,7 @@ from otpy.runtime.process_state import (
     Process,
 )
 from otpy.runtime.reports import outcome
-from otpy.runtime.wakeups import WakeupLock
+from otpy.runtime.wakeups import Wakeup
 from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:
@@ -288,21 +288,8 @@ class Poller(Protocol):
         """Handle what would have ended the wait; called regularly while processes are ready."""
 
 
-class WakeupPoller:
+class WakeupPoller(Wakeup):
     """A poller that waits for ``wake`` only."""
-
-    def __init__(self) -> None:
-        self._lock = WakeupLock()
-        self._lock.acquire()
-
-    def wait(self, seconds: float) -> None:
-        self._lock.acquire(timeout=seconds)
-
-    def wake(self) -> None:
-        try:
-            self._lock.release()
-        except RuntimeError:
-            pass  # another thread has woken it already
 
     def poll(self) -> None:
         pass

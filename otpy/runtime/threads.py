@@ -28,7 +28,7 @@ from otpy.runtime.process_state import (
 )
 from otpy.runtime.reports import outcome
 from otpy.runtime.scheduler import TIMED_OUT
-from otpy.runtime.wakeups import WakeupLock
+from otpy.runtime.wakeups import LOCKS_SPIN, WakeupLock, finish_wakeup, wakes_after_unlocking
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:
@@ -80,17 +80,21 @@ class LockedProcess(Process):
         if self.waiting:
             self.wake()
 
+    @wakes_after_unlocking
     def submit(self, signal: Internal) -> None:
         THREAD.at = self
         with self.lock:
             was_alive = self.alive
             effects = self.apply(signal)
             died = was_alive and not self.alive
+        if LOCKS_SPIN:
+            finish_wakeup()  # now, because sending the effects may wait for this process
         if died:
             self.node.delivery.emit_after_sends(self, effects)
         elif effects:
             self.node.delivery.emit(effects)
 
+    @wakes_after_unlocking
     def submit_reply(self, tag: int, ok: bool, value: Any) -> None:
         """Do what ``submit`` does with a ``ReplySignal``."""
         THREAD.at = self
@@ -109,12 +113,14 @@ class LockedProcess(Process):
         with self.send_lock:
             pass
 
+    @wakes_after_unlocking
     def put(self, item: Any) -> None:
         THREAD.at = self
         with self.lock:
             if self.alive:
                 self.append(item)
 
+    @wakes_after_unlocking
     def put_many(self, items: list[Any]) -> None:
         THREAD.at = self
         with self.lock:
@@ -168,6 +174,7 @@ class LockedProcess(Process):
                 at_work.over(self.pid)
 
 
+@wakes_after_unlocking
 def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
     """Put an item from the current process into a mailbox; return False if the target is dead.
 
@@ -190,6 +197,8 @@ def was_interrupted(me: LockedProcess) -> bool:
     """Return whether this code interrupted its thread in work that other threads wait for."""
     if THREAD.pending_signals is not None or THREAD.waking is not None or me.lock._is_owned():
         return True
+    if LOCKS_SPIN and (THREAD.defers_wakeup or THREAD.deferred_wakeup is not None):
+        return True
     at = THREAD.at
     return at is not None and bool(at.lock._is_owned())
 
@@ -207,6 +216,7 @@ class LocksReleased:
         self._me = me
 
     def __enter__(self) -> None:
+        finish_wakeup()
         sched, THREAD.waking = THREAD.waking, None
         if sched is not None:
             sched.poller.wake()
@@ -232,7 +242,11 @@ class Parking(LockedProcess):
     def wake(self) -> None:
         if self.waiting:  # else a signal handler has just woken it
             self.waiting = RUNNING
-            self._wakeup_lock.release()
+            may_defer = LOCKS_SPIN and THREAD.defers_wakeup and THREAD.at is self
+            if may_defer and THREAD.deferred_wakeup is None:
+                THREAD.deferred_wakeup = self._wakeup_lock
+            else:
+                self._wakeup_lock.release()
 
     def runs_elsewhere(self) -> bool:
         if self.waiting != RUNNING or self.body_over or THREAD.proc is self:
@@ -262,7 +276,8 @@ class Parking(LockedProcess):
         else:
             with LocksReleased(self):
                 self._sleep(deadline)
-        if nested:
+        # If nobody has woken this wait, it has consumed a deferred wakeup of the outer one.
+        if nested or (LOCKS_SPIN and self.waiting):
             with self.lock:
                 self.waiting = RUNNING
                 self._wakeup_lock.release()
