@@ -10,6 +10,7 @@ from otpy.crdt._machines.exchange import MANY_KEYS, Exchange
 from otpy.crdt.replica import Replica
 from otpy.horde._hosting.host import AT_ONCE, KeyHost
 from otpy.horde._key.horde import find
+from otpy.horde._members.same_store import StoreReplica
 from otpy.horde._routing.targets import Targets
 from tests.horde.carts import Cart, SavedCart, processes, start
 from tests.horde.key_shop import NODES, A, B, C, enlarge_map
@@ -81,6 +82,26 @@ def test_moved_keys_that_hang_do_not_keep_the_others_from_starting(shop, quiet_l
     assert keys_on(s, B) == MOVED
 
 
+def test_keys_that_bring_their_state_do_not_wait_for_the_loads_of_others(shop, quiet_log):
+    s = shop(NeverLoaded, hosts="a")
+    fill(s, range(MOVED))
+    s.cls = Cart
+    fill(s, "abcdefgh")
+    join(s, B)
+    s.stop_node(A)
+    s.sim.let_pass(1.5)
+    assert {*processes(s.sim)} >= {(key, B) for key in "abcdefgh"}
+
+
+def test_moved_keys_use_all_the_concurrency_that_their_store_allows(shop, quiet_log):
+    s = shop(NeverLoaded, hosts="a")
+    fill(s, range(MOVED))
+    join(s, B, store_concurrency=MOVED + AT_ONCE)
+    s.stop_node(A)
+    s.sim.let_pass(0.5)
+    assert keys_on(s, B) == MOVED
+
+
 def test_a_horde_server_that_lags_behind_stops_no_more_keys_than_the_limit_asks(shop, monkeypatch):
     s, late = shop(SavedCart, hosts="a", max_running_keys=10), []
     with monkeypatch.context() as patch:
@@ -109,8 +130,8 @@ def test_a_pause_of_the_node_does_not_send_waiting_callers_through_their_router(
 
 
 @pytest.fixture
-def joining(shop, monkeypatch):
-    """A horde on A, whose map B has begun to read, which takes 4 s. C is a client."""
+def large(shop, monkeypatch):
+    """A horde on A, with a map that takes 4 s to read."""
     apply = Replica._apply
 
     def slowly(replica, message, *arguments):
@@ -122,8 +143,14 @@ def joining(shop, monkeypatch):
     s = shop(hosts="a")
     fill(s, range(10))
     enlarge_map(s.sim)
-    join(s, B)
     return s
+
+
+@pytest.fixture
+def joining(large):
+    """The same horde, while B reads the map. C is a client."""
+    join(large, B)
+    return large
 
 
 @pytest.mark.parametrize("node", NODES)
@@ -138,6 +165,40 @@ def test_no_request_waits_while_a_new_node_reads_the_map(joining, node):
     s.sim.let_pass(4.0)
     assert [s.call(node, "items", key) for key in range(30)] == answers
     assert {s.call(node, "pid", key).node for key in range(30, 50)} == {A, B}
+
+
+@pytest.mark.parametrize("meet_each_other_first", [False, True])
+def test_no_request_waits_while_two_new_nodes_read_the_map(large, meet_each_other_first):
+    s = large
+    if meet_each_other_first:
+        s.sim.pause(A)
+    for node in (B, C):
+        s.sim.call(node, start)
+    if meet_each_other_first:
+        s.sim.let_pass(0.1)
+        s.sim.resume(A)
+    s.sim.let_pass(0.1)
+    assert {s.call(NODES[key % 3], "pid", key, 0.2).node for key in range(30)} == {A}
+    s.sim.let_pass(6.0)
+    assert {s.call(A, "pid", key).node for key in range(30, 60)} == {*NODES}
+
+
+def test_no_request_waits_for_a_new_node_that_dies_before_it_has_shards(joining):
+    joining.sim.kill(B)
+    joining.sim.let_pass(0.1)
+    assert {joining.call(A, "pid", key, 0.2).node for key in range(30)} == {A}
+
+
+def test_a_new_node_keeps_the_requests_of_a_node_that_takes_it_for_an_owner(large, monkeypatch):
+    """A node of otpy 0.6 does that. The two must not send a request back and forth."""
+    monkeypatch.setattr(Exchange, "newcomers", lambda exchange: set())
+    with monkeypatch.context() as patch:
+        patch.setattr(StoreReplica, "send_large_answers", lambda replica: None)
+        join(large, B)
+        begun = [large.begin(A, "pid", key) for key in range(10, 30)]
+        large.sim.let_pass(0.5)
+        assert not large.sim.nodes[A].own(Targets).routes
+    assert {large.outcome(one).node for one in begun} == {A, B}
 
 
 def test_a_new_node_gets_the_keys_of_a_node_that_stops_meanwhile(joining, caplog):

@@ -33,7 +33,9 @@ ANSWER_TIMEOUT = 5.0  # seconds after which an answer counts as lost
 # An answer gets this many more seconds for each of its keys. A slow peer would otherwise be sent a
 # large map again while it is still reading the first copy.
 TIMEOUT_PER_KEY = 0.0002
-MANY_KEYS = 1000  # keys: from here on only one replica sends them to a new one
+# Above this many keys, only one replica sends them to a new one. A vector tells only the number of
+# events, so a replica with more events than this is assumed to have a large map.
+MANY_KEYS = 1000
 REQUEST_INTERVAL = 1.0  # seconds between two requests for the same changes
 VECTOR_INTERVAL = 10.0  # seconds between vectors to a peer while nothing changes
 ABSENCE_TIMEOUT = 600.0  # seconds for which deletes are kept for a member that is out of reach
@@ -89,7 +91,7 @@ class Peer:
     synced: bool = False  # True once this replica has seen all of ``first``
     needs_whole: bool = False  # True if deletes may have been forgotten that it has not seen
 
-    def expect(self, changes: Changes, sender: Pid, now: float) -> None:
+    def note_answer(self, changes: Changes, sender: Pid, now: float) -> None:
         """Note that an answer is on its way to the peer."""
         self.new = False
         self.answered_by = sender
@@ -115,7 +117,7 @@ class Exchange:
         self.settled: Vector = {}  # and at the tick before: peers that lack this need an answer
         self.early_at = 0.0  # when no changes waited last
         # True from meeting a peer with a long history, if this replica has hardly any, until this
-        # replica has seen all that its peers have.
+        # replica has received that history.
         self.is_catching_up = False
 
     def node_up(self, node: str) -> Effects:
@@ -261,7 +263,7 @@ class Exchange:
         if peer.needs_whole:
             peer.needs_whole = False
             whole = self.map.whole()
-            peer.expect(whole, self.me, now)
+            peer.note_answer(whole, self.me, now)
             return [*effects, SendChanges(peer.pid, whole)]
         on_its_way = now < peer.answer_due and not _covers(peer.seen, peer.answer)
         old = vector if peer.new else self.settled  # newer events have only just been sent
@@ -276,7 +278,7 @@ class Exchange:
             # Leave a large answer to the oldest replica that is not waiting for the map itself.
             able = (x.pid for x in self.peers.values() if x is not peer and _has_many(x.seen))
             sender = min([self.me, *able])
-        peer.expect(changes, sender, now)
+        peer.note_answer(changes, sender, now)
         if sender != self.me:
             return effects  # later vectors show whether anything is left to send
         return [*effects, SendChanges(peer.pid, changes)]
@@ -315,7 +317,7 @@ class Exchange:
     def newcomers(self) -> set[Pid]:
         """Return the peers that had hardly any history when they met this replica.
 
-        Return none while the map is so small that they can catch up at once.
+        Return none while the history is so short that they can catch up at once.
         """
         if not (self.is_catching_up or _has_many(self.map.vector)):
             return set()
@@ -430,6 +432,8 @@ class Exchange:
         for pid, since in list(self.unmet.items()):
             if pid not in self.map.vector and now - since > WRITTEN_OFF_TIME:
                 del self.unmet[pid]
+        if all(peer.synced for peer in self.peers.values()):
+            self.is_catching_up = False  # busy peers may always be a little ahead
         for peer in self.peers.values():
             if now - peer.met_at >= ANSWER_TIMEOUT and not self.is_catching_up:
                 peer.synced = True

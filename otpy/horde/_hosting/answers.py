@@ -52,9 +52,9 @@ class Answers:
         self.adders: dict[Ref, bytes] = {}  # the key of each running ``_add``, by its monitor
         self.adding: set[bytes] = set()
         self.is_ticking = False
-        # The askers' clock. It adds up the planned intervals of the ticks, so that it leaves out a
-        # pause of this node. An asker that is told to wait asks again through its router, and a
-        # node that is behind does not need that extra work.
+        # The askers' clock. It adds up the planned intervals of the ticks, so that a pause of this
+        # node does not count toward ``ANSWER_TIME``. An asker that is told to wait asks again
+        # through its router, which is extra work for a node that is already behind.
         self.ticked = 0.0
 
     def ask(self, from_: From, identity: bytes, dead: Pid | None, start: Start) -> None:

@@ -12,7 +12,7 @@ which is a helper process that restarts the child, and an *entry* in the replica
 | an entry, until it moves | no node takes keys, so that its shard has no owner |
 
 A key that has moved here *rests* until a request needs it or its turn to start comes. A request
-starts its key at once. Of the other keys, only ``AT_ONCE`` at a time wait for the CPU or the store,
+starts its key at once. Of the other keys, only a batch at a time waits for the CPU or the store,
 so a request never queues behind all the keys of a departed node. A key stops counting when its
 ``init`` begins, because ``init`` may wait for something that delays nobody else.
 """
@@ -388,8 +388,8 @@ class KeyHost:
         self.resting[identity] = moved
         if moved.is_unsaved or (identity in self.records.active and self._has_room()):
             self.urgent[identity] = None
-        if moved.is_unsaved:  # its changes exist only in this node's memory
-            self.urgent.move_to_end(identity, last=False)
+            if moved.data is not None:  # it has its state, and need not wait for others to load
+                self.urgent.move_to_end(identity, last=False)
         # Another node is listed for the key too. Usually that is its previous node, whose
         # ``Release`` message has not arrived yet.
         if directory.hosts(identity):
@@ -454,7 +454,8 @@ class KeyHost:
             and self.local_keys.get(local.key) is local
             and now - since < SLOW_START
         }
-        room = AT_ONCE - len(self.waking)
+        most = max(AT_ONCE, self.horde.key_options.store_concurrency)
+        room = min(AT_ONCE, most - len(self.waking))
         # Wait until a fair number can start together, because their loads then share a query.
         return room if 2 * room >= AT_ONCE else 0
 
@@ -516,7 +517,7 @@ class Eviction:
         self.node = node
         self.keys = keys
         self.limit = inf if limit is None else limit
-        self.stopping: set[Key] = set()  # keys that were asked to stop since the last tick
+        self.stopping: set[Key] = set()  # keys that were recently asked to stop
         self.oldest: list[tuple[float, Key]] = []  # keys by their last use, the oldest at the end
         self.sorts_at = 0.0
 

@@ -6,7 +6,8 @@ shards, and restarts the keys of lost nodes.
 A member can start keys only once it has the replicated map, which takes seconds to arrive in a
 large horde. So a new member claims no shards until it has caught up, and the others go on owning
 its shards until its first claim arrives. A node of otpy 0.6 claims at once, and expects the same of
-others. Requests then wait for the map, but the directory's rules hold whoever wants which shards.
+others. Requests then wait for the map, but no key runs twice, because the directory's rules hold
+even while the members disagree about the owners.
 """
 
 from itertools import islice
@@ -88,6 +89,9 @@ class Shards:
         self.joined: set[Pid] = set()
         self.leaving: set[Pid] = set()
         self.claimants: set[Pid] = set()  # members that have claimed shards from this one
+        # Members that joined without the map. They stay listed while they are out of reach, so that
+        # a member gets no shards by dying.
+        self.newcomers: set[Pid] = set()
         self.stopped: set[Pid] = set()  # members whose exit reason shows a graceful stop
         # Nodes that a majority has declared gone, each with the end of its ``RETURN_TIME``.
         self.returning: dict[str, float] = {}
@@ -247,9 +251,14 @@ class Shards:
                 others[pid] = None
         owners = children.able([me, *others])
         horde.is_stranded = not owners and me not in self.leaving
-        catching_up = exchange.newcomers() - self.claimants
+        unreachable = {pid for pid, meeting in others.items() if meeting is None}
+        self.newcomers = self.newcomers & unreachable | exchange.newcomers()
         if exchange.is_catching_up:
-            catching_up.add(me)
+            # Newcomers may have claimed shards from each other before they met the older members.
+            catching_up = {me, *self.newcomers}
+        else:
+            catching_up = self.newcomers - self.claimants
+        # If only newcomers are left, requests have to wait for them anyway.
         owners = [one for one in owners if one not in catching_up] or owners
         # Use this node's current name, because a node that was named after its start still has the
         # old name in its own pids.

@@ -39,7 +39,8 @@ def _without_collections() -> Generator[None]:
     They would cause a full collection, which stops a node with many servers for a second or more.
     """
     was_enabled = gc.isenabled()
-    gc.disable()
+    if was_enabled:  # otherwise another thread may be about to turn it back on
+        gc.disable()
     try:
         yield
     finally:
@@ -83,10 +84,10 @@ class StoreReplica(HordeReplica):
             super()._answer(answer)
 
     def send_large_answers(self) -> None:
-        """Send the large parts of the map that peers lack. Call this after claiming the shards.
+        """Send the large parts of the map that peers lack.
 
-        This node starts no key until a new peer has granted its claim, so the claim must not wait
-        behind a map that takes seconds to read.
+        They are held back until this node's shards are ready. A new peer must grant those shards
+        first, and the claim for them must not wait behind a map that takes seconds to read.
         """
         while self.large_answers:
             answer = self.large_answers.pop(0)

@@ -353,6 +353,26 @@ def test_another_replica_sends_the_large_map_if_the_first_one_is_lost():
     assert network.replicas["n2"].map.versions(0)
 
 
+def test_a_large_answer_is_not_left_to_an_older_replica_that_lacks_the_map():
+    older, holder, new = (Exchange(Pid(age, f"n{age}", 0, 1)) for age in range(3))
+    for key in range(2_000):
+        holder.map.put(key, True)
+    for peer in (older, new):
+        _, effects = holder.message(read(peer.greeting().to_tuple()), 0.0)
+        assert [one.pid for one in effects if isinstance(one, SendChanges)] == [peer.me]
+
+
+def test_a_replica_that_has_the_map_has_caught_up_even_if_a_peer_is_always_ahead():
+    network = joining_a_large_map()
+    busy, new = network.replicas["n1"], network.replicas["n2"]
+    busy.map.put("ahead", True)
+    new.message(read(busy.greeting().to_tuple()), network.now)
+    while network.sessions["n0", "n2"]:
+        network.deliver("n0", "n2")
+    network.tick()
+    assert (new.is_behind(), new.is_catching_up) == (True, False)
+
+
 def test_a_new_replica_stops_waiting_for_a_map_that_nobody_has_any_more():
     network = joining_a_large_map()
     network.end("n0")
