@@ -2,7 +2,6 @@
 
 A thread process has a simulated thread, and so has a job of ``blocking``. Processes that share a
 thread on a real node share one here, too: the green processes of a node, and its coroutines. Calls
-from otpy._system.thread_locks import RLock
 from otpy itself get the real threads.
 """
 
@@ -129,7 +128,7 @@ class SimulatedLock(_Lock):
 
 
 class SimulatedRLock(_Lock):
-    """A ``RLock()`` that was made in a simulation; a process or else a thread owns it."""
+    """A ``threading.RLock()`` that was made in a simulation; a process or else a thread owns it."""
 
     def __init__(self) -> None:
         self._block = SimulatedLock()
