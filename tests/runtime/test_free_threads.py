@@ -1,11 +1,14 @@
 """On free-threaded Python no read raises and no ``Down`` is lost while a node changes."""
 
+import gc
+import threading
 from functools import partial
 
 import pytest
 
 from otpy import Down, GenServer, Ok, ets, gen_server, pg, process, registry, self_pid, task
 from otpy.inspection.answers import answer
+from otpy.runtime._watch.interrupt import frames_of
 from tests.helpers.free_threads import needs_free_threads
 
 pytestmark = [needs_free_threads, pytest.mark.otpy_leaves_processes]
@@ -63,6 +66,22 @@ def test_everything_can_be_read_while_processes_come_and_go(node):
         for read in reads:
             read()
     task.await_many(writers)
+
+
+def test_reading_a_stack_collects_no_garbage():
+    collectors = []
+
+    def note(phase, info):
+        collectors.append(threading.current_thread())
+
+    gc.disable()
+    gc.callbacks.append(note)
+    try:
+        assert frames_of(threading.current_thread())
+    finally:
+        gc.callbacks.remove(note)
+        gc.enable()
+    assert threading.current_thread() not in collectors
 
 
 def test_no_count_is_lost(node):

@@ -9,6 +9,7 @@ import threading
 import pytest
 
 from otpy import BadArgument, GenServer, Node, Ok, gen_server, process
+from tests.helpers.free_threads import IS_FREE_THREADED
 from tests.helpers.logs import without_watchdog
 
 
@@ -101,7 +102,8 @@ def test_a_process_that_ends_during_a_garbage_collection_does_not_keep_its_node_
 
     gc.callbacks.append(collected)
     before = gc.get_threshold()
-    gc.set_threshold(10)
+    # Free-threaded Python also waits for the heap to grow, unless the second threshold is 0.
+    gc.set_threshold(10, 0 if IS_FREE_THREADED else before[1])
     try:
         node.stop()
     finally:

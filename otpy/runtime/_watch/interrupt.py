@@ -36,6 +36,7 @@ from traceback import FrameSummary, StackSummary
 from types import CodeType, FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
+from otpy._system.gil import IS_FREE_THREADED
 from otpy.runtime._watch.loop_places import BACKWARD_JUMPS, loop_places
 from otpy.runtime._watch.thread_states import call_on_thread
 from otpy.runtime.marks import begins_process, expects_exit, uninterrupted
@@ -99,6 +100,9 @@ current_frames = sys._current_frames  # documented
 SPARED = frozenset(("__exit__", "__aexit__", "__del__"))
 INTERRUPT_INTERVAL = 0.002  # seconds between attempts to end a process
 _RESUME = opcode.opmap.get("RESUME", -1)
+# Free-threaded Python has no generations, so a collection would stop all threads while it scans the
+# whole heap. That build does not need one (see ``callers_of``), and ``int`` does nothing instead.
+_collect: Callable[[int], int] = int if IS_FREE_THREADED else gc.collect
 
 
 def frames_of(thread: threading.Thread | None) -> list[FrameType]:
@@ -127,10 +131,10 @@ def top_frames() -> dict[int, FrameType]:
     alive, with its variables, until a full garbage collection.
 
     The youngest generation is collected just before the frames are read; ``callers_of`` says why.
-    Multiplying ``()`` by the result of ``gc.collect`` gives the empty arguments of
+    Multiplying ``()`` by the result of ``_collect`` gives the empty arguments of
     ``current_frames``.
     """
-    (tops,) = starmap(current_frames, map(mul, repeat((), 1), map(gc.collect, repeat(0))))
+    (tops,) = starmap(current_frames, map(mul, repeat((), 1), map(_collect, repeat(0))))
     me = threading.get_ident()
     frame = tops.pop(me, None)
     while frame is not None and frame.f_code.co_filename.startswith(OTPY):
@@ -153,7 +157,7 @@ def callers_of(top: FrameType | None) -> list[FrameType]:
     found: list[Any] = []
     try:
         steps = accumulate(repeat("f_back"), getattr, initial=top)
-        found.extend(chain(map(gc.collect, (0,)), steps))
+        found.extend(chain(map(_collect, (0,)), steps))
     except AttributeError:
         pass  # the outermost frame's ``f_back`` is None, which has none itself
     return found[1:-1]
