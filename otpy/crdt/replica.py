@@ -1,9 +1,9 @@
 """A replica's part of a server: it carries out the effects of ``crdt/_machines/exchange.py``."""
 
-import threading
 from typing import Any
 
 from otpy import process
+from otpy._system.thread_locks import RLock
 from otpy.crdt._machines.exchange import Discover, Effects, Exchange, Send, SendChanges
 from otpy.crdt._machines.messages import Message, Received, in_steps, packing, reading
 from otpy.crdt._machines.replicated_map import Key
@@ -33,7 +33,7 @@ class Replica:
         self.name = name
         self.exchange = Exchange(me.pid)
         self.map = self.exchange.map
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.watched: dict[Ref, Pid] = {}
         self.flushing = 0  # processes that are sending own changes
         self.expects = False

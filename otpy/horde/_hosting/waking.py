@@ -4,7 +4,6 @@ If the due tasks must wait because of a concurrency limit, the key stays stopped
 holds the key's position in the queue.
 """
 
-import threading
 from collections import deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
@@ -13,6 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from otpy import process
+from otpy._system.thread_locks import RLock
 from otpy.distribution.codec import DecodeError
 from otpy.horde._hosting.table_watch import FAILING_ATTEMPTS
 from otpy.horde._key.graceful_stop import graceful_stop
@@ -321,7 +321,7 @@ class Starts:
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.lanes: dict[Hashable, Lane] = {}
         self.is_closed = False
 

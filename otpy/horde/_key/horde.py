@@ -1,11 +1,11 @@
 """A horde with its keys on one node: the data that all processes of the node may read."""
 
-import threading
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field
 from math import inf
 from weakref import WeakValueDictionary
 
+from otpy._system.thread_locks import RLock
 from otpy.horde._children.member import Member, Name, Options
 from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._key.local_key import LocalKey
@@ -81,7 +81,7 @@ class LocalHorde(Member):
         # By class, how many requests ``AttributeWatch`` has checked for changes to ``self``.
         self.watched_requests: dict[type, int] = {}
         self.watched: dict[Pid, None] = {}  # the keys at which calls of ``horde.watch`` wait
-        self.task_replies_lock = threading.RLock()
+        self.task_replies_lock = RLock()
 
     @property
     def needs_entries(self) -> bool:

@@ -5,12 +5,12 @@ server's ``max_queue`` is therefore applied to the backlog. The sender's own thr
 limit, so that the limit also holds while the router is busy.
 """
 
-import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container
 from typing import Any, NamedTuple, Protocol
 from weakref import WeakValueDictionary
 
+from otpy._system.thread_locks import RLock
 from otpy.horde._routing._machines.directory import owners_among, shard_of
 from otpy.horde._routing._machines.routes import NO_LIMIT, Key, QueueLimit, Route
 from otpy.horde._routing.addresses import ROUTER, possible_hosts
@@ -84,7 +84,7 @@ class Targets:
     """A node's cache of the pids of servers, and its backlogs of casts to those servers."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()
+        self.lock = RLock()
         # The cached pids by ``(horde, (class, key))``, the oldest first. A pid may be dead by now.
         self.known: OrderedDict[tuple[Any, Any], Pid] = OrderedDict()
         # For each horde that this node does not run: its supervisors, and the owner of each shard.

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Any, Literal, TypeVar
 
 from otpy import process
+from otpy._system.thread_locks import RLock
 from otpy.horde._storage import archive
 from otpy.horde._storage.job import Job
 from otpy.horde._storage.table import MAX_STATE, Table
@@ -82,7 +83,7 @@ class TableQueue:
         self.server = server.pid
         self.table = table
         self.concurrency = concurrency
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.arrivals: deque[tuple[Kind, Job]] = deque()  # jobs that are not yet in ``waiting``
         self.waiting: dict[Kind, OrderedDict[Job, None]] = {kind: OrderedDict() for kind in BATCHES}
         self.workers: dict[Pid, bool] = {}  # whether each worker is idle

@@ -7,7 +7,6 @@ two exceptions:
 - While the horde stops, the limit grows as far as is needed to save all servers in time.
 """
 
-import threading
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -16,6 +15,7 @@ from functools import partial
 from math import ceil, inf
 from typing import NamedTuple, TypeVar
 
+from otpy._system.thread_locks import RLock
 from otpy.horde._storage.job import Job
 from otpy.runtime._current import current
 from otpy.runtime._watch.stalls import untimed
@@ -72,7 +72,7 @@ class Turns:
         self.limit = limit
         self.is_exact = not isinstance(limit, DefaultLimit)
         self.now = now
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.waiting: OrderedDict[Job, None] = OrderedDict()
         self.running: dict[Job, float] = {}  # when each running callback began, the oldest first
         self.calling = Counter[Job]()  # how many calls to servers each callback is waiting for

@@ -1,6 +1,5 @@
 """Applies a node's concurrency limits to a horde's saved tasks, using ``_machines/pool.py``."""
 
-import threading
 from collections import Counter
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
@@ -8,6 +7,7 @@ from math import inf
 
 import msgspec
 
+from otpy._system.thread_locks import RLock
 from otpy.distribution.codec import DecodeError, decode_exact
 from otpy.distribution.codec.format import TUPLE, array_head, write
 from otpy.horde._storage._machines.books import Task
@@ -47,7 +47,7 @@ class NodeRoom:
     """What the hordes of a node share, because ``concurrency`` limits them together."""
 
     def __init__(self) -> None:
-        self.lock = threading.RLock()
+        self.lock = RLock()
         self.used = Counter[Name]()
         self.pools: dict[Pool, None] = {}  # each horde's pool for task functions
         # The killed attempts whose threads go on, with their functions and the ids of their tasks.
