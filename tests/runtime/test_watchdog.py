@@ -256,10 +256,16 @@ def test_links_and_callers_learn_why(node: Node) -> None:
     pid = process.spawn(spin, green=True, link=True)
     assert process.receive(timeout=10).reason == ENDED
     server = gen_server.start(Holder, None)
-    gen_server.cast(server, spin)
-    with pytest.raises(CallExit) as caught:
-        gen_server.call(server, "never answered", timeout=10)
-    assert caught.value.reason == ENDED
+
+    def call() -> None:
+        # The caller is green, so that its call is in the mailbox before the server begins to spin.
+        gen_server.cast(server, spin)
+        try:
+            gen_server.call(server, "never answered", timeout=10)
+        except CallExit as error:
+            process.exit(("call failed", error.reason))
+
+    assert end_of(call) == ("call failed", ENDED)
     assert not process.alive(pid)
 
 
