@@ -15,18 +15,18 @@ others. ``release`` is never a Python function, because Ctrl-C could interrupt t
 line. The caller has marked the sleeper as woken by then, so nobody would wake it again.
 """
 
-import sys
 import threading
 from collections.abc import Callable
 from functools import partial, wraps
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from otpy._system.gil import IS_FREE_THREADED
 from otpy.runtime._current import THREAD
 
 F = TypeVar("F", bound=Callable[..., Any])
 # This depends on the build, so it stays true if an import turns the GIL back on.
-LOCKS_SPIN = "free-threading" in sys.version
+LOCKS_SPIN = IS_FREE_THREADED
 
 
 class QueueLock:
