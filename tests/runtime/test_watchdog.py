@@ -392,7 +392,10 @@ def test_an_interruption_that_comes_late_hits_nobody_else() -> None:
         bystander = gen_server.start(Holder, None)
         striker.spared.add(bystander)
         reasons: dict[Any, int] = {}
-        for number in range(3000):
+        for number in range(60_000):
+            # Without the GIL, hits are rarer, so it can take more rounds to get enough of them.
+            if number >= 3000 and reasons.get(ENDED, 0) >= 100:
+                break
             pid, ref = process.spawn(brief, number % 40, green=True, monitor=True)
             assert gen_server.call(bystander, number, timeout=10) == number
             reason = reason_in(ref)
@@ -401,7 +404,7 @@ def test_an_interruption_that_comes_late_hits_nobody_else() -> None:
             reasons[reason] = reasons.get(reason, 0) + 1
         assert process.alive(bystander)
     assert reasons[ENDED] >= 100
-    assert reasons["normal"] == 3000 - reasons[ENDED] >= 100
+    assert reasons["normal"] == number - reasons[ENDED] >= 100
     if sys.version_info < (3, 12):  # what has been set there has come up, and nowhere else
         assert reasons[ENDED] == striker.hits
 
