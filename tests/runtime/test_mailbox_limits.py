@@ -404,9 +404,10 @@ def test_a_down_does_not_overtake_the_messages_that_wait_for_a_scheduler(node, d
 
     me, held = self_pid(), threading.Event()
     pid = process.spawn(receiver, green=True, max_queue=LIMIT)
-    sender, _ = process.spawn_monitor(lambda: process.send(pid, process.receive()))
+    sender = process.spawn(lambda: process.send(pid, process.receive()))
     process.send(pid, sender)
     assert held.wait(30)
+    process.monitor(sender)  # after the receiver's monitor, whose ``Down`` is thus sent first
     process.send(sender, "before")
     process.receive(Down)
     process.send(pid, "after")

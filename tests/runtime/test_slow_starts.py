@@ -88,6 +88,7 @@ def test_a_supervisor_acts_as_soon_as_there_is_a_thread_for_it(node, monkeypatch
 
     top = supervisor.start_link([(Worker, "restarted")], strategy="one_for_one")
     first = gen_server.whereis("restarted")
+    eventually(lambda: node.pool._idle)  # the supervisor has given its thread back
     holders = []
     while node.pool._idle:  # every thread that the pool has is at work
         begun.clear()
