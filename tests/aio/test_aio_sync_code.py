@@ -194,7 +194,7 @@ def test_a_closed_coroutine_ends_the_function_which_cannot_wait_any_more(echo, r
             gen_server.call(echo, "never", None)
         finally:
             steps.append("ends")
-            gen_server.call(echo, "cannot wait")
+            gen_server.call(echo, "never")  # a quick reply could arrive without any wait
             steps.append("never comes here")
 
     async def main():
