@@ -11,6 +11,7 @@ from otpy import BadArgument, MySQL, StoreError, StoreRefused
 from otpy._stores.mysql import mysql_url
 from otpy.cron.database import TABLES
 from otpy.cron.urls import open_database
+from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Taken
 from otpy.testing.suites._elections import now, wait_until_held
 from otpy.tools.cli import main
@@ -190,7 +191,7 @@ def test_tokens_of_format_1_go_on_even_if_the_table_is_lost(server, database, ur
     assert isinstance(two.acquire(None, 5.0), Taken)
     server.sql("DROP TABLE otpy_elections", database=database)
     assert wait_until_held(two, 1.0).token == held.token + 1
-    assert now() >= held.sent + 1.0
+    assert now() >= held.sent + 1.0 * (1 - MAX_DRIFT)  # the server goes by the wall clock
     server.sql("ALTER TABLE otpy_elections COMMENT = 'otpy elections 2'", database=database)
     with pytest.raises(StoreRefused, match=r"a later version of otpy .*format 2"):
         store(url).acquire(None, 5.0)

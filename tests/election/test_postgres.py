@@ -13,6 +13,7 @@ import psycopg
 import pytest
 
 from otpy import process
+from otpy.election._machine import MAX_DRIFT
 from otpy.election.postgres import RIGHTS, SCHEMA, Postgres
 from otpy.election.store import Acquired, Lost, Taken
 from otpy.runtime.ports import SystemClock
@@ -128,7 +129,7 @@ def test_pgsql_04_who_is_refused_learns_when_the_row_expires(server, name):
     time.sleep(taken.again)
     successor = two.acquire(None, 5.0)
     assert isinstance(successor, Acquired)
-    assert successor.sent >= held.sent + 4.0
+    assert successor.sent >= held.sent + 4.0 * (1 - MAX_DRIFT)  # the server goes by the wall clock
 
 
 def test_pgsql_05_a_failover_does_not_set_the_token_back(server, standby, name):

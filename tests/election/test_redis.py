@@ -22,6 +22,7 @@ from otpy import (
     supervisor,
 )
 from otpy._stores.redis import redis_url
+from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Acquired, Holder, Lost, Taken
 from otpy.testing import eventually
 from otpy.testing.suites._elections import now, wait_until_held
@@ -161,7 +162,7 @@ def test_a_server_that_has_lost_a_term_elects_nobody_while_it_may_last(new_serve
 
 def check_successor(candidate, held):
     successor = wait_until_held(candidate, 1.0)
-    assert now() >= held.sent + 1.0
+    assert now() >= held.sent + 1.0 * (1 - MAX_DRIFT)  # the server goes by the wall clock
     assert successor.token > held.token
     return successor
 
