@@ -11,9 +11,9 @@ from otpy.distribution.codec import Buffer
 from otpy.distribution.fragments import copied
 from otpy.distribution.transport import OutboxLock
 from otpy.runtime._current import THREAD, running_loop, shares_thread
+from otpy.runtime._wakeups import Wakeup
 from otpy.runtime.node import Node
 from otpy.runtime.offload import wait_until
-from otpy.runtime.wakeups import Wakeup
 
 
 class Loan(list[Buffer]):

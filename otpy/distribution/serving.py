@@ -18,8 +18,8 @@ import threading
 from typing import Any, Protocol
 
 from otpy.runtime._current import THREAD
+from otpy.runtime._wakeups import WakeupLock
 from otpy.runtime.scheduler import Poller, Scheduler, WakeupPoller
-from otpy.runtime.wakeups import WakeupLock
 
 GUEST_IDLE_TIMEOUT = 0.01  # seconds without a message until the guest gives the sockets back
 # If green processes keep their scheduler from serving the sockets for this many seconds, the

@@ -20,9 +20,9 @@ from otpy.peer._conversation import Conversation
 from otpy.peer._wire import NOTHING
 from otpy.runtime import waiting
 from otpy.runtime._current import running_task
+from otpy.runtime._wakeups import Wakeup
 from otpy.runtime.arguments import check_timeout
 from otpy.runtime.offload import Pool
-from otpy.runtime.wakeups import Wakeup
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.pid import Pid
 

@@ -19,12 +19,12 @@ from otpy.terms.errors import Interruption, NodeForked, NodeStopped, ProcessExit
 if TYPE_CHECKING:
     import asyncio
 
+    from otpy.runtime._wakeups import WakeupLock
     from otpy.runtime.node import Node
     from otpy.runtime.process_state import Process
     from otpy.runtime.scheduler import Scheduler
     from otpy.runtime.tasks import LoopWaits, TaskProcess
     from otpy.runtime.threads import LockedProcess
-    from otpy.runtime.wakeups import WakeupLock
 
 # Relies on internals of CPython: ``_is_gil_enabled``, and a thread's ``_context``. If the first
 # changes, shortcuts that need the GIL run without it. If the second changes, a thread acts as the
@@ -110,7 +110,7 @@ class ThreadState(threading.local):
     node: "Node | None" = None  # the node whose event loop runs on this thread
     at: "LockedProcess | None" = None  # its record was locked last here: see ``threads.py``
     waking: "Scheduler | None" = None  # the scheduler that this thread is about to wake
-    defers_wakeup = False  # True while a wakeup of ``at`` can wait: see ``wakeups.py``
+    defers_wakeup = False  # True while a wakeup of ``at`` can wait: see ``_wakeups.py``
     deferred_wakeup: "WakeupLock | None" = None  # the lock that this thread has yet to release
     deferred_sends: "dict[Any, Callable[[Any], None]] | None" = None  # by link: see ``Together``
     waits: "LoopWaits | None" = None  # the waits of the event loop that runs on this thread

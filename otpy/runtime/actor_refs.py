@@ -16,10 +16,10 @@ from pykka._envelope import Envelope
 
 from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, in_task, may_wait, running_loop, sync_code
+from otpy.runtime._wakeups import Wakeup
 from otpy.runtime.offload import wait_until
 from otpy.runtime.process_state import Internal, Monitor, Process
 from otpy.runtime.threads import LockedProcess
-from otpy.runtime.wakeups import Wakeup
 from otpy.terms.errors import BadArgument, CallExit, WouldBlockLoop
 from otpy.terms.handover import Failure
 from otpy.terms.names import local_key

@@ -19,6 +19,7 @@ from typing import Any, Literal, NamedTuple, get_args
 
 from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, may_wait, shares_thread
+from otpy.runtime._wakeups import wakes_after_unlocking
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import BYPASSING, commonest
 from otpy.runtime.offload import wait_until
@@ -33,7 +34,6 @@ from otpy.runtime.process_state import (
 )
 from otpy.runtime.reports import called, class_of, initial_call, name_of, note_crash
 from otpy.runtime.threads import NOTHING, LockedProcess
-from otpy.runtime.wakeups import wakes_after_unlocking
 from otpy.terms._overflow import admission
 from otpy.terms.errors import BadArgument, Busy
 from otpy.terms.handover import unhandled

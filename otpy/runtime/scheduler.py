@@ -24,6 +24,7 @@ from greenlet import GreenletExit, getcurrent, greenlet
 from otpy._system.clocks import own_cpu_clock
 from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.runtime._current import THREAD
+from otpy.runtime._wakeups import Wakeup
 from otpy.runtime.logger import logger
 from otpy.runtime.marks import begins_process, runs_processes
 from otpy.runtime.ports import Clock
@@ -35,7 +36,6 @@ from otpy.runtime.process_state import (
     Process,
 )
 from otpy.runtime.reports import outcome
-from otpy.runtime.wakeups import Wakeup
 from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, has_gil
 from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._ending.phases import LingeringWork
+from otpy.runtime._wakeups import LOCKS_SPIN, WakeupLock, finish_wakeup, wakes_after_unlocking
 from otpy.runtime._watch.thread_states import own_thread_state
 from otpy.runtime.framework import JOINED, closing, on_thread
 from otpy.runtime.marks import begins_process
@@ -28,7 +29,6 @@ from otpy.runtime.process_state import (
 )
 from otpy.runtime.reports import outcome
 from otpy.runtime.scheduler import TIMED_OUT
-from otpy.runtime.wakeups import LOCKS_SPIN, WakeupLock, finish_wakeup, wakes_after_unlocking
 from otpy.terms.values import type_of
 
 if TYPE_CHECKING:

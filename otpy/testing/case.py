@@ -28,13 +28,13 @@ from otpy.runtime._current import (
     sync_code,
 )
 from otpy.runtime._default import set_default_node
+from otpy.runtime._wakeups import WakeupLock
 from otpy.runtime.node import Node
 from otpy.runtime.ports import Owner
 from otpy.runtime.process_state import behaviour_of
 from otpy.runtime.reports import shown_reason
 from otpy.runtime.tasks import TaskProcess
 from otpy.runtime.threads import Parking, ThreadProcess
-from otpy.runtime.wakeups import WakeupLock
 from otpy.terms.errors import (
     AlreadyStarted,
     BadArgument,

@@ -10,7 +10,7 @@ import pytest
 
 from otpy import GenServer, Ok, Reply, gen_server, process, task
 from otpy._system import semaphores
-from otpy.runtime import wakeups
+from otpy.runtime import _wakeups
 from otpy.runtime._current import current
 from otpy.runtime.process_state import REPLY, RUNNING
 from otpy.runtime.source_lines import OTPY
@@ -28,7 +28,7 @@ def lock(request):
         pytest.skip("needs the semaphores of glibc")
     if request.param == "queue" and sys.version_info < (3, 13):
         pytest.skip("a queue can miss its timeout before Python 3.13")
-    made = semaphores.Semaphore() if request.param == "semaphore" else wakeups.QueueLock()
+    made = semaphores.Semaphore() if request.param == "semaphore" else _wakeups.QueueLock()
     assert made.acquire(False)
     return made
 
@@ -80,13 +80,13 @@ def test_a_wait_runs_signal_handlers_and_goes_on(lock, timeout):
 
 
 def test_only_the_ordinary_build_sleeps_on_a_real_lock():
-    assert isinstance(wakeups.WakeupLock(), type(threading.Lock())) != IS_FREE_THREADED
+    assert isinstance(_wakeups.WakeupLock(), type(threading.Lock())) != IS_FREE_THREADED
 
 
 @needs_free_threads
 def test_a_queue_stands_in_for_a_missing_semaphore(monkeypatch):
     monkeypatch.setitem(sys.modules, semaphores.__name__, None)
-    assert wakeups.best_lock() is wakeups.QueueLock
+    assert _wakeups.best_lock() is _wakeups.QueueLock
 
 
 class Echo(GenServer):
