@@ -98,6 +98,10 @@ def add(
     late. A single run waits for an earlier run of the same name, unless you pass ``overlap="skip"``
     here. An entry that was removed, or has had its only run, is deleted after ``keep`` seconds.
 
+    **Task queues.** A stored entry can also enqueue a Celery task. Declare the task's ``delay``
+    method as a job in the options of ``Cron``, with ``"jobs": {"export": export.delay}``. Then pass
+    the name ``"export"`` to ``cron.add`` as the job.
+
     **Replacing an entry.** If the name exists already, the new entry replaces the old. A paused
     entry stays paused. If the schedule is the same, the next run does not move, so you can safely
     repeat a call.

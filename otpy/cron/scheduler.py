@@ -115,6 +115,9 @@ class Cron(GenServer["Scheduler"]):
     ``with``, and coroutines use ``async with``. The manager sees the job's exception, but cannot
     suppress it. If the manager itself raises, the attempt fails.
 
+    For example, use ``around`` to return a database connection to its pool. In a Django project,
+    otpy already takes care of Django's connections.
+
     **Ledgers.** You can write the URL as for SQLAlchemy, such as ``postgresql+psycopg://...``, and
     otpy ignores whitespace and quotes around it. You can also pass SQLAlchemy's URL object, or a
     function that returns the URL for each connection. Several applications can share a ledger if

@@ -6,6 +6,97 @@ compete are the *candidates*, the winner is the *leader*, and the time for which
 *term*. Either your nodes decide among themselves, or an outside *store* does, such as your
 database.
 
+## A child with an election
+
+otpy starts a child with ``election=`` when its node is elected, and stops it when the term ends.
+The children that follow an elected child in your list start without waiting for it, because it may
+never run on their node.
+
+The child can get its lease from ``election.lease()``, and give up the leadership with
+``election.resign()``. So can every process that the child starts with a link.
+
+If the child is a server, ``election.call`` reaches it from any connected node. The pid that the
+supervisor lists is not the child's own: it belongs to a proxy, which forwards only calls and casts.
+To send other messages, or to reach a server inside an elected tree, give the receiver a ``Global``
+name.
+
+A ``Task`` with ``election=`` restarts after a pause even if it has returned normally. If you elect
+a whole tree instead, a ``Task`` inside that tree needs ``restart="permanent"`` to do the same, as
+under any supervisor.
+
+## What ends with a term
+
+Suppose that your leader starts a ``Task`` in ``elected``, which polls a feed. If the task outlived
+the term, two nodes would soon be polling. So otpy ends every process that was started **with a
+link** during the term, along with the linked processes that these have started in turn. This
+applies to a ``Leader``, a child with ``election=``, a child of a horde, and anything that was
+started under a cluster-wide name. Processes that a ``Leader`` starts in ``init`` belong to no term,
+and live on.
+
+After a resignation, a crash or a graceful stop, the successor waits until the code of the term's
+processes has stopped, but not forever. In a graceful stop, the leader first gets its ``shutdown``
+time. Once the leader has ended, the remaining code gets 5 seconds (the node's option
+``orphan_grace``). Then the successor starts even if the old code still runs, so give long jobs more
+time.
+
+When a leader loses its term involuntarily, as in a split, the successor cannot wait for it. The old
+leader gets no more ticks, and a ``Leader`` runs ``surrendered`` as soon as its current callback has
+returned. But your polling task may continue beside the successor for 6 seconds, or even longer if
+it blocks. If that would do harm, check ``lease.valid()`` before each step, and protect your
+database with ``election.fence``. otpy does interrupt a child that loops around ``time.sleep``, but
+only about 10 seconds after a lost lease, and such a loop delays every stop of your program.
+
+A leader that stops or crashes gives its lease back as soon as its code has finished. The other
+candidates have to wait for the lease to expire only if nobody can give it back: after ``kill -9``,
+after the loss of a host, or if the program exits without stopping its node. To avoid the last case,
+use ``otpy run`` or ``with start_node(...)``, which stop the node for you.
+
+## While a program stops
+
+Suppose that a deploy stops two old programs, and one of them leads. If the other took over, the job
+would be cut short again a moment later. So a supervision tree that is about to stop takes over no
+leadership, whether by a name, a quorum or a store, and the job passes straight to a program that
+stays. Likewise, ``Cron`` leaves new runs to the other nodes. If there is no other node, these runs
+count as missed, as if the program had been down.
+
+Under ``otpy run``, gunicorn and ASGI servers, this rule applies from the stop signal on. Under
+other WSGI servers, it applies only once the worker has finished its requests. It also applies as
+soon as the tree's supervisor begins to stop, or you call ``Node.drain()``.
+
+The rule only prevents takeovers. A job that the tree already leads goes on, and still restarts
+after a crash. A singleton that you add with ``start_child`` starts if its name is free, because a
+request may be waiting for it. Locks, ``election.once``, ``global_.register_name`` and the node's
+other trees are not affected.
+
+## On each side of a split
+
+Suppose that the leader runs on ``c``, which is cut off from ``a`` and ``b``. Until the nodes
+notice, which takes up to ``net_ticktime``, calls to the other side fail or time out. Then this
+happens:
+
+- **A local name** is not affected.
+- **A global name** is free on ``a`` and ``b``, so a standby there takes it, while the old leader
+  carries on. When the split heals, the leader on the older node stays, and the other leader
+  restarts as a standby.
+- **A name with a resolver** behaves in the same way, except that your function chooses which leader
+  stays.
+- **A name with a quorum** is given up by ``c`` before the lease expires. Then ``a`` or ``b`` gets
+  the name, because together they are the majority.
+- **A leader with a store** carries on if ``c`` still reaches the store. Otherwise the leader steps
+  down before its lease expires, and a node that does reach the store is elected.
+- **A process group** has a leader on each side, and a single leader again afterwards.
+- **A lock** excludes only the processes on the same side. If a process on each side takes the lock,
+  both keep it until they release it.
+
+## Leases in a store
+
+The store keeps one record for each election, which names the leader and has a time to live, the
+``ttl``. The leader keeps renewing the record, and counts its lease from just *before* it sent the
+last renewal. For example, if a renewal with ``ttl=10`` is sent at 12:00:00 and arrives a second
+later, the store keeps the record until 12:00:11, but the leader relies on it only until 12:00:10 at
+the latest. So ``lease.valid()`` turns false before the store lets anybody else lead, even if the
+store no longer answers.
+
 ## Servers and credentials
 
 These rules apply when otpy connects to a store:
@@ -19,6 +110,12 @@ These rules apply when otpy connects to a store:
 - A newline or byte-order mark around a URL or token is ignored.
 - ``HTTPS_PROXY``, redirects, ``Retry-After``, kubeconfig files and their exec plugins are not
   supported. To reach a managed Kubernetes cluster from outside, pass a function as ``token``.
+
+If you pass a function in place of a URL, whether to an election, as ``ledger=`` or as ``cluster=``,
+otpy calls it on a background thread whenever it connects. If the function raises or hangs, the
+store counts as unreachable. Every URL that the function returns must lead to the same database.
+Define the function once and pass it everywhere, because otpy opens a separate connection for each
+distinct function.
 """
 
 from importlib import import_module

@@ -53,12 +53,17 @@ def in_database(
     directory of this call. A leader keeps its term while a long transaction locks the file, but no
     new leader can be elected until that transaction ends.
 
+    While the file is locked, leaders record their renewals in small files beside the database. For
+    ``shop.db``, the names of these files begin with ``shop.db-otpy-``. A leader that freezes inside
+    a transaction or a renewal holds the file's lock, and so blocks its successor.
+
     ``direct`` and ``schema`` are the options of ``Postgres``, and you can leave them in place when
     you develop with SQLite. SQLite and MySQL ignore ``direct``. In SQLite, ``schema`` only keeps
     elections with the same name apart. MySQL refuses ``schema``, because its URL names the schema.
 
     **In a simulation**, the election is held in memory, whatever the URL. The same applies to the
-    tests of a Django project that has installed ``otpy.django``.
+    tests of a Django project that has installed ``otpy.django``. Other tests use the URL as it is,
+    so give them a temporary file.
 
     Raises ``BadArgument`` for an invalid argument, including an SQLite database in memory, and
     ``StoreRefused`` if the database's driver is not installed.

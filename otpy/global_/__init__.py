@@ -23,6 +23,29 @@ you create a plain ``Node`` instead, call ``global_.start``.
   different ways, both holders stay, and ``whereis_name`` returns the holder of the lease.
 
 A text such as ``global:sync/0`` in this module names the function's counterpart in Erlang.
+
+## What a lease guarantees
+
+**No two processes hold a valid lease on one name at the same time**, whatever is cut off, paused or
+restarted. This rests on four conditions:
+
+- No clock runs more than 1% fast or slow, and clocks keep counting while a machine is suspended.
+  The clocks need not show the same time.
+- All nodes have the same ``quorum=`` and ``lease_time``. To change the list, use
+  ``global_.add_member`` and ``global_.remove_member``, which need the ``state_dir`` described
+  below.
+- If you give only a number, as in ``quorum=3``, you never run more nodes than that, even during a
+  deploy. The number means "three nodes in all", so a fourth node leaves you without a leader, which
+  the nodes report as ``name_no_quorum``.
+- If you give a node a ``state_dir``, a folder in which it records the leases that it has granted,
+  that folder is not lost. If you do lose it, remove the node from the quorum before you start it
+  again, and then add it anew.
+
+The holder gets its lease from ``global_.lease``. A process can still be paused right after
+``lease.valid()`` has returned true, and write to your database when another process already leads.
+To refuse that write, use ``lease.token`` as a fencing token. A lease has a token only if you list
+the nodes by name, and a majority of them have a ``state_dir``. If you write to PostgreSQL, it is
+simpler to hold the election there and add ``election.fence``, which needs no token.
 """
 
 from collections.abc import Callable, Iterator

@@ -19,6 +19,14 @@ first, and logs how many it has stopped. These stops do not count as restarts.
 fails, or if the child crashes more than ``max_restarts`` times in ``max_seconds``, the horde
 restarts the child after growing pauses.
 
+Suppose that a device is switched off, and the child that connects to it crashes again and again.
+The horde keeps restarting that child, with pauses of up to five seconds, and no other child is
+affected. The node reports this as ``horde_children_fail``, which you can see with ``otpy ls``. In
+code, ``horde.dynamic_supervisor.failing_children`` lists the failing children.
+
+If you would rather have the horde stop trying, give it ``backoff=False``. It then restarts a child
+without pauses, and gives the child up after ``max_restarts``.
+
 **Moves.** When the horde stops gracefully on one node, each child of that node moves as soon as the
 child has stopped. A child can pass its state on with ``hand_off``. The telemetry event
 ``child_moved`` gives the reason for each move.
@@ -32,6 +40,13 @@ horde can still take a reserved name. The child then waits for the name, and kee
 handed-over state, including every field that does not have its default value. If no node can, the
 child waits with its state until the missing module is imported or a node with newer code joins. The
 nodes report this as ``horde_children_wait``.
+
+During a rolling deploy, start arguments, handed-over states and registry values travel between old
+and new code. They follow the same rules as any other value whose class changes. Suppose that your
+new release hands over an instance of a new class. An old node cannot decode that state, so it
+leaves the child to the new nodes. If no node can decode the state, as after a rollback, the child
+waits. The waiting state exists only in memory, so keep at least one node up until you have deployed
+code that can read it.
 """
 
 from inspect import Signature

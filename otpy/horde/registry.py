@@ -27,6 +27,9 @@ name, it ends even if it traps exits. An ordinary supervisor then restarts the l
 which waits for the name, and does not count that as a restart. A horde ends a losing child for
 good, and logs a warning.
 
+Under an ordinary supervisor, a child's first start still fails if the name is taken, so you cannot
+simply list the same child on every node. Use ``election=horde.Horde(...)`` for that.
+
 **Deploys.** An entry may contain a class that this node has not imported, for example because a
 node with newer code has registered it. This node then reports a problem, and tries to decode the
 entry again every second. Until that works:

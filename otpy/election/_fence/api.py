@@ -59,6 +59,12 @@ def fence(database: object) -> None:
     ``cursor.copy`` or the driver's own connection, nor a ``COMMIT`` inside a script of several
     statements.
 
+    **Ended connections.** A new leader never ends the connections of another election, or those of
+    its own successor. But PostgreSQL can end only a whole connection. If the old transaction
+    finishes in the very instant in which otpy ends it, a pooler or your engine's pool may already
+    have handed the connection to somebody else, such as a web request. That request then fails as
+    with any broken connection.
+
     **Rights.** Your application's role must be able to read ``otpy_elections``, and the election's
     role must be able to end your application's connections. Both hold if they are the same role.
     Otherwise, grant ``SELECT`` to the first, and ``pg_signal_backend`` to the second. A candidate

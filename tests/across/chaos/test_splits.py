@@ -1,4 +1,4 @@
-"""Elections on each side of a split, on OS processes: the list in ``docs/elections.md``.
+"""Elections on each side of a split, on OS processes: the list in the docstring of ``election``.
 
 Each test's docstring begins with the item of that list that it shows.
 """

@@ -72,9 +72,9 @@ print(json.dumps([slot, shop.enqueued()]))
 )
 def test_a_job_hands_work_to_a_task_queue(library, method, tmp_path, own_cluster):
     pytest.importorskip(library)
-    assert f"export.{method}(tenant, key)" in (DOCS / "from-celery.md").read_text()
+    assert f"export.{method}(tenant, key)" in (DOCS / "cron.md").read_text()
     (tmp_path / "shop.py").write_text(QUEUES[library] + "def active_tenants(): return 'a', 'b'\n")
-    program = block("from-celery.md", "queue").replace(".delay(", f".{method}(") + RUN_THE_JOB
+    program = block("cron.md", "queue").replace(".delay(", f".{method}(") + RUN_THE_JOB
     slot, enqueued = json.loads(output_of(program, own_cluster))
     assert enqueued == [["a", f"{slot}/a"], ["b", f"{slot}/b"]]
 

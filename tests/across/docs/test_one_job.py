@@ -1,12 +1,15 @@
 """The programs of ``docs/one-job.md`` do what the page says."""
 
 import re
+import runpy
 import signal
 import threading
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import psycopg
 import pytest
+from sqlalchemy import NullPool, create_engine
 from websockets.sync.server import serve
 
 from tests.across.docs.terminal import OtpyRun, run_pytest
@@ -72,6 +75,30 @@ def test_the_token_stops_a_leader_at_a_greater_one(postgres_url, tmp_path, own_c
         a.prints("billed")
         execute(postgres_url, "UPDATE fence SET token = token * 2")
         a.prints("a newer leader has taken over")
+
+
+def test_a_transaction_with_the_token_may_not_stay_idle(postgres_url, tmp_path, monkeypatch):
+    save(tmp_path)
+    execute(postgres_url, re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)[0])
+    monkeypatch.setattr("otpy.election.lease", lambda: SimpleNamespace(token=1))
+    check_token = runpy.run_path(str(tmp_path / "tokens.py"))["check_token"]
+    with create_engine(for_sqlalchemy(postgres_url), poolclass=NullPool).begin() as db:
+        check_token(db)
+        assert db.exec_driver_sql("SHOW idle_in_transaction_session_timeout").scalar() == "10s"
+
+
+def test_the_loop_of_a_long_job_ends_with_the_lease():
+    sent = []
+    lease = SimpleNamespace(valid=lambda: len(sent) < 2)
+    names = {
+        "election": SimpleNamespace(lease=lambda: lease),
+        "unsent_invoices": lambda: range(5),
+        "send_mail": sent.append,
+        "mark_as_sent": lambda invoice: None,
+    }
+    exec(re.findall(r"```python\n(def handle_tick.*?)```", PAGE, re.DOTALL)[0], names)
+    names["handle_tick"](None, None)
+    assert sent == [0, 1]
 
 
 def test_one_node_listens_to_the_feed_and_closes_it_before_the_next(

@@ -24,7 +24,7 @@ def anchors(page: Path) -> set[str]:
 
 
 def test_links_between_pages_lead_somewhere() -> None:
-    for page in (*PAGES, *GENERATED, ROOT / "CHANGELOG.md"):
+    for page in (*PAGES, *GENERATED, ROOT / "CHANGELOG.md", ROOT / "SECURITY.md"):
         text = re.sub(r"^\[`.+`\]: (\S+)$", r"](\1)", page.read_text(), flags=re.MULTILINE)
         for path, anchor in re.findall(r"\]\(([^)#:]*)#?([\w-]*)\)", text):
             target = page.parent / path if path else page
@@ -78,7 +78,7 @@ def test_each_row_of_the_table_of_settings_is_tested() -> None:
 
 
 def test_each_row_of_what_a_split_does_is_shown_by_a_test() -> None:
-    page = (DOCS / "elections.md").read_text()
+    page = (ROOT / "otpy/election/__init__.py").read_text()
     section = page.partition("## On each side of a split")[2].partition("\n## ")[0]
     rows = re.findall(r"^- \*\*(.+?)\*\*", section, re.MULTILINE)
     tests = (ROOT / "tests/across/chaos/test_splits.py").read_text()
