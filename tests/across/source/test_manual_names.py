@@ -20,7 +20,7 @@ PAGES = [page for page in PAGES if page.parent != reference.FOLDER]
 EACH_PAGE = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 FENCED = re.compile(r"^ *```.*?^ *```", re.DOTALL | re.MULTILINE)
 # These pages put the names of other systems beside otpy's, so only qualified names are checked.
-COMPARISONS = ("departures", "from-celery", "from-pykka", "porting", "porting-reference")
+COMPARISONS = ("departures", "from-pykka", "porting", "porting-reference")
 ABOUT_TESTS = (
     "CONTRIBUTING",
     "benchmarks",
