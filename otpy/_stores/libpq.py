@@ -22,6 +22,7 @@ from psycopg.pq.misc import find_libpq_full_path
 from otpy._stores.conninfo import Params
 from otpy._stores.dialer import wait
 from otpy._stores.owner import own_socket
+from otpy._system.libraries import linked_library
 
 # Relies on internals of psycopg: ``find_libpq_full_path``, libpq's ``PQsetErrorVerbosity`` through
 # ctypes, and the form of verbose messages. If these change, the import fails, or a refusal counts
@@ -110,8 +111,9 @@ def _verbosity_function() -> Callable[..., object] | None:
     Where the system does not find it, a refusal counts as a failure that may pass.
     """
     extension = sys.modules.get(f"psycopg_{pq.__impl__}.pq")
+    file = extension.__file__ if extension else None
     try:
-        library = ctypes.CDLL(extension.__file__ if extension else find_libpq_full_path())
+        library = ctypes.CDLL(linked_library(file, "libpq") if file else find_libpq_full_path())
         function: Callable[..., object] = library.PQsetErrorVerbosity
     except (OSError, AttributeError):
         return None
