@@ -248,6 +248,15 @@ def test_a_bad_key_is_refused(node, child, text):
             function("carts", child, *arguments)
 
 
+def test_the_error_for_an_unknown_horde_names_the_others_and_says_how_to_join(start_supervised):
+    start_supervised(horde.child_spec(name="orders"))
+    with pytest.raises(NotRegistered) as raised:
+        horde.call("shop", (Cart, "ann"), 1)
+    raised.match("unknown horde.dynamic_supervisor: 'shop'; no horde of that name runs here")
+    raised.match(r"Did you mean 'orders'\? To run it, add horde.child_spec\(name='shop'")
+    raised.match(r"join .* otpy.django.connected\(\).* otpy.start_node\(")
+
+
 def test_mistakes_on_a_single_node_are_refused_at_once(start_supervised):
     with pytest.raises(NotRegistered, match="carts"):
         horde.call("carts", (Cart, "ann"), 1)

@@ -23,6 +23,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 LONGEST_VALIDITY = 1.0  # maximum seconds for which a row check is valid with ``save_interval``
+MOST_SUGGESTED = 5  # the maximum number of other hordes that the error for an unknown one names
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,5 +126,23 @@ def find(node: Node, name: Name) -> LocalHorde:
     """Return the supervisor with this name. Raises ``NotRegistered``."""
     found = node.own(Hordes).by_name.get(name if type(name) is str else local_key(name))
     if found is None or found.pid not in node.procs:
-        raise NotRegistered(f"unknown horde.dynamic_supervisor: {shown(name)}")
+        raise NotRegistered(
+            f"unknown horde.dynamic_supervisor: {shown(name)}; no horde of that name runs here. "
+            + _advice(node, name)
+        )
     return found
+
+
+def _advice(node: Node, name: Name) -> str:
+    """Return what a caller can do about a horde that this node does not run."""
+    advice = f"To run it, add horde.child_spec(name={shown(name)}, ...) to your children"
+    if others := [one for one in list(node.own(Hordes).has_table) if one != local_key(name)]:
+        advice = f"Did you mean {' or '.join(map(shown, others[:MOST_SUGGESTED]))}? {advice}"
+    if node.router is not None:
+        return advice
+    return (
+        f"{advice}. If another program runs it, join that program's cluster first: in a Django "
+        "shell or command, use `with otpy.django.connected():`, and in a script, use "
+        '`with otpy.start_node("script@127.0.0.1") as node, node.attached():`. If the program '
+        'has OTPY_CLUSTER, write start_node("script", cluster=URL)'
+    )

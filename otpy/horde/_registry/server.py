@@ -131,7 +131,10 @@ def find(node: Node, name: Name) -> tuple[Registries, LocalRegistry]:
     proc = node.procs.get(pid) if pid is not None else None
     found = proc.dictionary.get(REGISTRY) if proc is not None and proc.dictionary else None
     if found is None:
-        raise NotRegistered(f"unknown horde.registry: {shown(name)}")
+        raise NotRegistered(
+            f"unknown horde.registry: {shown(name)}; no registry of that name runs here. Each node "
+            f"that uses it needs horde.registry.child_spec(name={shown(name)}) among its children"
+        )
     registry: LocalRegistry = found
     return registry.all, registry
 
