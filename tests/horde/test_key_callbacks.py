@@ -118,6 +118,8 @@ def test_a_failing_change_is_dropped_when_its_caller_has_timed_out(
     s.sim.let_pass(1)
     assert s.call(caller, 3) == [1, 3]
     assert isinstance(failing[0], CallTimeout)
+    if caller == A:  # only the server's own node knows why there is no reply
+        assert "keeps failing: the log has the error of save_state" in str(failing[0])
     assert (SAVED, s.problems()) == ([1, 3], [])
     assert "raise otpy.StoreRefused" in caplog.text
 

@@ -91,6 +91,8 @@ LAST_SAVE_PAUSE = 0.5  # maximum seconds between two attempts of the last save
 # A key that has had no request yet is not stopped for ``max_running_keys`` for this many seconds.
 FIRST_REQUEST_TIME = 1.0
 MAX_CAUSE = 1_000  # a save's error is cut to this many characters, to leave room for the hint
+# The error of a user's callback may quote the state, so callers are not given its text.
+CALLBACK_FAILURE = "the log has the error of save_state"
 REFUSAL_HINT = (
     "The save is repeated. Only if this state can never be saved, raise otpy.StoreRefused in "
     "save_state: the server then loses all changes that are not saved yet, from the refused "
@@ -693,7 +695,7 @@ class DurableLoop(KeyLoop):
         except StoreError as error:
             if not self.store.has_given_up:
                 self._report(error)
-            self.save_failure = str(error) if self.has_table else None
+            self.save_failure = str(error) if self.has_table else CALLBACK_FAILURE
             return error
         if had_failed:
             self.save_failure = None
