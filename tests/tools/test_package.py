@@ -19,7 +19,7 @@ def metadata(directory, remote):
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, source / name)
     (source / "otpy").mkdir()
-    (source / "otpy/__init__.py").touch()
+    (source / "otpy/__init__.py").write_text('__version__ = "1.2.3"\n')
     subprocess.run(["git", "init", "-q", source], check=True)
     if remote:
         subprocess.run(["git", "-C", source, "remote", "add", "origin", remote], check=True)
@@ -55,6 +55,10 @@ def test_a_package_from_a_local_repository_names_no_address(tmp_path, remote):
     made = metadata(tmp_path, remote)
     assert made.get_all("Project-URL") is None
     assert "](docs/" not in made.get_payload()  # such a link would lead nowhere
+
+
+def test_the_package_takes_its_version_from_the_code(tmp_path):
+    assert metadata(tmp_path, "")["Version"] == "1.2.3"
 
 
 @pytest.mark.parametrize("module", ["otpy.tools.cli", "otpy"])

@@ -25,5 +25,12 @@ def test_the_description_has_no_remains_of_a_picture(metadata):
     assert [caption for caption in captions if caption in metadata] == []
 
 
+def test_the_description_says_how_to_install_from_the_index(metadata):
+    text = " ".join(metadata.split())
+    assert "pip install otpy-actors &&" in text
+    assert "on no index" not in text
+    assert "from a checkout" not in text
+
+
 def test_the_classifiers_name_only_the_system_on_which_the_tests_run(metadata):
     assert re.findall(r"Operating System :: (.*)", metadata) == ["POSIX :: Linux"]
