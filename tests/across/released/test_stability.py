@@ -1,4 +1,4 @@
-"""The table of formats in ``docs/stability.md`` and the samples in ``tests/formats`` agree."""
+"""The table of formats in ``docs/internals.md`` and the samples in ``tests/formats`` agree."""
 
 import re
 import zipfile
@@ -92,7 +92,8 @@ def contents():
 
 
 def test_each_format_of_the_page_has_a_sample_and_each_sample_a_format():
-    table = (ROOT / "docs" / "stability.md").read_text().partition("| format |")[2]
+    table = (ROOT / "docs" / "internals.md").read_text().partition("| format |")[2]
+    table = table.partition("\n## ")[0]
     assert re.findall(r"^\| (.*) \|$", table, re.MULTILINE) == [*SAMPLES]
     found = {one: [*FORMATS.glob(one)] for row in SAMPLES.values() for one in row.split()}
     assert [pattern for pattern, paths in found.items() if not paths] == []

@@ -13,7 +13,6 @@ ABOUT_VERSIONS = (
     "benchmarks",
     "releasing",
     "internals",
-    "upgrading-from-older-releases",
 )
 GUIDES = [page for page in sorted((DOCS).rglob("*.md")) if page.stem not in ABOUT_VERSIONS]
 # The reference brings the docstrings and the help of the commands into this list. Some problems
@@ -25,10 +24,6 @@ REMARK = re.compile(
     r"(?! ?(?:m?s|seconds)\b)"
     r"|\b(?:earlier|older|previous) (?:(?:versions?|releases?) of )?otpy\b",
     re.IGNORECASE,
-)
-# The order of these steps matters only because of an older version, so they must name it.
-SWITCHING = re.compile(
-    r"^## Switching an existing cluster\n.*?(?=^## |\Z)", re.DOTALL | re.MULTILINE
 )
 LIMIT_OF_THE_FENCE = "A successor that runs otpy 0.6"  # it has to stand beside the promise
 
@@ -47,4 +42,4 @@ def test_a_version_is_told_from_a_duration():
 @pytest.mark.parametrize("page", [ROOT / "README.md", *GUIDES], ids=lambda page: page.name)
 def test_a_guide_has_no_remark_on_other_versions(page):
     text = page.read_text().replace(LIMIT_OF_THE_FENCE, "")
-    assert remarks(SWITCHING.sub("", text)) == []
+    assert remarks(text) == []
