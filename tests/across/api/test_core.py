@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 import otpy
+from tests.helpers import programs
 from tests.helpers.paths import ROOT
 
 HOME = Path(otpy.__file__).parent
@@ -69,6 +70,17 @@ with start_node("a@127.0.0.1", **options) as a, start_node("b@127.0.0.1", **opti
         print(leader())
         print(details(b, "leader", rates=False)["process"]["tables"])
 """
+LISTS_MODULES_AFTER_A_TICK = """
+import signal, sys
+
+class Listing(children[0]):
+    def handle_tick(self, state):
+        super().handle_tick(state)
+        print(*sys.modules, flush=True)
+        signal.raise_signal(signal.SIGINT)
+
+children = [Listing]
+"""
 
 
 def python(code, *args, folder=None):
@@ -98,6 +110,20 @@ def test_two_nodes_elect_a_leader_without_the_folders_of_the_subjects(tmp_path):
 def test_a_subject_loads_only_the_subjects_that_it_uses(subject):
     found = loaded_by(f"import otpy.{subject}") & {*ABOVE_CORE}
     assert found <= {subject, *USES.get(subject, ())}
+
+
+@pytest.mark.parametrize(
+    ("block", "needed"), [("leader", set()), ("fence", {"_stores", "election"})]
+)
+def test_a_leader_of_the_readme_loads_no_subject_that_it_does_not_need(tmp_path, block, needed):
+    program = re.search(rf"(?s)```python {block}\n(.*?)```", (ROOT / "README.md").read_text())[1]
+    (tmp_path / "job.py").write_text(program + LISTS_MODULES_AFTER_A_TICK)
+    environment = programs.own_home(tmp_path, DATABASE_URL="sqlite:///job.db")
+    command = [sys.executable, "-m", "otpy", "run", "job:children"]
+    output = programs.run(command, cwd=tmp_path, env=environment).stdout
+    loaded = {name.split(".")[1] for name in output.split() if name.startswith("otpy.")}
+    assert "runtime" in loaded
+    assert loaded & {*SUBJECTS, "observer", "simulation", "testing"} == needed
 
 
 def test_aio_loads_no_subject():
