@@ -25,6 +25,26 @@ If one node refuses another, the refusing node logs at most one line a minute. T
 one line, and no more until it has connected. A node that does not answer the handshake within 3 s
 is reported as busy. Nodes with different protocol versions log both versions once, and keep trying.
 
+If a web worker is killed, a forked child that outlives it, as in a process pool, keeps the worker's
+port open without answering. Other nodes still take over, but the log reports failed handshakes, and
+a new worker may take a few seconds longer to start.
+
+## Overlapping partitions
+
+If two nodes cannot see each other, each node that sees both disconnects from the one that started
+later. Losing sight of a node that is hidden, draining or dead causes no such disconnection. And if
+a Raft cluster needs the connection for its majority, the node that sees both stays connected and
+reports a problem instead.
+
+Losing sight of a script, a shell or a notebook causes no disconnection either, because it holds no
+names to disagree about. A node from ``start_node`` counts as a script until it competes for a
+global name, or runs a horde or presence. In a cluster without a database, it must also be connected
+to a web worker or to a node of ``otpy run``. So if you start all nodes of such a cluster with
+``start_node``, give your scripts ``prevent_overlapping_partitions=False``.
+
+To turn this behaviour off for the whole cluster, pass ``prevent_overlapping_partitions=False`` to
+all nodes.
+
 ## Large messages and busy nodes
 
 A large message travels in pieces, so other messages can overtake it. Later messages from the same
@@ -32,6 +52,10 @@ sender to the same receiver wait for it, and so do replies and ``Down`` messages
 If more than 16 MiB are waiting to be decoded, a node accepts data only as fast as it decodes them.
 Under a memory limit such as ``ulimit -v``, a large message counts as unreadable if it would leave
 less than 33 MiB free. In a container, the system kills the program instead.
+
+otpy encodes and decodes large values in short steps, so that your other processes can run in
+between. Some values pause the receiving program all the same: one huge ``str`` or ``frozenset``, or
+a value with millions of containers.
 
 A node is *busy* while more than 1 MiB is queued for it. A process that sends to a busy node has to
 wait, which emits the event ``busy_peer``. After sending a large message, a process also waits until
@@ -41,6 +65,74 @@ timeout does not interrupt it.
 
 otpy's own processes never wait. When 8 MiB of their messages are queued, the session ends with a
 warning and the event ``peer_overloaded``.
+
+## Nodes on the same host
+
+Nodes talk through ZeroMQ, over encrypted TCP connections. Between the workers of one web server,
+this transport would take about half of the time of a call. So on Linux, once a node has sent a few
+hundred times to a peer on the same host, it moves that traffic to a Unix socket. The socket is not
+encrypted, but its data never leaves the host. It accepts only the expected peer, and both nodes
+must run as the same user.
+
+You have nothing to configure. Messages keep their order, and the same limits apply. If the socket
+fails, the nodes lose their connection and open a new one, as they do after a failure of the
+network.
+
+The traffic stays on ZeroMQ in these cases:
+
+- The nodes run on macOS or Windows, or one of them runs an older release.
+- They run as different users, or in different network namespaces, as most containers do.
+- The connection was made through a proxy.
+- The socket cannot be opened, for example because a program has too many open files. The node
+  tries again after more traffic.
+
+To see what happens, set the logger ``otpy.mesh`` to the level ``DEBUG``. Each direction moves by
+itself, so each of the two nodes logs a line such as
+``the link to tcp://127.0.0.1:53211 moves to a Unix socket``. After an attempt that fails, the line
+says ``stays on ZeroMQ`` and gives the reason.
+
+Firewall rules and delays on the loopback interface do not affect a Unix socket. To test a split on
+one host, use ``otpy.testing.Cluster``, or connect the nodes through a proxy.
+
+## The table of nodes
+
+With ``OTPY_CLUSTER`` or ``cluster=``, each node keeps a row in the table ``otpy_nodes``.
+
+A killed node leaves its row behind for ten minutes, so a crash loop can leave hundreds of rows. You
+do not have to delete them. A new node dials the rows that were renewed in the last 10 seconds, a
+few at a time, but only a few of the older rows. One running node is enough, because it names all
+the others. If none answers and some rows remain untried, the start waits about 6 seconds, so that
+nodes which have just got their database back can renew their rows.
+
+If the table is dropped, the running nodes restore it within 3 seconds. A node that starts in
+between finds nobody, and runs its jobs beside theirs until they connect.
+
+In PostgreSQL, a node logs a warning if it finds ``otpy_nodes`` in another schema, because the nodes
+of each table form a cluster of their own. To get one cluster, give all roles the same
+``search_path``, restart the nodes, and drop the table that is no longer used. If the schemas belong
+to separate applications, you can ignore the warning. In MySQL this cannot happen, because the
+database in the URL decides which table a node uses.
+
+If none of the running nodes can read the table, they refuse a new node. In this case neither side
+reports ``cluster_apart``, and the new node even passes ``/problemz``. For example, this happens if
+the database has reached its limit of connections, and only the new node gets one.
+
+An unreachable script, command or hidden node does not cause ``cluster_apart``, and does not delay
+the start of other nodes. Nor does it cost a service any of its other connections, so you can leave
+a shell or a notebook open during a deploy. The script just does not see the global names of a node
+that it cannot reach. However, once a script competes for a global name, or runs a horde or
+presence, the others treat it like any service.
+
+## Expelling a node
+
+Deleting a node's row from ``otpy_nodes`` does not expel it, because the node writes the row again
+and its peers remember its key. If you cannot simply stop the node:
+
+1. Change the database password, and end the sessions that were opened with the old one. Change
+   the cookie too, if you have one.
+2. Stop all your nodes. A rolling restart is not enough, because the old nodes would pass the key
+   on to the new ones.
+3. Run ``DELETE FROM otpy_nodes``, and start the nodes with the new URL.
 """
 
 from collections.abc import Iterable, Sequence

@@ -17,7 +17,8 @@ keeps failing for any other reason, the customer may have paid all the same. The
 status ``payment unknown`` and keeps its item, and the log names the charge for you to look up.
 
 The data is in the SQLite file ``checkout.db``, unless ``CHECKOUT_STORE`` has another URL.
-To run it on several hosts, set ``OTPY_CLUSTER`` to that URL too.
+To run it on several hosts, set ``OTPY_CLUSTER`` to that URL too. Also give all hosts the same
+random ``OTPY_COOKIE``, so that an SQL injection cannot admit a node; see ``docs/cluster.md``.
 """
 
 from contextlib import suppress

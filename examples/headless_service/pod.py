@@ -13,7 +13,7 @@ or, where nobody keeps a DNS, by datagrams on the local network::
 20 characters. On SIGTERM a pod drains: what it has begun goes on, and nobody connects to it any
 more, for as long as DNS still names it and after that.
 
-Pods that share PostgreSQL or MySQL need neither DNS nor a cookie: see ``docs/cluster.md``.
+Pods that share PostgreSQL or MySQL can find each other without DNS: see ``docs/cluster.md``.
 """
 
 import argparse

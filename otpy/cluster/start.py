@@ -151,7 +151,8 @@ def start_node(
             gen_server.call(Global("stock"), Stock.count())
 
     All nodes with this database and the same ``cluster_name`` form one cluster through the table
-    ``otpy_nodes``. Anyone who can write to that table can join the cluster.
+    ``otpy_nodes``. Anyone who can write to that table can join the cluster, so in production use a
+    ``cookie`` or a database role that your application does not use.
 
     - This function does not read ``OTPY_CLUSTER`` or ``OTPY_CLUSTER_NAME``, so pass their values.
     - ``cluster`` replaces ``discovery``, ``directory`` and your cookie file. If you also pass a
@@ -202,6 +203,7 @@ def start_node(
     **Options for names and processes:**
 
     - ``lease_time`` and ``state_dir`` apply to global names with a quorum; see ``global_.start``.
+      The node saves its leases in the folder ``state_dir``, which you need for fencing tokens.
     - ``names_per_minute`` is how many global names you can register in a minute before otpy warns.
     - ``orphan_grace`` is the time in seconds for which a killed process keeps its global names
       while its code still runs. The code of tasks that end with the process counts too.

@@ -13,7 +13,7 @@ import pytest
 
 from otpy.testing import eventually
 from otpy.tools.run.options import OPTIONS
-from tests.across.docs.terminal import PRELOAD
+from tests.across.docs.terminal import PRELOAD, run_python
 from tests.helpers.name_server import NameServer, reply
 from tests.helpers.paths import DOCS
 from tests.helpers.ports import free_port
@@ -21,7 +21,7 @@ from tests.helpers.programs import PYTHON
 from tests.helpers.terminal import Terminal
 from tests.tools.running import Running
 
-PAGE = (DOCS / "deploy.md").read_text()
+PAGE = (DOCS / "without-a-database.md").read_text()
 RECIPES = (DOCS / "where-it-runs.md").read_text()
 
 
@@ -144,6 +144,11 @@ def test_the_job_for_several_hosts_runs_on_one_and_moves_in_order(tmp_path, own_
         assert runs[first].wait() == 0
         second = eventually(lambda: [host for host in working() if host != first], timeout=60)
         assert len(second) == 1
+
+
+def test_the_web_application_for_several_hosts_can_be_imported(own_cluster):
+    """No web server runs the application, so its node does not start."""
+    run_python("-c", block("python workers"), env={**own_cluster, "HOST_IP": HOST}, preload=PRELOAD)
 
 
 HOST = "127.0.0.1"

@@ -9,7 +9,7 @@ from tests.helpers.paths import DOCS
 from tests.helpers.programs import own_home
 from tests.helpers.waiting import until
 
-PAGES = ("tutorial/7-durable.md", "tutorial/8-deploy.md", "cluster.md")
+PAGES = ("tutorial/7-durable.md", "tutorial/8-deploy.md", "starting-a-node.md")
 TEXT = "".join((DOCS / page).read_text() for page in PAGES)
 FILES = dict(re.findall(r"```python[ \w]*\n# (\w+\.py)\n(.*?)```", TEXT, re.DOTALL))
 TARGET = re.search(r"^otpy run (\S+)$", TEXT, re.MULTILINE)[1]
