@@ -389,7 +389,14 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "callback_stalled": (
         "the class",
         "A tick, or a callback of a singleton or of a server in a horde, is taking far too long. "
-        "The report shows where the code is waiting",
+        "The report shows where the code is waiting. A tick is reported after ten intervals, but "
+        "after at least 10 seconds and at most an hour. Any other callback is reported after 10 "
+        "seconds if its server has `every=`, is a singleton, is supervised by a singleton, or runs "
+        "in a horde. With a `stall_limit`, the node reports nothing until half of that time has "
+        "passed, so use `stall_limit=math.inf` for a callback that is meant to run forever. In any "
+        "other server, a slow `init` does not count as a problem. But the supervisor cannot start "
+        "the later children until `init` returns, so after 10 seconds you get one warning with the "
+        "stack",
     ),
     "child_failing": (
         "the child and its supervisor",

@@ -14,6 +14,15 @@ gone end after 5 minutes. ``otpy_child_restarts_total``, ``otpy_leader_changes_t
 
 The keys of a horde are labelled by their class, never by the key. The histograms of a class begin
 with its first save or alarm.
+
+In ``otpy_task_attempts_total``, the outcome of a successful attempt is "done". That of an
+unsuccessful attempt is "retried" if another attempt follows, and "failed" if it was the last. The
+outcome is "blocked" if the function could not be called at all, for example because your release
+lacks it.
+
+Each node counts the saved tasks that it runs, and the tasks that it knows to be waiting for their
+turn there. A task that is planned for later does not count as waiting. For a while after a deploy,
+two nodes may count the same waiting task.
 """
 
 import asyncio
@@ -199,6 +208,9 @@ def collector(node: Node | None = None, *, workers: bool = True) -> Collector:
     Without ``node`` it has those of the node that the caller runs on. Outside a process, as at
     import, it is the node that ``asgi.lifespan`` runs at the time of the scrape. ``workers`` is the
     option of ``app``.
+
+    If you register the collector before the node has started, the counters begin with the first
+    scrape.
     """
     if node is None and (me := current_or_none()) is not None:
         node = me.node

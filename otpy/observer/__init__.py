@@ -8,6 +8,12 @@
 
 Both need the extra ``otpy-actors[observer]``.
 
+Each page has its own URL. The lists show only the processes that run your code, so click
+*Show otpy's own* if you want to see the others, such as the cron scheduler.
+
+Like ``otpy ls``, the observer warns you when a singleton has been running on two nodes for 5
+seconds. Both check up to 1,000 singletons on each node.
+
 The pages refresh every 2 seconds, and all of them share one poll of the cluster. A tab in the
 background does not poll. The nodes sort and filter, and send at most 100 rows. The figures of a
 node that does not answer are grey, with the time of the last update. The page of a process asks it

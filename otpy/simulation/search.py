@@ -223,6 +223,10 @@ def simulate(
     ``OTPY_SEEDS_TIMES=100`` runs a hundred times as many seeds. ``OTPY_TIMELINES`` is the directory
     for the timelines of failed runs, by default the directory for temporary files.
 
+    Python orders a set of strings differently in each run. If your code depends on that order, a
+    seed repeats its run only under the same ``PYTHONHASHSEED``. Set that variable when you run your
+    tests, and the replay command will include it.
+
     Raises ``BadArgument``, for example if ``test`` is a coroutine function. The test drives the
     simulation from outside, so run code that awaits through ``sim.call(node, fn)``.
     """

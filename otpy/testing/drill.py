@@ -74,7 +74,8 @@ class Drill:
     - ``min_nodes`` is the same as in ``otpy run``.
     - If your application makes no progress for more than ``stall`` seconds, its log or ``otpy ls``
       must say why, or ``Tally.check`` fails.
-    - The other options are those of ``Cluster``.
+    - The other options are those of ``Cluster``. If your application uses the fencing tokens of a
+      quorum, pass ``state_dir=tmp_path``, because the nodes need a folder for them.
 
     | placeholder | stands for |
     |---|---|

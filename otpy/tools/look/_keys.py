@@ -45,8 +45,11 @@ pairs. A row that cannot be read has an "error" and no "state", and the exit cod
 An export is not a backup: states may change while it runs, and otpy cannot import it.
 
 --refresh-rows does what horde.refresh_rows does. It starts no server, and you can interrupt it and
-run it again. It lists rows that belong to no saved server, but leaves them alone. It exits with 1
-if a row cannot be written, or if a node of the horde still runs code without the Row.
+run it again. It lists the keys whose rows could not be written, each with the cause. It also lists
+rows that belong to no saved server, but leaves them alone. You see the first ten entries of each
+list, or all entries with --json. It exits with 1 if a row cannot be written, or if a node of the
+horde still runs code without the Row. The command cannot tell two versions of your function apart,
+so it is up to you to wait for the end of a deploy.
 """
 
 
