@@ -4,6 +4,8 @@ import signal
 
 import pytest
 
+from tests.across.docs.output import shows
+
 SCANNER = """
 import ctypes, os, resource, signal, sys, threading
 import otpy
@@ -61,6 +63,8 @@ def test_a_fatal_signal_shows_its_place_among_many_threads(scanner, name, target
     assert program.end() == 128 + signal.Signals[name]
     assert PLACE in program.text
     assert program.lines[-1] == f"otpy run: the program was ended by {name}"
+    if name == "SIGSEGV":
+        shows("segfault", program.text)
 
 
 @pytest.mark.long

@@ -6,7 +6,6 @@ from contextlib import closing
 
 import pytest
 
-from tests.across.docs.output import command_of, shows
 from tests.helpers import programs
 from tests.helpers.programs import PYTHON
 from tests.helpers.releases import FIFTH, home_of
@@ -108,8 +107,8 @@ def unopened(tmp_path):
 
 def test_the_command_of_the_manual_fills_the_table_and_starts_no_key(shop):
     shop.sql("INSERT INTO orders VALUES (3, 0)")
-    printed, errors = shop.run(*command_of("refresh")[1:])
-    shows("refresh", printed)
+    printed, errors = shop.run("keys", "shop", "Order", "--refresh-rows")
+    assert printed == "Refreshed the rows for 30 keys of sales.Order.\n"
     assert not errors
     assert shop.rows() == ROWS
     assert shop.eval("a", "sales.STARTS") == "[]"

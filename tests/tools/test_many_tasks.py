@@ -1,15 +1,18 @@
 """``otpy tasks`` counts tasks, shows them in detail, and changes many at once."""
 
+import os
 import re
 import shlex
+import shutil
 from contextlib import closing
 
 import pytest
 
+from tests.helpers import programs
 from tests.helpers.waiting import until
-from tests.tools.looking import rows
+from tests.tools.looking import OTPY, rows
 from tests.tools.mailing import Mailing
-from tests.tools.manual_commands import TASKS
+from tests.tools.manual_commands import PIPELINE, TASKS
 
 
 @pytest.fixture(scope="module")
@@ -33,6 +36,18 @@ def test_each_command_of_the_manual_answers(shop, line):
     words = [later.pop() if x == "ID" else x for x in shlex.split(line, comments=True)[1:]]
     is_listing = words[1:] in ([], ["--counts"])
     assert "send_mail" in shop.look(*words, code=int(is_listing))
+
+
+@pytest.mark.skipif(os.name != "posix" or not shutil.which("jq"), reason="needs sh and jq")
+def test_the_pipeline_of_the_manual_discards_the_waiting_tasks_of_one_function(shop, tmp_path):
+    shop.do("mail('abc', 2, 9000)")
+    other = shop.do("call('a', 'start', 'charge', 9000)")
+    command = tmp_path / "otpy"
+    command.write_text(f'#!/bin/sh\nexec {shlex.join(OTPY)} "$@" --timeout 60\n')
+    command.chmod(0o755)
+    env = shop.environment | {"PATH": f"{tmp_path}{os.pathsep}{os.environ['PATH']}"}
+    assert "Done for 6 of 6 tasks" in programs.run(["sh", "-c", PIPELINE], env=env).stdout
+    assert [task["id"] for task in shop.json("tasks")["items"]] == other
 
 
 def test_ids_can_follow_one_flag_or_several_and_precede_the_horde(shop):

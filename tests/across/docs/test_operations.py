@@ -1,6 +1,7 @@
 """Real nodes print what the pages on operations show."""
 
 import re
+import shlex
 import shutil
 import subprocess
 import urllib.request
@@ -11,6 +12,7 @@ import pytest
 from tests.across.docs import troubled_shop
 from tests.across.docs.output import command_of, shows
 from tests.across.docs.terminal import OtpyRun
+from tests.helpers.paths import DOCS
 from tests.helpers.ports import free_port
 from tests.helpers.waiting import until
 from tests.tools.looking import CALL, CAST, LOOK, Shop
@@ -81,8 +83,29 @@ def test_a_crash_and_a_failed_task(shop):
     a.shows("task-failed")
     shop.shows("task-counts", code=1)
     shop.shows("tasks", code=1)
-    until(lambda: shows("task-arguments", shop.look("tasks", "--show", task)))
-    until(lambda: shows("task-metric", scrape()))
+    arguments = "  arguments: to='ann@example.com', token=***"
+    until(lambda: arguments in shop.look("tasks", "--show", task).splitlines())
+    series = 'otpy_task_attempts_total{function="shop.send_mail",horde="carts",outcome="failed"}'
+    until(lambda: f"{series} 1.0" in scrape().splitlines())
+
+
+def test_eval_calls_a_server_and_has_the_limits_that_the_page_gives(shop):
+    a = shop.node("a")
+    shows("eval", shop.do(command_of("eval")[-1]))
+    shop.shows("eval-state")
+    assert "SyntaxError" in shop.do("import shop", code=1)
+    assert "NameError" in shop.do("gen_server", code=1)
+    assert shop.do("print('hello'.upper(), flush=True)") == "None\n"
+    a.prints("HELLO")
+
+
+def test_tracemalloc_finds_the_line_that_leaks(shop):
+    page = (DOCS / "troubleshooting.md").read_text("utf-8")
+    start, look = (shlex.split(line)[3] for line in re.findall(r"(?m)^otpy eval .*", page))
+    shop.node("a")
+    shop.do(start)
+    shop.do("shop.leak()")
+    assert "shop.py" in shop.do(look)
 
 
 def test_an_unrelated_program_and_a_stop_that_cuts_off_a_job(shop):

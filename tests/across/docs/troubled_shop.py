@@ -7,6 +7,8 @@ from tenacity import stop_after_attempt
 
 from otpy import GenServer, Global, Ok, gen_server, horde, process
 
+CACHE = []
+
 
 @dataclass
 class Contents:
@@ -81,6 +83,10 @@ def download():
 def hang():
     print("the report hangs", flush=True)
     threading.Event().wait()
+
+
+def leak():
+    CACHE.append(bytes(10_000_000))
 
 
 def call(key, request):
