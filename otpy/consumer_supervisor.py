@@ -2,6 +2,23 @@
 
 At most ``max_demand`` children of a subscription run at once. A producer is asked for more events
 as children end, so the children need no queue. This is Elixir's ``ConsumerSupervisor``.
+
+For example, this supervisor runs two downloads at a time::
+
+    from otpy import ConsumerSupervisor, Task, consumer_supervisor, gen_stage, process
+
+    class Download(Task, restart="temporary"):
+        @classmethod
+        def run(cls, url):
+            print("fetching", url)
+
+    class Downloads(ConsumerSupervisor):
+        def init(self, urls):
+            return consumer_supervisor.init(Download, subscribe_to=[(urls, {"max_demand": 2})])
+
+    urls = gen_stage.from_enumerable(["a.example", "b.example"])
+    process.monitor(consumer_supervisor.start_link(Downloads, urls))
+    assert process.receive().reason == "normal"  # it ends after its last child
 """
 
 from collections.abc import Sequence

@@ -1,8 +1,19 @@
 """Counters that any process of a node changes without a message: Erlang's ``counters``.
 
-``new(n)`` creates ``n`` integers, numbered from 1. They live as long as anything refers to them.
-No addition is lost. ``add_get``, ``sub_get``, ``exchange`` and ``compare_exchange`` are those of
-Erlang's ``atomics``. The integers do not wrap around, because Python's grow.
+If you only want to count a few things, such as requests and errors, you need no table.
+``counters.new`` returns an array of integers, numbered from 1, which any process of the node can
+change without losing an update::
+
+    from otpy import counters
+
+    REQUESTS, ERRORS = 1, 2
+    statistics = counters.new(2)
+    counters.add(statistics, ERRORS, 5)
+    assert counters.exchange(statistics, ERRORS, 0) == 5  # reads and resets
+
+The integers live as long as anything refers to them. They do not wrap around, because Python's
+grow. ``add_get``, ``sub_get``, ``exchange`` and ``compare_exchange`` are those of Erlang's
+``atomics``.
 
 All functions raise ``BadArgument`` for an index that does not exist, and for a value that is not an
 int.

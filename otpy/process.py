@@ -59,6 +59,12 @@ that code, such as a failing ``__repr__``, harms at most the process that it con
 - otpy queues up to 10,000 records for a handler that hangs, and logs how many more it has dropped.
   When the program exits, it waits two seconds for the queued records.
 
+## Very many processes
+
+Python's garbage collector visits every object in a full collection, so more processes mean longer
+pauses. If you have very many, call ``otpy.tools.garbage.freeze()`` once after they have started.
+Later collections then skip all the objects that existed at that moment.
+
 ## Versions of Python
 
 On free-threaded builds, a destructor may run late. So do not rely on the end of a process to close

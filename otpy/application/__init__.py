@@ -1,9 +1,53 @@
 """Applications: parts of a system that start and stop as a whole. Elixir's ``Application``.
 
-An application has a specification (``ApplicationSpec``): what it needs, its environment, and the
-``Application`` class that starts its tree. The specification is given in code, with
-``load(spec)``, or found by name: in ``[tool.otpy.applications.NAME]`` of a ``pyproject.toml``
-or among the entry points of the group "otpy.applications".
+A list of children is enough for most programs. But suppose that yours has grown into several parts,
+such as a shop and the stock that it depends on, each with its own supervision tree. An
+*application* gives such a tree a name, settings and dependencies, so that otpy can start and stop
+the parts in the right order.
+
+You write a class whose ``start`` method starts the tree::
+
+    # shop.py
+    from otpy import Application, GenServer, application, supervisor
+
+    class Till(GenServer, name="till"):
+        pass
+
+    class Shop(Application):
+        def start(self, type, args):
+            currency = application.get_env("shop", "currency")
+            return supervisor.start_link([(Till, currency)])
+
+Then you describe the application in ``pyproject.toml``, and start it with ``otpy run shop``.
+``mod`` names your class, and ``env`` holds the settings that ``application.get_env`` returns:
+
+```toml
+[tool.otpy.applications.shop]
+mod = "shop:Shop"
+env = { currency = "eur" }
+```
+
+This table is the application's *specification*, and ``ApplicationSpec`` lists everything that you
+can set in it. You can also give a specification in code, with ``application.load(spec)``, or let
+otpy find it by name among the entry points of the group "otpy.applications".
+
+If the shop depends on another application, add ``applications = ["stock"]``. otpy then starts the
+stock before the shop, and stops it after the shop. The program in ``examples/shop`` has two
+applications.
+
+You can also name the class, as in ``otpy run shop:Shop``. The settings in ``pyproject.toml`` still
+apply then, unless you add ``--pyproject false``.
+
+## Starting and stopping
+
+To start the shop and its dependencies from your own code, call
+``application.ensure_all_started("shop")``. ``application.stop("shop")`` stops the tree gracefully,
+and then kills any other process that the application has started.
+
+If the tree's top supervisor gives up after too many restarts, the application ends. Under
+``otpy run``, the whole node then stops, so that your service manager can restart the program. If
+you have started the application from code, its end is only logged. Use
+``application.start("shop", "permanent")`` to stop the node in that case too.
 
 Each node has its own loaded applications, environments and running applications. Functions that
 read them send no message. Functions that start or stop an application call the process

@@ -41,6 +41,10 @@ class BeamGlobal(StoreElection):
     There is no fencing token, and two leaders can overlap. If the connection with one of several
     such nodes breaks, that node can elect another leader at once, while your ``surrendered`` is
     still running.
+
+    ``election.call`` reaches the leader in either language. If an Elixir leader ends during your
+    call, you get ``MaybeHandled``, which means that the leader may or may not have handled the
+    request.
     """
 
     # A process of a BEAM node would not refuse a call that was meant for its successor.

@@ -36,6 +36,23 @@ class Tls:
     ``IP:10.0.0.5,DNS:10.0.0.5``, because Erlang looks for the second form. Each node is both client
     and server, so an ``extendedKeyUsage`` needs ``clientAuth`` and ``serverAuth``.
 
+    The BEAM nodes read their TLS options from a file. With the following options, both sides must
+    present a certificate that the same authority has signed:
+
+    ```erlang
+    [{server, [{cacertfile, "ca.pem"}, {certfile, "node.pem"}, {keyfile, "node.key"},
+               {verify, verify_peer}, {fail_if_no_peer_cert, true}]},
+     {client, [{cacertfile, "ca.pem"}, {certfile, "node.pem"}, {keyfile, "node.key"},
+               {verify, verify_peer}]}].
+    ```
+
+    Name the file when you start the BEAM node:
+
+    ```sh
+    flags="-proto_dist inet_tls -ssl_dist_optfile /etc/beam/tls.conf"
+    iex --name ex@db.example.com --cookie secret --erl "$flags"
+    ```
+
     A BEAM node checks its peers only if you set ``verify_peer`` for both its client and its server,
     and also ``fail_if_no_peer_cert``. To fix the BEAM node's ports for a firewall, start it with
     ``-kernel inet_dist_listen_min 9100 inet_dist_listen_max 9105``.

@@ -236,6 +236,9 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     type, as in ``int | NoReply[Lot]``. If the method is async or returns one of these three
     results, mypy checks the reply only if the method's annotations do not contain ``Any``.
 
+    If a later reply can have several types, put them inside ``Reply``, as in
+    ``Reply[Lot, int | str] | NoReply[Lot]``.
+
     **Deploys.** If the server's code lacks the method, or has other required parameters, the call
     raises ``NotHandled`` with the reason ``("unknown_request", why)``.
 

@@ -1,14 +1,71 @@
 """Tables in memory, which all processes of a node read and write directly.
 
-A row is a tuple, one element of which is the row's key. A named tuple works too, and keeps its
-class. Rows are not copied, so a list in a row is the same list for all processes.
+A server handles one request at a time, which makes it a bottleneck for data that everybody reads.
+A table has no such bottleneck, so use tables for caches, rate limits and settings::
 
-A table belongs to the process that creates it with ``ets.new``, and disappears as soon as that
-process ends. If the rows should outlive the servers that use them, give your supervisor the child
-``(ets.Table, {"name": "prices"})``, which owns a public table and does nothing else.
+    from otpy import ets, supervisor
+    from otpy.ets import Table
 
-No function of this module waits, so you can call them in any kind of process. A read takes no lock,
-and every search sees a snapshot. These rules apply to all functions:
+    supervisor.start_link([(Table, {"name": "stock"})])
+    ets.insert("stock", [("tea", 5), ("milk", 0)])
+
+    assert ets.lookup("stock", "tea") == [("tea", 5)]
+    assert ets.update_counter("stock", "tea", -1) == 4
+    assert ets.update("stock", "tea", lambda row: (row[0], 2 * row[1])) == ("tea", 8)
+    assert ets.match_object("stock", lambda row: row[1] == 0) == [("milk", 0)]
+
+A row is a tuple, one element of which is the row's key, by default the first. A named tuple works
+too, and keeps its class. ``ets.lookup`` returns a list, because some kinds of table allow several
+rows for a key. ``ets.new`` describes those kinds, and sorted tables too.
+
+A table lives in the memory of one node, so if you run four web workers, each has its own.
+
+Since processes share the table, take care when you change a row. Suppose that two processes both
+look up 5 packs of tea, and both insert 4: one sale is lost. ``ets.update_counter`` and
+``ets.update`` prevent that by changing the row atomically.
+
+Rows are not copied. For example, if you append to a list inside a row, every process sees the list
+change. Replace the row instead.
+
+You find a cache in ``examples/ets_cache``, and a rate limiter in ``examples/ets_rate_limiter``. If
+you only want to count a few things, see ``otpy.counters``.
+
+## Owners
+
+A table belongs to the process that created it, and disappears when that process ends. So if your
+server calls ``ets.new`` in its ``init``, a crash of the server loses the rows, and readers get
+``NoTable`` until the server has restarted.
+
+The child ``(Table, {"name": "stock"})`` avoids that, because it only owns a public table and runs
+none of your code. List it before the servers that use the table. The program in
+``examples/durable_table`` fills such a table from SQLite, so that the rows also survive a restart
+of the program.
+
+## Searching
+
+To find rows by something other than their key, you give a *pattern*. The simplest pattern is a
+function that takes a row and says whether it matches, as in the first example. A pattern can also
+be a tuple with one part for each element of the row. Each part is a value that the element must
+equal, a class that it must have, or a function that tests it. ``ANY`` matches everything, and a
+``Var`` marks an element that you want back::
+
+    from otpy import ets
+    from otpy.ets import ANY, Var
+
+    ets.new("sessions", named_table=True)
+    ets.insert("sessions", [("ann", "web", 10), ("bob", "app", 20), ("cat", "web", 30)])
+
+    assert ets.match("sessions", (Var("user"), "web", ANY)) == [["ann"], ["cat"]]
+    ets.match_delete("sessions", (ANY, ANY, lambda seen: seen < 25))
+    assert ets.tab2list("sessions") == [("cat", "web", 30)]
+
+Unlike a loop over a dict, a search never fails because another process writes meanwhile, since it
+sees a snapshot of the table.
+
+## Rules for all functions
+
+No function of this module waits, so you can call them in any kind of process, and coroutines call
+them without ``await``. A read takes no lock.
 
 - ``table`` is a table's name, or the object that ``ets.new`` returned. If there is no such table,
   you get ``NoTable``.

@@ -94,12 +94,19 @@ class GenStage(GenServer[S], Generic[S]):
     the rest. While a producer drains, it refuses calls with ``wait=True``, which therefore go to
     its successor.
 
-    **Events that a node cannot read.** During a deploy, a consumer's node may lack the class of an
-    event. The event is then not confirmed, and does not count towards ``max_deliveries``. If the
-    producer keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are
-    waiting, the consumer gets no further events in their place. If a producer cannot read the
-    ``selector`` or ``partition`` of a subscription, the subscription ends with
-    ``("unreadable", why)``.
+    **Events that a node cannot read.** During a deploy, a producer with new code may send an old
+    consumer an event of a class that the consumer cannot read. otpy sets this event aside and tries
+    it again every second. The other events go on meanwhile, so the event is handled out of order.
+    The node reports this as the problem ``stage_events_unreadable``.
+
+    With ``max_deliveries``, the event waits in the producer until any consumer can read it. Without
+    that option, the event waits in the consumer. If the subscription ends first, the event is lost,
+    and the log says so.
+
+    Such an event is not confirmed, and does not count towards ``max_deliveries``. If the producer
+    keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are waiting,
+    the consumer gets no further events in their place. If a producer cannot read the ``selector``
+    or ``partition`` of a subscription, the subscription ends with ``("unreadable", why)``.
     """
 
     _otpy_loop = StageLoop

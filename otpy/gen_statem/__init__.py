@@ -1,8 +1,63 @@
 """GenStatem: a process that is a state machine. Erlang's ``gen_statem``.
 
-A callback receives an event and returns a *result*, which gives the next state and may contain
-*actions*. This module has them all, such as ``gen_statem.NextState`` and ``gen_statem.Reply``.
-Annotate callbacks with ``EventType``, ``Result[State, Data]`` and ``InitResult[State, Data]``.
+Some processes go through phases, and treat the same request differently in each. For example, an
+order accepts a payment while it is unpaid, and refuses a payment once it is closed. In a
+``GenServer``, every method would have to check the phase first. In a ``GenStatem``, you write one
+method for each phase instead.
+
+The phase is called the machine's *state*, and everything else that the machine remembers is its
+*data*. This order has the states ``"unpaid"`` and ``"closed"``, and its data is the amount that is
+still due. It expires unless it is paid within 15 minutes::
+
+    from otpy import GenStatem, gen_statem
+    from otpy.gen_statem import Call, KeepState, NextState, Ok, Reply, SetStateTimeout, StateTimeout
+
+    class Order(GenStatem, callback_mode="state_functions"):
+        def init(self, price):
+            return Ok("unpaid", price, SetStateTimeout(900, "expire"))
+
+        def unpaid(self, event, content, due):
+            match event, content:
+                case Call(from_), ("pay", amount) if amount < due:
+                    return KeepState(due - amount, Reply(from_, "partly paid"))
+                case Call(from_), ("pay", amount):
+                    return NextState("closed", 0, Reply(from_, "paid"))
+                case StateTimeout(), "expire":
+                    return NextState("closed", due)
+
+        def closed(self, event, content, due):
+            match event:
+                case Call(from_):
+                    return KeepState(due, Reply(from_, "refused"))
+
+    order = gen_statem.start(Order, 30)
+    print(gen_statem.call(order, ("pay", 10)))  # partly paid
+    print(gen_statem.call(order, ("pay", 20)))  # paid
+    print(gen_statem.call(order, ("pay", 5)))  # refused
+
+``init`` returns the first state and the data. From then on, otpy passes each *event*, such as a
+call or a timeout, to the method that is named after the current state. The method gets the kind of
+event, its content and the data. It returns ``NextState`` to move to another state, or ``KeepState``
+to stay. Handle every event that can occur, because an event that no ``case`` matches crashes the
+machine.
+
+The last argument of a result is an *action* for otpy to carry out, or a list of actions:
+
+- ``Reply(from_, value)`` answers a call.
+- ``SetStateTimeout(900, "expire")`` delivers a ``StateTimeout`` event after 900 seconds, unless the
+  state has changed by then. That is why a paid order never expires, while a partly paid order still
+  does.
+- ``Postpone()`` puts the event aside until the state changes. For example, a connection can
+  postpone requests while it is still connecting.
+
+This module has all results and actions. Import ``Ok`` and ``Reply`` from here too, because the
+classes of the same names in ``otpy`` are for a ``GenServer``. Annotate callbacks with
+``EventType``, ``Result[State, Data]`` and ``InitResult[State, Data]``.
+
+You supervise a state machine like any server, but it cannot be a durable server. If your order must
+survive a restart, write it as a durable ``GenServer``, and keep the phase in a field of its state.
+
+## The order of events
 
 A machine handles one event at a time, and takes the next from the first of these that has one:
 

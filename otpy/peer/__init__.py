@@ -1,5 +1,9 @@
 """Peers: whole nodes in child OS processes. Erlang's ``peer``.
 
+Start a peer if you want to run more than one server in a child, for example a whole supervision
+tree. ``peer.start_link()`` starts the node and returns a pid, and ``peer.call(pid, fn, *args)``
+then runs a function on that node. On Windows, peers need WSL.
+
 A peer is controlled through a socket pair, so it needs no cluster and opens no port. It ends with
 the process that controls it, and with this program. Its log records and output appear here.
 
@@ -25,16 +29,21 @@ Here the *child* is the OS process that runs the isolated code, and the *parent*
   become text.
 - The default size of a pool obeys CPU quotas and ``PYTHON_CPU_COUNT``. Its workers share the cores
   for BLAS, unless a variable such as ``OMP_NUM_THREADS`` is set.
+- If an isolated server starts a task, the task runs in the same child and ends with that child. If
+  it starts another server, the new server runs in the parent, unless its class is isolated too.
 - The child's own threads and asyncio tasks call otpy as separate processes. Resources that its
   tasks and spawned processes pass to ``process.own`` stay open until the child ends.
-- A function passed to otpy runs in the child, and fails once the child has ended. It runs without
-  isolation if its parameter is marked ``ByName``, or if it is in a child specification or ``Via``.
+- A function that you pass to otpy normally runs in the child, and fails once the child has ended.
+  It runs **without isolation** if its parameter is marked ``ByName``, as in ``erpc``, ``sys``, a
+  Raft query or cron, or if it is in a child specification or ``Via``. You must define such a
+  function at the top level of a module.
 - A request that cannot be copied raises ``NotSendable``. An unreadable request or a bad reply fails
   its call with ``("not_sendable", why)``. ``sys.get_state`` needs a state that can be copied.
 - ``max_memory`` is checked after each callback and every 50 ms (macOS: 500 ms).
 - A supervisor lets a callback finish; another exit signal interrupts it within a second. After a
   lost lease, an exceeded stall or mailbox limit, or a linked process's kill, the child has 0.5 s to
   exit. It closes what it owns and drops its state, but destructors of globals do not run.
+- The child ignores SIGTERM and SIGINT, because the parent decides when it stops.
 - Links and monitors fire when the OS process has gone. On macOS, a program that the child has
   started ends with it only if it stays in the child's process group.
 """

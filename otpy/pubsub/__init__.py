@@ -9,8 +9,12 @@ A topic is any string. For example, after ``pubsub.subscribe("news", "prices")``
 the message of every ``pubsub.broadcast("news", "prices", message)``. The message crosses the
 network once for each node that runs this ``PubSub``.
 
-Messages are not stored, so a node misses them while it is out of reach. A node that is too slow
-misses messages too, which the event ``broadcast_missed`` reports.
+Messages are not stored, so a node misses them while it is out of reach.
+
+A slow node does not delay the others, because otpy queues up to 64 MB of messages for it. When that
+queue is full, further messages for the node are dropped, and the event ``broadcast_missed`` counts
+them. A node also logs and drops a message that it cannot read, for example because it lacks the
+message's class during a deploy.
 
 None of the functions waits, so you can call them in any kind of process. Each also names its
 counterpart in Elixir's ``Phoenix.PubSub``.

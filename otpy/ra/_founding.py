@@ -68,6 +68,10 @@ class ClusterSpec:
     second cluster while a node with the data is away. ``config`` is the argument of
     ``Machine.init``, and is used only when the cluster is created.
 
+    To grow a cluster, deploy a longer list or a greater number. To shrink it, deploy the shorter
+    list, and call ``ra.leave_and_delete_server`` for the member that should go. You can follow
+    elections and changes of membership in the logger ``otpy.ra``, at the level ``INFO``.
+
     A member is identified by its folder. So a node may come back at another address, and all nodes
     may even do so at once. If ``nodes`` is a number, the part of the name before the ``@`` may
     change too. If two nodes run copies of one folder, the member that started later stops.

@@ -34,13 +34,39 @@ class Backoff(DataClass, frozen=True):
     - ``jitter`` lengthens each pause at random by up to this fraction, within those limits. That
       keeps children that have failed together from all returning together.
     - ``reset_after`` is how long the child must run before its pauses begin at ``first`` again. The
-      default is ``longest``. With ``backoff=True``, the pauses also begin anew if a child crashes
-      in a tick after three good ticks.
+      default is ``longest``.
     - ``at_start=True`` lets the supervisor start even if the child's first start fails, and tries
       the child again later. By default the supervisor's start fails too, so that a wrong
       configuration stops a deploy.
     - ``wait`` is one of tenacity's policies, such as ``wait_incrementing()``, which then decides
       the pauses. A policy cannot be sent to another node.
+
+    With ``backoff=True``, a class with ``every=`` recovers sooner than ``reset_after``: if three
+    ticks have returned, a crash in the next tick counts as a first failure. For example, a consumer
+    that meets one bad job in fifty pauses for about 0.1 seconds each time, while a consumer that
+    cannot connect still slows down. This rule does not apply if you pass a ``Backoff``.
+
+    The supervisor gives a wait policy the number of failures in a row, but not the exception. Any
+    policy that needs only this number works, such as ``wait_fixed(5)``. For example, this consumer
+    pauses for about 0.05, 0.1 and 0.15 seconds::
+
+        from tenacity import wait_incrementing, wait_random
+
+        from otpy.testing import eventually
+
+        failures = [ConnectionError("the broker is down")] * 3
+        pauses = wait_incrementing(start=0.05, increment=0.05, max=30) + wait_random(0, 0.01)
+
+        class Consumer(GenServer, name="consumer", backoff=pauses):
+            def init(self, arg):
+                return Ok(None, continue_="connect")
+
+            def handle_continue(self, arg, state):
+                if failures:
+                    raise failures.pop()
+
+        supervisor.start_link([Consumer])
+        eventually(lambda: not failures and gen_server.whereis("consumer"))
 
     During a pause, the supervisor answers calls, and lists the child as "restarting".
     ``supervisor.terminate_child`` cancels the restart. With "one_for_all" and "rest_for_one", the

@@ -39,6 +39,10 @@ def partition_of(key: object, partitions: int) -> int:
 def phash2(term: object, n: int = 1 << 27) -> int:
     """Return a number from 0 to ``n - 1``, the same for equal terms in every run: ``phash2``.
 
+    Suppose that you spread your users over ``n`` tables or servers. Python's ``hash`` is a poor way
+    to choose among them, because the hash of a string differs from one run to the next.
+    ``phash2(key, n)`` gives the same number on every node.
+
     ``term`` is None, a bool, a number, str, bytes, a pid, a class, an enum's member, or a tuple,
     frozenset or dataclass of these. Equal terms such as 1, 1.0 and True have the same hash. Raises
     ``BadArgument``. The numbers differ from those of Erlang.

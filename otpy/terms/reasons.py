@@ -30,6 +30,22 @@ class Crash(DataClass, frozen=True):
     ``message`` is its text, and ``traceback_text`` is the traceback as Python prints it. Very long
     strings are cut. Two crashes are equal if their types and messages are, and the ``repr`` has
     only these.
+
+    If the OS process of an isolated server or task dies, ``type`` says what has happened to that
+    *child*:
+
+    - "SIGSEGV", "SIGKILL" and so on: a signal ended the child.
+    - "ExitCode": the child called ``os._exit``, or ``exit`` in C.
+    - "MaxMemory": the child's resident memory exceeded ``max_memory`` bytes; otpy polls this, so a
+      child can overshoot.
+    - "StartTimeout": the imports and ``init`` took longer than the class option ``start_timeout``
+      (60 s).
+    - "WorkerTimeout": a request took longer than the ``timeout`` of its pool.
+    - "OutOfMemory": Linux killed the child for lack of memory; otpy asks the kernel to choose a
+      child before the parent.
+    - "LeaseExpired": the child ran a ``Task`` that had won an election, and its lease was renewed
+      too late.
+    - "ForkServerEnded": somebody killed the helper process from which the node forks its children.
     """
 
     type: str

@@ -6,9 +6,6 @@ from copy import copy
 
 from otpy.beam import Tls
 from tests.helpers import needs
-from tests.helpers.paths import DOCS
-
-MANUAL = DOCS / "beam.md"
 
 # An RSA key takes a hundred times as long to make.
 NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
@@ -55,7 +52,7 @@ class Authority:
 
 def erlang_options(tls, directory, more=""):
     """Return the arguments with which a BEAM node uses these files, and the manual's options."""
-    (options,) = re.findall(r"```erlang\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+    (options,) = re.findall(r"```erlang\n(.*?)```", Tls.__doc__, re.DOTALL)
     for name, file in (("ca.pem", tls.ca), ("node.pem", tls.cert), ("node.key", tls.key)):
         options = options.replace(name, file)
     path = directory / "tls.conf"

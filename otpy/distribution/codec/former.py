@@ -50,6 +50,10 @@ def formerly(
     ``order`` lists the fields that the class had, in their order, for values that are written by
     position: keys, and stored values without field names.
 
+    Before you change a class whose instances are part of a key, list its current fields, as in
+    ``@formerly(order=["region", "id"])``. You can then add and rename fields, but you cannot remove
+    or convert any.
+
     Raises ``BadArgument``.
 
     One kind of data class can become another without a declaration. A field that a value lacks gets
@@ -94,6 +98,18 @@ def register_type(cls: type[V], dump: Callable[[V], Any], load: Callable[[Any], 
     this on every node, at import, and for each subclass separately. ``dump`` may run several times,
     and must give equal results for equal instances. ``load`` also gets what earlier releases of
     your program have stored. If either function raises, only that value fails.
+
+    For example, this makes compiled regular expressions sendable::
+
+        import re
+
+        from otpy import register_type
+
+        register_type(
+            re.Pattern,
+            dump=lambda pattern: (pattern.pattern, pattern.flags),
+            load=lambda parts: re.compile(*parts),
+        )
     """
     if not (isinstance(cls, type) and callable(dump) and callable(load)):
         raise BadArgument(f"register_type({shown(cls)}, ...): expected a class and two functions")

@@ -240,6 +240,40 @@ class NewVersion:
     """A newer version of the machine is in force from this command on.
 
     ``apply`` of the new version gets it first, and can convert the state.
+
+    When you give a machine a new ``version``, keep the old class for the old commands, and convert
+    the state when ``ra.NewVersion`` arrives::
+
+        from otpy import ra
+
+        class CounterBefore(ra.Machine):
+            raises_before_changes = True
+
+            def init(self, config):
+                return 0
+
+            def apply(self, meta, command, state):
+                return state + command, None
+
+        class Counter(CounterBefore):
+            version = 1
+
+            @classmethod
+            def which_module(cls, version):
+                return CounterBefore  # applies the commands up to the change
+
+            def init(self, config):
+                return {"total": 0}  # for clusters that start with this version
+
+            def apply(self, meta, command, state):
+                if isinstance(command, ra.NewVersion):
+                    return {"total": state}, None  # convert the state
+                return {"total": state["total"] + command}, None
+
+    The new version takes effect once all members have the new code, and they all switch at the same
+    place in the log. If your conversion raises, the old version stays in force, and the node
+    reports the error as the problem ``raft_version``. The conversion runs again when you deploy
+    corrected code.
     """
 
     old: int

@@ -5,7 +5,19 @@ import sys
 
 import pytest
 
-from otpy import GenServer, gen_server, horde
+from otpy import (
+    Backoff,
+    GenServer,
+    application,
+    consumer_supervisor,
+    counters,
+    ets,
+    gen_server,
+    gen_statem,
+    horde,
+    ra,
+    register_type,
+)
 from tests.across.docs.terminal import run_python
 from tests.helpers import forking, programs
 from tests.helpers.paths import DOCS
@@ -22,8 +34,19 @@ def test_the_reference_is_current_for_any_user_terminal_and_hash_seed(tmp_path):
     programs.run([PYTHON, reference.__file__, "--check"], env=other)
 
 
-@pytest.mark.parametrize("value", [GenServer, gen_server.request, horde.child_spec])
+@pytest.mark.parametrize("value", [Backoff, GenServer, gen_server.request, horde.child_spec])
 def test_the_example_of_a_docstring_runs(value, own_cluster):
     (example,) = re.findall(r"```python\n(.*?)```", reference.text_of(value), re.DOTALL)
     program = f"from otpy import GenServer, Ok, gen_server, horde, supervisor\n{example}"
     run_python("-c", program, env=own_cluster, preload=forking.NODE)
+
+
+@pytest.mark.parametrize(
+    "value",
+    [application, consumer_supervisor, counters, ets, gen_statem, ra.NewVersion, register_type],
+)
+def test_the_whole_programs_of_a_docstring_run(value, own_cluster):
+    examples = re.findall(r"```python\n(.*?)```", reference.text_of(value), re.DOTALL)
+    assert examples
+    for example in examples:
+        run_python("-c", example, env=own_cluster, preload=forking.NODE)
