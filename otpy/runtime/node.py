@@ -73,7 +73,6 @@ class Node:
         with Node("a@127.0.0.1") as node:
             node.run(main)
 
-    ``clock`` and ``entropy`` are the node's only sources of time and randomness.
     ``switch_interval`` is explained at ``start_node``. Raises ``NodeError`` for a bad name and
     ``BadArgument`` for a bad time.
 
@@ -143,6 +142,7 @@ class Node:
         check_switch_interval(switch_interval)
         self.switch_interval = switch_interval
         self.name = name
+        # These two are the node's only sources of time and randomness.
         self.clock: Clock = clock or SystemClock()
         self.entropy: Entropy = entropy or SystemEntropy()
         self.orphan_grace = orphan_grace
@@ -258,6 +258,11 @@ class Node:
         ``Node.before_stop``, which also stop your supervisors and applications, and passes them
         ``reason``. The hooks have ``timeout`` seconds in all. Finally, the node kills every
         remaining process.
+
+        The node is still connected while these hooks run, so when a process with a cluster-wide
+        name ends, its standby on another node takes over at once. After the kill, the node waits up
+        to ``orphan_grace`` seconds for code that still runs, and then runs the hooks of
+        ``Node.after_stop``.
 
         Cron, hordes, stages and pools also have to finish within ``timeout``, and the log names the
         work that they could not finish. The threads of saved tasks that are still running then are
