@@ -2,7 +2,10 @@
 
 The pages are plain Markdown, made from the docstrings, parsers and tables of the code. With
 ``--check`` the script writes nothing, and fails if the files are not current. It needs the packages
-of the extra ``docs``, except for Sphinx.
+of the group ``docs``, except for Sphinx.
+
+Whatever the reference shows is stable. The lists in ``tests/across/released/surface.py`` say which
+members, constructors and fixtures it leaves out.
 
 The files are committed, so they must come out the same everywhere. That is why this script lays
 out annotations and commands itself: the texts of ``typing`` and ``argparse`` vary between Pythons.
@@ -18,7 +21,7 @@ import sys
 import textwrap
 import typing
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import InitVar
 from functools import cache
 from importlib import import_module
@@ -40,6 +43,9 @@ from otpy.terms.values import Duration
 from otpy.testing import plugin
 from otpy.tools import cli
 from otpy.tools.run import options
+
+sys.path.insert(0, str(Path(__file__).parents[2]))
+from tests.across.released import surface
 
 FOLDER = Path(__file__).parents[1] / "reference"
 COMMAND = "python docs/site/reference.py"
@@ -121,7 +127,7 @@ def home_of(name: str, value: Any) -> str:
 
 
 def members(cls: type) -> dict[str, Any]:
-    """Return the documented methods and properties that no public base class has already."""
+    """Return the documented methods and properties for users that no public base class has."""
     ports = [port for port in PORTS if cls is not port and issubclass(cls, port)]
     hidden = {name for port in ports for name in dir(port)}
     found: dict[str, Any] = {}
@@ -130,7 +136,7 @@ def members(cls: type) -> dict[str, Any]:
             break
         for name, value in vars(base).items():
             is_wrapped = isinstance(value, (property, classmethod, staticmethod))
-            is_shown = not name.startswith("_") and name not in hidden
+            is_shown = surface.is_for_users(cls, name) and name not in hidden
             if is_shown and (is_wrapped or inspect.isfunction(value)) and value.__doc__:
                 found.setdefault(name, value)
     return found
@@ -213,7 +219,8 @@ def described(name: str, value: Any) -> Iterator[str]:
 def described_class(name: str, cls: type) -> Iterator[str]:
     """Yield the entry of a class, and those of its members."""
     is_enum = issubclass(cls, enum.Enum)
-    taken = [] if is_enum else parameters(cls)
+    internal = surface.INTERNAL_PARAMETERS.get(name, "").split()
+    taken = [] if is_enum or name in surface.MADE_BY_OTPY.split() else parameters(cls, internal)
     if taken not in ([], ["*args", "**kwargs"]):
         yield code(laid_out(name, taken))
     is_error = issubclass(cls, BaseException)
@@ -264,13 +271,14 @@ def laid_out(start: str, taken: list[str], end: str = "") -> str:
     return "\n".join((f"{start}(", *(f"    {one}," for one in taken), f"){end}"))
 
 
-def parameters(value: Any) -> list[str]:
+def parameters(value: Any, internal: Container[str] = ()) -> list[str]:
     """Return the text of each public parameter, and the marks ``/`` and ``*`` between them."""
     try:
         declared = inspect.signature(value).parameters.values()
     except ValueError:  # a class that inherits a constructor which is written in C
         return []
     found = [one for given in declared for one in unpacked(given) if not one.name.startswith("_")]
+    found = [one for one in found if one.name not in internal]
     kinds = [one.kind for one in found]
     texts = [parameter_text(one) for one in found]
     if Parameter.KEYWORD_ONLY in kinds and Parameter.VAR_POSITIONAL not in kinds:
@@ -497,7 +505,8 @@ def fixtures_page() -> Iterator[str]:
     bodies = {
         name: [text_of(inspect.unwrap(value))]
         for name, value in sorted(vars(plugin).items())
-        if not name.startswith("_") and any(hasattr(value, mark) for mark in marks)
+        if not name.startswith(("_", surface.INTERNAL_FIXTURES))
+        and any(hasattr(value, mark) for mark in marks)
     }
     yield from sections("Fixtures", bodies)
 

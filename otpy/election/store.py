@@ -6,16 +6,8 @@ a ``Store`` and a ``Watch`` from it. The elector beside the candidate decides wh
 the id of a lease. A session is a value that never changes, so a request that hangs can be given up
 and the next one made by a new ``Store``.
 
-Rules for a ``Store``:
-
-- Its methods run in a process with a thread of its own, one at a time, and may block. They should
-  end within ``timeout`` seconds. If they do not, the process is killed, which closes the sockets
-  that it owns (``process.own``).
-- A request whose answer is lost may have been carried out. Repeating it must do no harm, and
-  ``acquire`` must succeed for the candidate that the store has as its holder already.
-- They raise ``StoreError`` if there is no usable answer, and ``StoreRefused`` if it makes no sense
-  to ask again: a wrong password, a missing right, an option that the server does not accept.
-  Their messages contain no secret (``terms/secrets.py``).
+The rules for a ``Store`` are in the docstring of ``StoreElection``. ``terms/secrets.py`` helps to
+keep secrets out of its messages.
 """
 
 from abc import ABC, abstractmethod
@@ -180,8 +172,19 @@ class StoreElection(ABC):
     A subclass usually has a field ``ttl``: the seconds after which the store replaces a leader that
     has stopped renewing its lease.
 
-    To support another store, subclass both this class and ``Store``, whose rules you find at the
-    top of ``otpy/election/store.py``. Check your classes with ``testing.suites.ElectionSuite``.
+    To support another store, subclass both this class and ``Store``, which makes the requests of
+    one candidate. Import ``Store`` from ``otpy.election.store``, implement its methods ``acquire``,
+    ``renew``, ``release`` and ``holder``, and check your classes with
+    ``testing.suites.ElectionSuite``. A ``Store`` must follow these rules:
+
+    - Its methods run in a process with a thread of its own, one at a time, and may block. They
+      should end within ``timeout`` seconds. If they do not, the process is killed, which closes the
+      sockets that it owns (``process.own``).
+    - A request whose answer is lost may have been carried out. Repeating it must do no harm, and
+      ``acquire`` must succeed for the candidate that the store has as its holder already.
+    - The methods raise ``StoreError`` if there is no usable answer, and ``StoreRefused`` if it
+      makes no sense to ask again: a wrong password, a missing right, an option that the server does
+      not accept. The messages of these errors must contain no secret.
     """
 
     least_ttl: ClassVar[float] = 1.0

@@ -152,7 +152,7 @@ class ClusterSimulation(Simulation):
 
     @property
     def elapsed(self) -> float:
-        """The virtual seconds since ``began``."""
+        """The virtual seconds since the simulation began."""
         return self.sched.clock.time - self.began
 
     # Nodes.
@@ -449,7 +449,7 @@ class ClusterSimulation(Simulation):
             self._restart(name)
 
     def schedule(self, faults: Schedule) -> None:
-        """Schedule faults, each at an instant in seconds since ``began``.
+        """Schedule a list of ``(seconds, fault)``, with the seconds counted as in ``elapsed``.
 
         Raises ``BadArgument`` for an instant in the past, an invalid fault or an unknown node.
         """

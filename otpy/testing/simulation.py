@@ -1,4 +1,4 @@
-"""The public import path of ``ClusterSimulation``, which is defined in ``otpy.simulation``."""
+"""A second import path of ``ClusterSimulation``, which ``otpy.testing`` also exports."""
 
 from otpy.simulation.cluster import ClusterSimulation
 

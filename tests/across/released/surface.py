@@ -2,6 +2,7 @@
 
 ``python surface.py`` prints the surface of the ``otpy`` that Python finds. It imports nothing else
 of this repository, so that it describes the latest release as well as the current version.
+``docs/site/reference.py`` imports it, to leave out of the reference what is not meant for users.
 
     otpy.gen_server.call: def (dest, request, timeout=5.0)
     otpy.CallExit: class (reason, request=()) of OtpyError, Exception, BaseException
@@ -44,25 +45,70 @@ NEWER = (
     *("presence", "pubsub", "ra"),
 )
 CONSTANTS = (str, int, float, bool, type(None))
+
+# The following lists say what is meant for users. The reference shows nothing else.
+
 # Members that only otpy itself calls, though their names have no underscore.
 INTERNAL = """
-    by_ref callback_class callbacks changed_to child_options code ends_in_order first initial_call
-    interrupt is_async kind own_options patience refuses run state_function succeeded_by
+    by_ref callback_class callbacks changed_to child_options ends_in_order initial_call interrupt
+    is_async kind own_options patience refuses state_function succeeded_by
 """
 # Classes of which otpy itself uses far more than programs do: the members that programs use.
 PARTS = {
     "Node": """
-        after_stop attached before_stop creation halt hidden loop name peers router run start state
-        stop wait
+        after_stop attached before_stop creation drain events halt hidden loop name orphans peers
+        router run start state stop wait
     """,
     "ClusterSimulation": """
-        call close disk elapsed heal inject kill let_faults_pass let_pass names nodes note
-        partition pause restart resume run seed skew wait whereis
+        call close disk elapsed heal inject jump_clock kill let_faults_pass let_pass meshed names
+        nodes note partition pause restart resume run schedule seed settle skew wait whereis
     """,
-    "Simulation": "nodes run seed",
+    "Simulation": "jump_clock nodes run seed settle",
     "Pid": "bits creation node number started",
     "RequestIds": "",
 }
+# Internal members that the reference of 0.6 listed. Programs may rely on them, so the surface
+# keeps them.
+FORMERLY_LISTED = {
+    "Backoff": "count pause",
+    "Beam": "make_mesh",
+    "ChildSpec": "code shutdown_timeout",
+    "ClusterSimulation": "check",
+    "Consul": "connection",
+    "Crash": "of",
+    "Disk": "crash",
+    "Dns": "open",
+    "Entry": "pause_after policy schedule terms",
+    "Gossip": "open",
+    "Horde": "leads",
+    "KubernetesLease": "connection",
+    "Leader": "options",
+    "LocalDirectory": "open",
+    "MemoryServer": "keep take watch",
+    "MemoryStore": """
+        close create delete deleted kept_aside note_progress open read set_aside snapshot write
+    """,
+    "Node": """
+        check clean_up cluster_names implicit is_forked_child is_here make new_pid new_ref own
+        renamed replace_watchdog unlisted
+    """,
+    "Pid": "request",
+    "Raft": "known_token",
+    "Reports": "emit",
+    "RequestIds": "add",
+    "Static": "found",
+    "Timer": "due",
+}
+# Classes whose objects programs get from otpy, and parameters of constructors that only otpy
+# passes. The surface has these signatures in full, because the reference of 0.6 had them.
+MADE_BY_OTPY = "Clients Counters Flags Lease RequestId Stream TRef Table Tally Work"
+INTERNAL_PARAMETERS = {
+    "Cluster": "forks",
+    "MemoryLedger": "path",
+    "Node": "clock entropy scheduler",
+}
+INTERNAL_FIXTURES = "otpy_"  # the prefix of the fixtures on which the others are built
+
 UNUSED_PLUGINS = ("anyio", "cacheprovider", "huggingface_hub", "hypothesispytest", "randomly")
 FIXTURES = """
 import inspect, pytest
@@ -163,6 +209,18 @@ def is_public(base: type) -> bool:
     return getattr(otpy, base.__name__, None) is base
 
 
+def is_for_users(cls: type, name: str) -> bool:
+    """Tell whether programs are meant to use this member of a class."""
+    if cls.__name__ in PARTS and not cls.__module__.startswith("otpy.aio"):
+        return name in PARTS[cls.__name__].split()
+    return not (name.startswith("_") or name in INTERNAL.split() or was_listed(cls, name))
+
+
+def was_listed(cls: type, name: str) -> bool:
+    """Tell whether this is an internal member that must keep working."""
+    return name in FORMERLY_LISTED.get(cls.__name__, "").split()
+
+
 def members(path: str, cls: Any) -> Iterator[str]:
     """The public methods and attributes of a class, inherited ones of otpy's too."""
     own: list[Any] = [base for base in cls.__mro__ if base.__module__.partition(".")[0] == "otpy"]
@@ -174,8 +232,7 @@ def members(path: str, cls: Any) -> Iterator[str]:
                 found.setdefault(name, member(value))
         for name in instance_attributes(base):
             found.setdefault(name, "attribute")
-    in_part = cls.__name__ in PARTS and not path.startswith("otpy.aio.")
-    chosen = PARTS[cls.__name__].split() if in_part else found.keys() - {*INTERNAL.split()}
+    chosen = [name for name in found if is_for_users(cls, name) or was_listed(cls, name)]
     for name in sorted(chosen):
         yield f"{path}.{name}: {found[name]}"
         yield from typed_options(f"{path}.{name}", getattr(cls, name, None))
@@ -335,7 +392,11 @@ def fixtures() -> Iterator[str]:
         (Path(folder) / "pytest.ini").write_text("[pytest]\n")
         line = r"^(\w+)(?: \[(\w+) scope\])? -- .*otpy/testing/plugin\.py"
         listed = re.findall(line, run(*pytest, "--fixtures", "-v", cwd=folder), re.MULTILINE)
-        scopes = {name: scope or "function" for name, scope in listed if name[:5] != "otpy_"}
+        scopes = {
+            name: scope or "function"
+            for name, scope in listed
+            if not name.startswith(INTERNAL_FIXTURES)
+        }
         test = f"import sys\nsys.path.append({str(Path(__file__).parent)!r})\nimport surface\n"
         (Path(folder) / "test_fixtures.py").write_text(test + FIXTURES.format(names=[*scopes]))
         given = re.findall(r"^gives (\w+) (.*)", run(*pytest, "-s", cwd=folder), re.MULTILINE)

@@ -16,10 +16,11 @@ from pathlib import Path
 import pytest
 
 import otpy
+from otpy.testing import plugin
 from tests.across.released.signatures import Parameters, read
 from tests.across.released.surface import public_modules
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import RELEASES
+from tests.helpers.releases import RELEASES, SIXTH, unpack_for_tests
 
 HERE = Path(__file__).parent
 CALLABLE = ("def", "async def", "classmethod", "staticmethod", "class")
@@ -109,6 +110,23 @@ def test_the_current_version_has_the_whole_surface_of_each_release() -> None:
 def test_the_surface_has_each_module_of_the_reference() -> None:
     documented = runpy.run_path(str(ROOT / "docs/site/reference.py"))["public_modules"]()
     assert documented.keys() - public_modules().keys() == set()
+
+
+def test_the_surface_of_06_has_each_member_that_its_reference_listed(tmp_path) -> None:
+    """So the members that have left the reference since then keep their signatures too."""
+    recorded, promised = SURFACES[SIXTH], set()
+    for page in unpack_for_tests(tmp_path, "docs/reference", commit=SIXTH).rglob("otpy*.md"):
+        for cls, member in re.findall(r"(?m)^### `(\w+)\.(\w+)`$", page.read_text("utf-8")):
+            path = f"{page.stem}.{cls}"
+            if recorded[path].startswith("is "):
+                path = recorded[path].removeprefix("is ")
+            promised.add(f"{path}.{member}")
+    assert "otpy.Node.make" in promised
+    assert promised - recorded.keys() == set()
+
+
+def test_the_internal_fixtures_that_the_reference_of_06_listed_still_exist() -> None:
+    assert {"otpy_case", "otpy_fork_server"} <= vars(plugin).keys()
 
 
 @pytest.mark.parametrize(("public", "place"), MODULES)

@@ -9,7 +9,8 @@ import pytest
 
 from otpy import BadArgument, horde
 from otpy.terms._advice import OPTIONAL_CALLBACKS
-from tests.helpers.paths import DOCS
+from tests.across.released import surface
+from tests.helpers.paths import DOCS, ROOT
 
 sys.path.append(str(DOCS / "site"))
 import reference
@@ -43,6 +44,55 @@ def test_the_index_links_to_each_page():
 @pytest.mark.parametrize("name", OPTIONAL_CALLBACKS)
 def test_a_callback_that_no_base_class_has_is_described(name):
     assert f"\n## `{name}`\n" in page("otpy.horde")
+
+
+def classes():
+    """Yield the name of each class of the reference, the class, and the text of its entry."""
+    for path in reference.public_modules():
+        for name, value in reference.entries(path).items():
+            if isinstance(value, type) and reference.home_of(name, value) == path:
+                yield name, value, "\n".join(reference.described(name, value))
+
+
+def test_the_reference_has_the_members_that_the_lists_of_the_surface_mean_for_users():
+    for name, cls, text in classes():
+        shown = {*re.findall(rf"(?m)^### `{name}\.(\w+)`$", text)}
+        internal = {*surface.INTERNAL.split(), *surface.FORMERLY_LISTED.get(name, "").split()}
+        assert shown & internal == set(), name
+        if name in surface.PARTS:
+            described = inspect.getmembers(
+                cls, lambda one: inspect.isroutine(one) or isinstance(one, property)
+            )
+            assert shown == {*surface.PARTS[name].split()} & dict(described).keys(), name
+
+
+def test_the_reference_leaves_out_what_only_otpy_passes_to_a_constructor():
+    for name, cls, text in classes():
+        if name in surface.MADE_BY_OTPY.split():
+            assert not text.startswith("```"), name
+        for parameter in surface.INTERNAL_PARAMETERS.get(name, "").split():
+            assert parameter in inspect.signature(cls).parameters
+            assert not re.search(rf"[ (`]{parameter}[:=`]", text), name
+
+
+def test_each_member_in_the_lists_of_the_surface_exists():
+    lists = [*surface.PARTS.items(), *surface.FORMERLY_LISTED.items()]
+    listed = {f"{name}.{member}" for name, members in lists for member in members.split()}
+    found = {
+        line.partition(":")[0]
+        for name, cls, _ in classes()
+        if name in dict(lists)
+        for line in surface.members(name, cls)
+    }
+    assert listed - found == set()
+
+
+def test_no_page_refers_to_a_source_file_or_to_an_internal_member():
+    text = "\n".join(page(file.stem) for file in reference.FOLDER.glob("*.md"))
+    files = re.findall(r"`(?:otpy/)?([\w/]+\.py)`", text)
+    assert [file for file in files if (ROOT / "otpy" / file).exists()] == []
+    for name, member in re.findall(r"\b([A-Z]\w+)\.(\w+)", text):
+        assert member not in surface.FORMERLY_LISTED.get(name, "").split(), name
 
 
 def test_the_text_of_a_docstring_is_not_taken_for_markup():
