@@ -22,7 +22,13 @@ ROOT = SITE.parents[1]
 LINK = re.compile(r"(?<=\]\()(?!https?:|#)([^)#\s]+)")
 LANGUAGES = {".py": "python", ".exs": "elixir", ".ex": "elixir", ".yml": "yaml", ".yaml": "yaml"}
 LANGUAGES |= {".toml": "toml", ".html": "html", ".sql": "sql"}
-RENAMED = {"README.md": "index.md", "CHANGELOG.md": "changelog.md", "docs/README.md": "contents.md"}
+RENAMED = {
+    "README.md": "index.md",
+    "CHANGELOG.md": "changelog.md",
+    "SECURITY.md": "security.md",
+    "docs/README.md": "contents.md",
+}
+OUTSIDE_DOCS = ("README.md", "CHANGELOG.md", "SECURITY.md", "examples/README.md")
 
 
 def page_of(path: str) -> str:
@@ -70,7 +76,7 @@ def sources() -> dict[str, str]:
     """Return the text of each page of the site."""
     pages: dict[str, str] = {}
     written = [file for file in (ROOT / "docs").rglob("*.md") if SITE not in file.parents]
-    for file in (*written, ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "examples/README.md"):
+    for file in (*written, *(ROOT / path for path in OUTSIDE_DOCS)):
         path = file.relative_to(ROOT).as_posix()
         pages[page_of(path)] = converted(path, pages)
     pages["index.md"] += toctree(["Start here <contents>"], ":hidden:")
