@@ -16,7 +16,10 @@ The children and their supervisor are called the *tree*. The setting ``OTPY`` ta
   With None the workers form no cluster.
 - ``START_WAIT``: the seconds for which a new worker waits for its tree, 3 by default.
 - ``SHUTDOWN``: the seconds in which the tree must stop. It is 25 by default, a little less than
-  gunicorn and Kubernetes wait.
+  gunicorn and Kubernetes wait. It also replaces the 8 seconds that ``manage.py otpy run --help``
+  gives as the default.
+
+An unknown key or a wrong type in ``OTPY`` stops Django from starting.
 
 otpy releases Django's connections after each callback. A server with its own thread follows
 ``CONN_MAX_AGE`` in this, and keeps a connection that is still in a transaction.

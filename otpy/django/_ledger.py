@@ -43,7 +43,9 @@ class DatabaseLedger(Database):
     ``{"ledger": DatabaseLedger("jobs")}``.
 
     With this ledger, ``slot.transaction()`` opens a ``transaction.atomic()`` block in the same
-    database, so the transaction covers your changes to models.
+    database, so the transaction covers your changes to models. The ledger can also be a URL, but
+    ``slot.transaction()`` then does not cover your models. otpy logs a warning if it sees you write
+    to them inside the block.
     """
 
     has_snapshots = True

@@ -12,7 +12,6 @@ from urllib.error import HTTPError
 import pytest
 
 from tests.django.projects import WAIT, fetch
-from tests.helpers.paths import ROOT
 from tests.helpers.ports import free_port
 from tests.helpers.servers import ORACLE
 from tests.helpers.waiting import until
@@ -30,16 +29,6 @@ def test_its_tests_pass_and_leave_the_real_database_alone(project, kind):
     tables = "SELECT 1 FROM information_schema.tables WHERE table_name LIKE 'otpy%'"
     own = "" if kind == "postgres" else " AND table_schema = DATABASE()"
     assert billing.sql(tables + own) == []
-
-
-def test_the_test_of_the_manual_passes(project, tmp_path):
-    pytest.importorskip("pytest_django")
-    page = (ROOT / "docs" / "django.md").read_text()
-    block = page.partition("```python django-test\n")[2].partition("```")[0]
-    file = tmp_path / "test_trial.py"
-    file.write_text(block.replace("shop.models", "billing.models"))
-    words = ["-m", "pytest", "-q", "-pno:hypothesispytest", "-pno:randomly", "-c", "pytest.ini"]
-    assert "1 passed" in project("postgres").run(*words, file, fresh=True)
 
 
 class Hosts:

@@ -100,7 +100,8 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
 
     otpy either repeats the save or gives the change up. Giving a change up loses it, together with
     the server's later unsaved changes, such as the rest of a batch under ``share_saves=True``.
-    Their callers get ``MaybeHandled``, and the server starts again from its saved state.
+    Their callers get ``MaybeHandled``, and the server starts again from its saved state. Requests
+    that the old process had not begun go to the new process.
 
     After ``StoreRefused``, otpy gives the change up at once. After any other exception it repeats
     the save, and further requests wait meanwhile unless the horde has a ``save_interval``. As long
@@ -121,6 +122,10 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
     change must outlast such callers, catch the driver's error and raise an exception of your own.
     With a ``save_interval`` no caller waits for a save, so these two errors count like any other.
 
+    ``IntegrityError`` and ``DataError`` are the names that Python's database API (PEP 249) gives to
+    a violated constraint and to a value that does not fit its column. So you need not catch the
+    errors of sqlite3, psycopg, PyMySQL, Django or SQLAlchemy.
+
     asyncpg has a ``DataError``, but calls a violated constraint
     ``IntegrityConstraintViolationError``, which otpy does not recognize. Catch that error and raise
     ``StoreRefused`` if the constraint can never hold.
@@ -137,6 +142,50 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
 
     If the state is not a sendable value, the server keeps only one unsaved change, which cannot
     move to another node. The changes of ticks and messages then always share a save.
+
+    **Moving from callbacks to the store**
+
+    If you later need alarms or saved tasks, you can move the states into otpy's table. **Stop all
+    old nodes before the first new node starts.** In a rolling deploy or a rollback, old and new
+    code would save the same server in two different tables, and you would lose changes.
+
+    In the new release, give the horde ``store=`` without ``save_interval``, and replace the
+    callbacks with code that imports the old rows. In this example, ``execute`` runs a statement and
+    returns its rows, and ``Contents`` is a dataclass with the field ``items``. The state None marks
+    a cart that has not been imported yet::
+
+        from otpy import NoReply, horde
+
+        class Cart(GenServer):  # not green, because the import blocks
+            def init(self, user):
+                return Ok(None, continue_=user)
+
+            def handle_continue(self, user, cart):
+                if cart is None:
+                    rows = execute("SELECT items FROM carts WHERE name = ?", user)
+                    cart = Contents(json.loads(rows[0][0]) if rows else [])
+                return NoReply(cart)
+
+            @gen_server.request
+            def add(self, cart, items):
+                cart.items += items
+                return list(cart.items)
+
+        def import_all():
+            for (user,) in execute("SELECT name FROM carts"):
+                horde.call("carts", (Cart, user), Cart.add([]))  # only waits for the save
+                horde.stop("carts", (Cart, user))  # so that not all servers run at once
+
+        def delete_cart(user):
+            execute("DELETE FROM carts WHERE name = ?", user)  # first, or the cart would return
+            horde.delete("carts", (Cart, user))
+
+    Each cart is now imported at its first request. To import the carts that nobody asks for, run
+    ``import_all`` on one node, and run it again if it raises an exception. Your application can
+    serve requests meanwhile.
+
+    Afterwards, deploy the class without the import, and drop the old table. Until then, delete a
+    cart from both tables, as ``delete_cart`` does.
     """
     raise NotImplementedError
 

@@ -140,7 +140,9 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     ``process_redistribution="active"``.
 
     **Limits.** A server can have 1,000 pending tasks, timers and requests from ``tell``, with 1 MiB
-    of arguments in all. Each step saves all of them again, so aim for tens.
+    of arguments in all. Each step saves all of them again, so aim for tens. For example, a server
+    with 100 small timers writes about 3 MB until the last has fired, and a server with 1,000 writes
+    about 260 MB.
 
     Raises ``TooManyTasks``, ``BadArgument`` and ``NotSendable``.
     """

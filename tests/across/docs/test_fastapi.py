@@ -1,68 +1,63 @@
-"""The shop of the guide to FastAPI runs on one machine, and on two hosts with one URL."""
+"""The application of the guide to FastAPI, and the guide's advice on ``asyncio.start_server``."""
 
+import asyncio
 import re
-import urllib.request
-from contextlib import ExitStack
+import socket
+from contextlib import closing
 
-from otpy.testing import eventually
-from tests.across.docs.terminal import address_of, run_pytest, uvicorn
+from otpy import GenServer, Ok, gen_server, process, self_pid, task
+from tests.across.docs.terminal import run_pytest
 from tests.helpers.paths import DOCS
-from tests.helpers.programs import own_home
-from tests.helpers.waiting import until
+from tests.helpers.programs import TIMEOUT
 
 PAGE = (DOCS / "from-asyncio.md").read_text()
-SHOP = "\n".join(re.findall(r"```python shop\n(.*?)```", PAGE, re.DOTALL))
-TEA, MILK = re.findall(r"\$ curl -X POST localhost:8000(\S+)\n(.*)", PAGE)
-PEERS = """
-from otpy import node
+APP = "\n".join(re.findall(r"```python (?:uvicorn|continued)\n(.*?)```", PAGE, re.DOTALL))
+FURTHER_TEST = """
+from otpy import aio
 
-@app.post("/peers")
-async def peers():
-    return len(node.list_())
+@app.get("/nobody")
+async def nobody():
+    await aio.call("nobody", "hello")
+
+def test_a_failed_call_gives_a_503_in_a_healthy_worker():
+    with TestClient(app) as client:
+        assert client.get("/nobody").status_code == 503
+        assert client.get("/health").json() == "ok"
 """
-TIMEOUT = 120  # seconds, for a busy machine
-
-
-class Host:
-    """A web server with its own home, whose nightly report is due every second."""
-
-    def __init__(self, folder, cleanup, **variables):
-        folder.mkdir()
-        (folder / "shop.py").write_text(SHOP.replace("0 3 * * *", "* * * * * *") + PEERS)
-        env = own_home(folder, **{"DATABASE_URL": None, **variables})
-        self.server = cleanup.enter_context(uvicorn("shop:app", env))
-        self.address = address_of(self.server)
-
-    def post(self, path):
-        with urllib.request.urlopen(self.address + path, b"", TIMEOUT) as answer:
-            return answer.read().decode()
-
-
-def test_the_shop_runs_without_a_database_server(tmp_path):
-    with ExitStack() as cleanup:
-        laptop = Host(tmp_path / "laptop", cleanup)
-        for path, answer in (TEA, MILK):
-            assert laptop.post(path) == answer
-        laptop.server.prints("report for")
-
-
-def test_a_cart_outlives_the_host_on_which_it_started(tmp_path, postgres_url):
-    variables = dict.fromkeys(("DATABASE_URL", "OTPY_CLUSTER"), postgres_url)
-    with ExitStack() as cleanup:
-        first = Host(tmp_path / "first", cleanup, OTPY_HOST="127.0.0.1", **variables)
-        path, answer = TEA
-        assert first.post(path) == answer
-        second = Host(tmp_path / "second", cleanup, OTPY_HOST="127.0.0.1", **variables)
-        until(lambda: second.post("/peers") == "1", TIMEOUT)
-        eventually(lambda: "report for" in first.server.text + second.server.text, TIMEOUT)
-        first.server.close()
-        until(lambda: second.post("/peers") == "0", TIMEOUT)
-        path, answer = MILK
-        assert second.post(path) == answer
 
 
 def test_the_test_of_the_application_passes(tmp_path, own_cluster):
-    (tmp_path / "shop.py").write_text(SHOP)
-    (tmp_path / "test_carts.py").write_text(re.search(r"(?s)# test_carts.py\n(.*?)```", PAGE)[1])
-    env = own_cluster | {"DATABASE_URL": f"sqlite:///{tmp_path}/test.db"}
-    run_pytest(env=env)
+    test = re.search(r"(?s)# test_app.py\n(.*?)```", PAGE)[1]
+    (tmp_path / "app.py").write_text(APP)
+    (tmp_path / "test_app.py").write_text(test + FURTHER_TEST)
+    assert "2 passed" in run_pytest(env=own_cluster)
+
+
+async def greet(reader, writer):
+    with closing(writer):
+        writer.write(b"!")
+        await reader.read()
+
+
+class Gateway(GenServer):
+    async def init(self, listener):
+        me = self_pid()
+
+        def pass_on(reader, writer):
+            gen_server.cast(me, Gateway.serve(reader, writer))
+
+        return Ok(await asyncio.start_server(pass_on, sock=listener))
+
+    @gen_server.request
+    def serve(self, server, reader, writer):
+        server.close()  # the test needs only one connection
+        task.start_link(greet, reader, writer)
+
+
+def test_a_connection_in_a_linked_task_ends_with_its_server(node):
+    listener = socket.create_server(("127.0.0.1", 0))
+    gateway = gen_server.start(Gateway, listener)
+    with socket.create_connection(listener.getsockname(), TIMEOUT) as client:
+        assert client.recv(1) == b"!"
+        process.exit(gateway, "kill")
+        assert client.recv(1) == b""

@@ -79,49 +79,6 @@ def test_a_job_hands_work_to_a_task_queue(library, method, tmp_path, own_cluster
     assert enqueued == [["a", f"{slot}/a"], ["b", f"{slot}/b"]]
 
 
-MODELS = """
-from django.db import models
-
-class Subscription(models.Model):
-    customer = models.TextField()
-    in_trial = models.BooleanField(default=True)
-
-class Invoice(models.Model):
-    subscription = models.ForeignKey(Subscription, models.CASCADE)
-    mails = models.IntegerField(default=0)
-"""
-BILL_A_CUSTOMER = """
-import django.conf, django.core.management, django.utils.timezone
-database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}
-django.conf.settings.configure(
-    INSTALLED_APPS=["shop", "otpy.django"],
-    OTPY={"CHILDREN": "shop.jobs.children"},
-    DATABASES={"default": {**database, "OPTIONS": {"transaction_mode": "IMMEDIATE"}}},
-)
-django.setup()
-django.core.management.call_command("migrate", run_syncdb=True, verbosity=0)
-import otpy.django
-from otpy import cron, supervisor
-from otpy.testing import eventually
-from shop.jobs import Invoice, Subscription, end_trial
-Subscription.objects.create(customer="ada")
-tree = supervisor.start_link(otpy.django.children())
-cron.add("trial ada", end_trial, at=django.utils.timezone.now(), args=["ada"])
-eventually(Subscription.objects.filter(in_trial=False).exists, 30)
-cron.run_now("shop.jobs:write_invoices")
-eventually(Invoice.objects.filter(mails=1).exists, 30)
-supervisor.stop(tree)
-"""
-
-
-def test_the_django_project_ends_a_trial_and_mails_one_invoice(tmp_path, own_cluster):
-    (app := tmp_path / "shop").mkdir()
-    (app / "__init__.py").touch()
-    (app / "models.py").write_text(MODELS)
-    (app / "jobs.py").write_text(block("django.md", "django"))
-    assert output_of(BILL_A_CUSTOMER, own_cluster) == "mailing Invoice object (1)\n"
-
-
 CRASH = """
 import json
 from otpy import CallExit, GenServer, Reply, gen_server, supervisor

@@ -1,27 +1,31 @@
-"""The blocks of the page on ``save_state`` that are not programs of their own."""
+"""The example of the page on ``save_state``, and the move to a store that its reference shows."""
 
+import inspect
 import re
 import sqlite3
 import sys
+import textwrap
 from contextlib import closing
 from types import ModuleType
 
 import pytest
 
 from otpy import CallExit, horde, supervisor
+from otpy.horde._api.callbacks import save_state
 from otpy.testing import ClusterSimulation
 from tests.helpers.paths import DOCS
 
 PAGE = (DOCS / "save-state.md").read_text()
+CALLBACKS = re.search(r"(?s)```python callbacks\n(.*?)```", PAGE)[1]
+IMPORT = textwrap.dedent(re.search(r"(?s)::\n(.*?\n)\S", inspect.getdoc(save_state))[1])
 
 
-def release(monkeypatch, kind, **names):
-    """Return the blocks of a kind as a module, which replaces the previous one."""
+def release(monkeypatch, code, **names):
+    """Return the code as a module, which replaces the previous one."""
     module = ModuleType("durable_shop")
     vars(module).update(names)
     monkeypatch.setitem(sys.modules, module.__name__, module)
-    blocks = re.findall(rf"```python (?:{kind})\n(.*?)```", PAGE, re.DOTALL)
-    exec("\n".join(blocks), vars(module))
+    exec(code, vars(module))
     return module
 
 
@@ -30,7 +34,7 @@ class Shop:
 
     def __init__(self, monkeypatch, database):
         self.monkeypatch, self.database, self.options = monkeypatch, database, {}
-        self.code = release(monkeypatch, "callbacks", execute=self.execute)
+        self.code = release(monkeypatch, CALLBACKS, execute=self.execute)
         self.execute(self.code.TABLE)
         self.sim = ClusterSimulation(1, ("a@sim", "b@sim"), start=self.start)
         self.sim.wait(self.sim.meshed)
@@ -42,10 +46,10 @@ class Shop:
     def start(self):
         supervisor.start_link([horde.child_spec(name="carts", **self.options)])
 
-    def restart(self, kind="callbacks|import", **options):
+    def restart(self, code=CALLBACKS + IMPORT, **options):
         for name in self.sim.names:
             self.sim.kill(name)
-        self.code = release(self.monkeypatch, kind, execute=self.execute)
+        self.code = release(self.monkeypatch, code, execute=self.execute)
         self.options |= options
         for name in self.sim.names:
             self.sim.restart(name)
@@ -64,7 +68,7 @@ def shop(monkeypatch):
         made = Shop(monkeypatch, database)
         made.add("ann", "tea")
         made.add("bob", "jam")
-        made.restart("callbacks")
+        made.restart(CALLBACKS)
         assert made.add("ann", "milk") == ["tea", "milk"]
         made.restart(store="sqlite:///shop.db")
         yield made

@@ -12,6 +12,12 @@ from tests.across.docs.terminal import OtpyRun, address_of, run_pytest, run_pyth
 from tests.helpers.programs import own_home
 from tests.helpers.waiting import until
 
+COMMANDS = (
+    "otpy inspect A-2",
+    "otpy keys shop Order",
+    "otpy keys shop Order --export",
+    "otpy keys shop Order A-4 --delete",
+)
 # This provider notes each charge, and never answers the first one for the card "slow".
 NOTING_PROVIDER = """
 import os, pathlib, threading
@@ -39,8 +45,8 @@ def test_a_reader_gets_the_answers_of_the_pages(tmp_path):
 
     with OtpyRun(tmp_path, "orders:children", None, env) as terminal:
         terminal.prints("runs orders:children")
-        for command in "".join(shop.blocks("rows", "sh")).splitlines():
-            run_python("-m", *command.partition(" > ")[0].split(), env=env)
+        for command in [*shop.blocks("rows", "sh"), *COMMANDS]:
+            run_python("-m", *command.split(), env=env)
     with closing(sqlite3.connect(tmp_path / "orders.db")) as database:
         statuses = dict(database.execute("SELECT number, status FROM orders"))
     assert statuses == {"A-1": "placed", "A-2": "refunded", "A-3": "refund failed"}
