@@ -134,7 +134,7 @@ def line(figure: Figure, made: list[Figure]) -> str:
     return _cells((*cells, _verdict(figure)))
 
 
-def _processor() -> str:
+def processor() -> str:
     info = Path("/proc/cpuinfo")
     if info.exists() and (model := re.search(r"model name\s*: (.+)", info.read_text())):
         return re.sub(r"\((R|TM)\)| Processor", "", model[1])
@@ -154,7 +154,7 @@ def document(made: list[Figure], plan: Any, beam: str) -> dict[str, Any]:
         "python": sys.version,
         "free_threaded": _free_threaded_version(),
         "system": platform.platform(),
-        "processor": _processor(),
+        "processor": processor(),
         "cpus": os.cpu_count(),
         "load": os.getloadavg(),
         "switch_interval": sys.getswitchinterval(),
