@@ -15,7 +15,7 @@ import msgspec
 import pydantic
 import pytest
 
-from otpy import GenServer, MaybeHandled, NoReply, Ok, gen_server, horde
+from otpy import GenServer, MaybeHandled, NoReply, Ok, gen_server, horde, process, task, timer
 from tests.horde.key_shop import A
 from tests.horde.key_shop import shop as shop
 from tests.horde.stored_shop import URL
@@ -342,3 +342,104 @@ class WithTask(Cart):
 @pytest.mark.parametrize("cls", [Continuing, WithTask])
 def test_work_that_init_begins_still_changes_the_state(carts, cls):
     assert add("ann", "tea", cls) == ["gift", "tea"]
+
+
+# An ``init`` that calls ``handed_over`` may give its state away, as programs for otpy 0.6 do.
+
+LIVE = {}
+THREADS = []
+RELEASED = threading.Event()
+
+
+def keep(goods):
+    process.receive()
+
+
+def start_thread(goods):
+    THREADS.append(threading.Thread(target=lambda _: RELEASED.wait(), args=(goods,)))
+    THREADS[-1].start()
+
+
+async def keep_async(goods):
+    await asyncio.Event().wait()
+
+
+def start_asyncio_task(goods):
+    started = asyncio.create_task(keep_async(goods))
+    asyncio.current_task().add_done_callback(lambda _: started.cancel())
+
+
+PLACES = {
+    "message": (Cart, lambda goods: process.send(process.self_pid(), ("fill", goods))),
+    "green message": (Green, lambda goods: process.send(process.self_pid(), ("fill", goods))),
+    "timer": (Green, lambda goods: process.send_after(process.self_pid(), goods, 3600)),
+    "interval": (Green, lambda goods: timer.send_interval(3600, goods)),
+    "process dictionary": (Green, lambda goods: process.put("goods", goods)),
+    "process": (Cart, lambda goods: process.spawn_link(keep, goods)),
+    "task": (Cart, lambda goods: task.start_link(keep, goods)),
+    "thread": (Cart, start_thread),
+    "asyncio task": (Async, start_asyncio_task),
+    "global dict": (Green, lambda goods: LIVE.update(ann=goods)),
+}
+
+
+@pytest.fixture(params=PLACES)
+def place(request, monkeypatch):
+    monkeypatch.setattr(Cart, "handle_info", lambda self, message, cart: NoReply())
+    RELEASED.clear()
+    yield PLACES[request.param]
+    LIVE.clear()
+    RELEASED.set()
+    while THREADS:
+        THREADS.pop().join()
+
+
+def test_a_state_that_init_has_given_away_is_left_alone(carts, monkeypatch, caplog, place):
+    cls, give = place
+    fresh = Plain()
+
+    def first(self):
+        cart = horde.handed_over() or fresh
+        give(cart.goods)
+        return cart
+
+    monkeypatch.setattr(Cart, "first", first)
+    assert add("ann", "tea", cls) == fresh.goods == ["tea"]
+    assert "keeps its state" not in caplog.text
+
+
+def test_a_state_is_copied_if_init_gives_away_something_else(carts, monkeypatch, place):
+    cls, give = place
+
+    def first(self):
+        cart = horde.handed_over(EMPTY)
+        give([self, process.self_pid()])
+        return cart
+
+    monkeypatch.setattr(Cart, "first", first)
+    assert_apart(cls)
+
+
+def test_an_init_without_tasks_does_not_search_the_event_loop(carts, monkeypatch):
+    monkeypatch.setattr(Cart, "first", SOURCES["default of handed_over"])
+    monkeypatch.delattr("otpy.runtime.tasks.TaskProcess.coroutines")
+    assert_apart(Async)
+
+
+def test_a_template_is_copied_even_if_it_has_an_entry_for_the_key(carts, monkeypatch):
+    monkeypatch.setattr(Cart, "first", lambda self: horde.handed_over(dict(EMPTY)))
+    assert [add("goods", "tea"), add("bob", "gin")] == [["tea"], ["gin"]]
+
+
+@pytest.mark.parametrize("cls", [Cart, Async])
+def test_a_simulated_init_may_give_its_state_away(shop, monkeypatch, cls):
+    fresh = Plain()
+
+    def first(self):
+        cart = horde.handed_over(fresh)
+        give = start_asyncio_task if cls is Async else partial(process.spawn_link, keep)
+        give(cart.goods)
+        return cart
+
+    monkeypatch.setattr(Cart, "first", first)
+    assert shop(cls, store=URL).call(A, cls.add("tea")) == fresh.goods == ["tea"]

@@ -8,15 +8,16 @@ Changes through that reference would never reach a copy, so such a state is left
 """
 
 import gc
-import sys
 from collections.abc import Container, Iterator
 from types import FunctionType, ModuleType
 from typing import Any
 
+from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours.results import UNSET, Ok
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
-from otpy.horde._key.state_warnings import attributes_of, own_classes
+from otpy.horde._key.given_away import GivenAway, owners_of, variables_of
+from otpy.horde._key.state_warnings import attributes_of
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -24,23 +25,28 @@ from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
 MAX_SEARCHED = 200  # objects for each attribute, because a client can lead to the whole program
-NOT_SEARCHED = (type, ModuleType, Node, Process)
+NOT_SEARCHED = (type, ModuleType, Node, Process, BehaviourLoop)
 
 
-def own_first_state(node: Node, server: object, given: Ok[Any], init_reads_state: bool) -> Any:
-    """Return a copy of the state in ``given``, or that state if the server still refers to it."""
-    classes = own_classes(server)
-    owners = [*classes, *filter(None, (sys.modules.get(one.__module__) for one in classes))]
-    copy, originals = copied_template(given.state, owners)
-    if not originals or not (kept := _kept_by_init(server, given)):
+def own_first_state(node: Node, server: object, given: Ok[Any], away: GivenAway | None) -> Any:
+    """Return a copy of the state in ``given``, or that state if the server still refers to it.
+
+    ``away`` is None unless ``init`` has called ``handed_over``.
+    """
+    # Collect the references first, because a task may change the state and end during the copy.
+    kept = _kept_by_init(server, given)
+    if away is not None:
+        kept += [(name, one) for name, held in away.places().items() for one in held[:MAX_SEARCHED]]
+    copy, originals = copied_template(given.state, owners_of(server))
+    if not originals or not kept:
         return copy
-    constants = {id(one) for owner in owners for one in vars(owner).copy().values()}
-    for name, value in kept.items():
+    constants = set(map(id, variables_of(server)))
+    for name, value in kept:
         if not any(id(one) in originals for one in _reachable(value, constants)):
             continue
         # With ``handed_over``, the reference is right in later starts too. It is then a mistake
         # only if the state is shared.
-        if not init_reads_state or not constants.isdisjoint(originals):
+        if away is None or not constants.isdisjoint(originals):
             warn_once(
                 node,
                 f"{class_name(type(server))}.init keeps its state, or a part of it, in {name}. So "
@@ -52,12 +58,12 @@ def own_first_state(node: Node, server: object, given: Ok[Any], init_reads_state
     return copy
 
 
-def _kept_by_init(server: object, given: Ok[Any]) -> dict[str, Any]:
-    """Return the objects that later callbacks get beside the state, by name."""
+def _kept_by_init(server: object, given: Ok[Any]) -> list[tuple[str, Any]]:
+    """Return the objects that later callbacks get beside the state, with their names."""
     kept = {f"self.{name}": value for name, value in attributes_of(server).items()}
     if given.continue_ is not UNSET:
         kept["continue_"] = given.continue_
-    return {name: value for name, value in kept.items() if type_of(value) not in PLAIN}
+    return [(name, value) for name, value in kept.items() if type_of(value) not in PLAIN]
 
 
 def _reachable(value: object, constants: Container[int]) -> Iterator[object]:
