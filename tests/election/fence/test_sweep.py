@@ -153,3 +153,10 @@ def test_an_election_without_a_fence_needs_no_further_right(shop):
         leader = shop.leader(shop.election(url, name=right))
     with pytest.raises(StoreRefused, match="GRANT SELECT ON pg_locks"):
         open_transaction(shop, leader)
+
+
+def test_a_server_without_pg_locks_is_not_said_to_have_lost_the_table(shop, node):
+    shop.server.sql("ALTER VIEW pg_catalog.pg_locks RENAME TO hidden_locks")
+    shop.cleanup.callback(shop.server.sql, "ALTER VIEW pg_catalog.hidden_locks RENAME TO pg_locks")
+    shop.leader()
+    assert "table_vanished" not in [one["kind"] for one in node.problems.current()]
