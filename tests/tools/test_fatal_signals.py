@@ -86,6 +86,13 @@ def test_a_handler_that_c_code_has_installed_stays(scanner):
     assert PLACE not in program.text
 
 
+def test_an_abort_signal_that_the_script_handles_is_not_reported_as_fatal(scanner):
+    setup = "signal.signal(signal.SIGABRT, lambda *_: None)"
+    program = scanner(setup, entry=("scanner.py",), FAULT="SIGABRT")
+    program.until("has survived")
+    assert PLACE not in program.text
+
+
 def test_a_program_with_a_closed_stderr_starts(scanner):
     program = scanner("shop:one", prefix=("sh", "-c", 'exec "$@" 2>&-', "sh"))
     program.until("begins one")

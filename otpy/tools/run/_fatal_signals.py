@@ -8,7 +8,9 @@ from contextlib import suppress
 
 def show_stack_at_fatal_signal() -> None:
     """Enable ``faulthandler``, unless stderr is closed or the program handles faults itself."""
-    if sys.__stderr__ is None or faulthandler.is_enabled() or _has_handler(signal.SIGSEGV):
+    if sys.__stderr__ is None or faulthandler.is_enabled():
+        return
+    if _has_handler(signal.SIGSEGV) or callable(signal.getsignal(signal.SIGABRT)):
         return
     with suppress(OSError, ValueError):  # raised if the program has closed stderr
         # Dump only the failing thread. A dump of all threads stops after the newest 100, and so
