@@ -258,16 +258,7 @@ class TaskProcess(LockedProcess):
         tasks = asyncio.all_tasks(self.loop) - {self.task}
         scheduled = list(getattr(self.loop, "_scheduled", ()))
         timers = [one for one in scheduled if one is not self._alarm and not one.cancelled()]
-        return self._has_created(*tasks, *timers)
-
-    def coroutines(self) -> list[Any]:
-        """Return the coroutines of the unfinished asyncio tasks that its code has created."""
-        tasks = asyncio.all_tasks(self.loop) - {self.task}
-        return [task.get_coro() for task in tasks if self._has_created(task)]
-
-    def _has_created(self, *work: object) -> bool:
-        """Return whether its code has created one of these asyncio tasks or timers."""
-        parts = gc.get_referents(*work)  # Python 3.11 lacks ``get_context``
+        parts = gc.get_referents(*tasks, *timers)  # Python 3.11 lacks ``get_context``
         contexts = (one for one in parts if type(one) is contextvars.Context)
         return any(context.get(TASK_PROCESS) is self for context in contexts)
 

@@ -123,12 +123,6 @@ class Timers:
             timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
         return any(one and one.setter is not None and one.period is None for one in timers)
 
-    def own_messages(self, pid: Pid) -> list[Any]:
-        """Return the messages of the timers that a process's code has set to that process."""
-        with self.lock:
-            timers = list(map(self.armed.get, self.by_pid.get(pid, ())))
-        return [one.message for one in timers if one and one.setter == pid]
-
     def has_one_for_call(self, server: "Process", until: float) -> bool:
         """Return whether a server has set a timer in a call that is still open, due by then."""
         with self.lock:

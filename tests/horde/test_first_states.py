@@ -376,6 +376,7 @@ PLACES = {
     "interval": (Green, lambda goods: timer.send_interval(3600, goods)),
     "process dictionary": (Green, lambda goods: process.put("goods", goods)),
     "process": (Cart, lambda goods: process.spawn_link(keep, goods)),
+    "library": (Cart, lambda goods: LIVE.setdefault("callbacks", []).append(goods.append)),
     "task": (Cart, lambda goods: task.start_link(keep, goods)),
     "thread": (Cart, start_thread),
     "asyncio task": (Async, start_asyncio_task),
@@ -396,15 +397,17 @@ def place(request, monkeypatch):
 
 def test_a_state_that_init_has_given_away_is_left_alone(carts, monkeypatch, caplog, place):
     cls, give = place
-    fresh = Plain()
+    made = []
 
     def first(self):
-        cart = horde.handed_over() or fresh
+        cart = horde.handed_over() or Plain()
+        made.append(cart)
         give(cart.goods)
         return cart
 
     monkeypatch.setattr(Cart, "first", first)
-    assert add("ann", "tea", cls) == fresh.goods == ["tea"]
+    assert add("ann", "tea", cls) == made[0].goods == ["tea"]
+    assert add("bob", "gin", cls) == made[1].goods == ["gin"]
     assert "keeps its state" not in caplog.text
 
 
@@ -420,12 +423,6 @@ def test_a_state_is_copied_if_init_gives_away_something_else(carts, monkeypatch,
     assert_apart(cls)
 
 
-def test_an_init_without_tasks_does_not_search_the_event_loop(carts, monkeypatch):
-    monkeypatch.setattr(Cart, "first", SOURCES["default of handed_over"])
-    monkeypatch.delattr("otpy.runtime.tasks.TaskProcess.coroutines")
-    assert_apart(Async)
-
-
 def test_a_template_is_copied_even_if_it_has_an_entry_for_the_key(carts, monkeypatch):
     monkeypatch.setattr(Cart, "first", lambda self: horde.handed_over(dict(EMPTY)))
     assert [add("goods", "tea"), add("bob", "gin")] == [["tea"], ["gin"]]
@@ -433,13 +430,14 @@ def test_a_template_is_copied_even_if_it_has_an_entry_for_the_key(carts, monkeyp
 
 @pytest.mark.parametrize("cls", [Cart, Async])
 def test_a_simulated_init_may_give_its_state_away(shop, monkeypatch, cls):
-    fresh = Plain()
+    made = []
 
     def first(self):
-        cart = horde.handed_over(fresh)
+        cart = horde.handed_over(Plain())
+        made.append(cart)
         give = start_asyncio_task if cls is Async else partial(process.spawn_link, keep)
         give(cart.goods)
         return cart
 
     monkeypatch.setattr(Cart, "first", first)
-    assert shop(cls, store=URL).call(A, cls.add("tea")) == fresh.goods == ["tea"]
+    assert shop(cls, store=URL).call(A, cls.add("tea")) == made[0].goods == ["tea"]

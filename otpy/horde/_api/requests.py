@@ -126,7 +126,9 @@ def call(
     attribute of the server's class. A thread or a global variable to which ``init`` has given the
     state keeps the original, so do that in ``handle_continue``. The state is not copied if a part
     of it cannot be sent, if the class has ``hand_off`` or ``save_state``, or if otpy finds a
-    reference to it in ``self`` or ``continue_``. In these cases, let ``init`` create all of it.
+    reference to it in ``self`` or ``continue_``. In these cases, let ``init`` create all of it. Do
+    so too if ``init`` calls ``handed_over``. Such an ``init`` may give its state away, so the state
+    is copied only if otpy finds a part of it in a variable of the server's class or module.
 
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
     crashed, lost its connection or did not reply within ``timeout``. That includes a server that

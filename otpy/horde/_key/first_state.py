@@ -5,19 +5,22 @@ objects, and save each other's data.
 
 But ``init`` may also keep a reference to its state, as in ``self.index = Index(state.items)``.
 Changes through that reference would never reach a copy, so such a state is left alone.
+
+An ``init`` that calls ``handed_over`` gets the real state at every start, so it may rightly give
+that state to anybody, such as a thread or a library. No search could find all those references. Its
+state is therefore copied only if it contains a template, and so is known to be shared.
 """
 
 import gc
+import sys
 from collections.abc import Container, Iterator
 from types import FunctionType, ModuleType
 from typing import Any
 
-from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours.results import UNSET, Ok
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
-from otpy.horde._key.given_away import GivenAway, owners_of, variables_of
-from otpy.horde._key.state_warnings import attributes_of
+from otpy.horde._key.state_warnings import attributes_of, own_classes
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -25,28 +28,32 @@ from otpy.terms.plain import class_name
 from otpy.terms.values import type_of
 
 MAX_SEARCHED = 200  # objects for each attribute, because a client can lead to the whole program
-NOT_SEARCHED = (type, ModuleType, Node, Process, BehaviourLoop)
+NOT_SEARCHED = (type, ModuleType, Node, Process)
 
 
-def own_first_state(node: Node, server: object, given: Ok[Any], away: GivenAway | None) -> Any:
-    """Return a copy of the state in ``given``, or that state if the server still refers to it.
+class Templates(dict[type, dict[int, object]]):
+    """For each class of servers, the objects in the variables of its classes and modules, by id."""
 
-    ``away`` is None unless ``init`` has called ``handed_over``.
-    """
-    # Collect the references first, because a task may change the state and end during the copy.
-    kept = _kept_by_init(server, given)
-    if away is not None:
-        kept += [(name, one) for name, held in away.places().items() for one in held[:MAX_SEARCHED]]
-    copy, originals = copied_template(given.state, owners_of(server))
-    if not originals or not kept:
+    def note(self, server: object) -> None:
+        """List them once, before any ``init`` can have put its own state into such a variable."""
+        if type(server) not in self:
+            variables = _variables(_owners(server))
+            found = {id(part): part for one in variables for part in _reachable(one, ())}
+            self.setdefault(type(server), found)
+
+
+def own_first_state(node: Node, server: object, given: Ok[Any], init_reads_state: bool) -> Any:
+    """Return a copy of the state in ``given``, or that state if the server still refers to it."""
+    owners = _owners(server)
+    copy, originals = copied_template(given.state, owners)
+    templates = node.own(Templates).get(type(server), {})
+    if init_reads_state and not any(one in templates for one in originals):
+        return given.state
+    if not originals or not (kept := _kept_by_init(server, given)):
         return copy
-    constants = set(map(id, variables_of(server)))
-    for name, value in kept:
-        if not any(id(one) in originals for one in _reachable(value, constants)):
-            continue
-        # With ``handed_over``, the reference is right in later starts too. It is then a mistake
-        # only if the state is shared.
-        if away is None or not constants.isdisjoint(originals):
+    constants = set(map(id, _variables(owners)))
+    for name, value in kept.items():
+        if any(id(one) in originals for one in _reachable(value, constants)):
             warn_once(
                 node,
                 f"{class_name(type(server))}.init keeps its state, or a part of it, in {name}. So "
@@ -54,16 +61,26 @@ def own_first_state(node: Node, server: object, given: Ok[Any], away: GivenAway 
                 f"itself. Changes through {name} can also be lost after a restart. Use only the "
                 "state parameter of each callback",
             )
-        return given.state
+            return given.state
     return copy
 
 
-def _kept_by_init(server: object, given: Ok[Any]) -> list[tuple[str, Any]]:
-    """Return the objects that later callbacks get beside the state, with their names."""
+def _owners(server: object) -> list[object]:
+    """Return a server's own classes and their modules."""
+    classes = own_classes(server)
+    return [*classes, *filter(None, (sys.modules.get(one.__module__) for one in classes))]
+
+
+def _variables(owners: list[object]) -> list[object]:
+    return [one for owner in owners for one in vars(owner).copy().values()]
+
+
+def _kept_by_init(server: object, given: Ok[Any]) -> dict[str, Any]:
+    """Return the objects that later callbacks get beside the state, by name."""
     kept = {f"self.{name}": value for name, value in attributes_of(server).items()}
     if given.continue_ is not UNSET:
         kept["continue_"] = given.continue_
-    return [(name, value) for name, value in kept.items() if type_of(value) not in PLAIN]
+    return {name: value for name, value in kept.items() if type_of(value) not in PLAIN}
 
 
 def _reachable(value: object, constants: Container[int]) -> Iterator[object]:

@@ -26,8 +26,7 @@ from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_st
 from otpy.horde._children.local_child import ChildLoop, Report, callback
 from otpy.horde._children.unsendable import explained
 from otpy.horde._key._machines.life import Ending, Life
-from otpy.horde._key.first_state import own_first_state
-from otpy.horde._key.given_away import GivenAway
+from otpy.horde._key.first_state import Templates, own_first_state
 from otpy.horde._key.horde import LocalHorde
 from otpy.horde._key.local_key import LocalKey
 from otpy.horde._key.saving import LOG
@@ -94,7 +93,6 @@ class KeyLoop(ChildLoop):
 
     __slots__ = (
         "child",
-        "given_away",
         "handed_off",
         "horde",
         "inherited",
@@ -125,7 +123,6 @@ class KeyLoop(ChildLoop):
         self.child = local.child
         self.now = horde.storage.now
         self.last_request = self.now()
-        self.given_away: GivenAway | None = None
         self.inherited = inherited  # the moved or loaded state as a 1-tuple, or empty
         self.init_reads_state = False  # True once ``init`` has called ``handed_over``
         # True while the process has neither inherited a state nor handled a request.
@@ -174,14 +171,13 @@ class KeyLoop(ChildLoop):
 
     def handed_over(self, default: Any) -> Any:
         self.init_reads_state = True
-        if self.given_away is None and self.local.saving is not None:
-            self.given_away = GivenAway(self.proc, self.module, self.child[1])
+        if self.local.saving is not None:
+            self.proc.node.own(Templates).note(self.module)
         return self.inherited[0] if self.inherited else default
 
     @waits
     def init_done(self, result: Any) -> None:
         inherited, self.inherited = self.inherited, ()
-        away, self.given_away = self.given_away, None
         given: Ok[Any] = result
         self.local.has_refused_start = isinstance(result, Stop)
         if not issubclass(type_of(result), Ok):
@@ -197,7 +193,9 @@ class KeyLoop(ChildLoop):
             # purpose, such as a cache.
             is_saved_whole = saving.store.is_table and not self.has_hand_off
             if is_new and is_saved_whole and not is_in_self:
-                self.state = own_first_state(self.proc.node, self.module, given, away)
+                self.state = own_first_state(
+                    self.proc.node, self.module, given, self.init_reads_state
+                )
         timeout = self.horde.key_options.idle_timeout
         if timeout is not None:
             self.arm(timeout, self._stop_if_idle)
