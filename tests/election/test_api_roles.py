@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from otpy import Postgres
+from otpy import Postgres, horde
 from otpy._joining.table import PostgresTable
 from otpy._stores.api_roles import revoking, warn_if_exposed
 from otpy._stores.tables import TABLES
@@ -18,7 +18,6 @@ from otpy.horde._storage.table import table_at
 from otpy.terms.errors import StoreRefused
 
 pytest.importorskip("psycopg")
-from tests.helpers.paths import ROOT
 from tests.helpers.servers import postgres
 
 TIMEOUT = 30.0
@@ -193,8 +192,9 @@ def test_the_scripts_of_cron_serve_a_program_that_relies_on_an_api_role(old, use
 
 
 def test_the_manual_has_the_script_for_the_table_of_keys():
-    manual = (ROOT / "docs/stores.md").read_text()
-    assert sql.owners_script(sql.Postgres.schema, "otpy_keys") in manual
+    manual = " ".join(horde.__doc__.split())
+    script = sql.owners_script(sql.Postgres.schema, "otpy_keys")
+    assert " ".join(script.split()) in manual
 
 
 def test_a_table_from_a_savepoint_is_new_and_an_altered_one_is_not(old):

@@ -28,7 +28,7 @@ from otpy.horde._storage.trouble import trouble_text
 from otpy.horde._tools import views
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
-from tests.helpers.paths import DOCS, FORMATS
+from tests.helpers.paths import FORMATS
 from tests.helpers.waiting import until
 from tests.horde import task_sql
 from tests.horde.key_tables import DATABASE, only
@@ -508,9 +508,9 @@ def check_rights(table, sql, user, schema):
 
 
 def test_the_manual_has_the_statements_that_create_the_table():
-    manual = (DOCS / "stores.md").read_text()
-    assert Postgres.schema in manual
-    assert MySQL.schema in manual
+    manual = " ".join(horde.__doc__.split())
+    assert " ".join(Postgres.schema.split()) in manual
+    assert " ".join(MySQL.schema.split()) in manual
 
 
 @pytest.mark.every_case
