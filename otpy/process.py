@@ -70,6 +70,21 @@ Later collections then skip all the objects that existed at that moment.
 On free-threaded builds, a destructor may run late. So do not rely on the end of a process to close
 a file or socket that the process refers to. Close the resource yourself, or pass it to ``own``.
 
+If you import a C extension that has not declared its support for free threading, Python turns the
+global interpreter lock (GIL) back on. This can happen long after the start, for example when a
+callback imports a library. ``otpy inspect`` then says:
+
+```text
+GIL          turned on by an import; Python's RuntimeWarning names the module
+```
+
+The observer shows the same on the page of a process. With ``--json``, the field ``gil`` is "off",
+"on_by_import", or "on_by_request" if you have set ``PYTHON_GIL=1``. On ordinary Python it is null.
+
+To catch such an import in your tests, turn the warning into an error with
+``PYTHONWARNINGS="error:The global interpreter lock"``. If you need the library, import it only in
+the callbacks of an isolated server.
+
 On Python 3.14, a ``KeyboardInterrupt`` can leave a lock held (CPython issue 148874). Starts, calls
 and messages are protected against this, but other features, such as hordes, are not. This concerns
 you if your main thread uses them and carries on after Ctrl-C, for example at the interactive
@@ -484,8 +499,8 @@ def unlink(pid: Pid) -> None:
     """Remove the link; no ``Exit`` of ``pid`` arrives after this returns."""
     checked_pid(pid, "unlink")
     me = current()
-    if me.term is not None:
-        me.term.unlinked(me, pid)
+    if (term := me.term) is not None:
+        term.unlinked(me, pid)
     _unlink_to_end(pid)
 
 

@@ -25,11 +25,117 @@ node's name first in its own cluster, and then in EPMD, Erlang's directory of no
 raises ``NodeError`` if no EPMD is running. If EPMD restarts, the node registers again within a
 second or two.
 
+The Python node can belong to an otpy cluster at the same time. However, another node of that
+cluster can reach BEAM processes only if you start that node with ``beam=`` too.
+
 Long messages travel in fragments with short ones between them, so a call waits behind another
 process's long message only while Python decodes the long message. A message that cannot be read is
 dropped and logged. The connection ends only if the part of a frame that says where it goes is
 damaged. Busy Python code never blocks a BEAM node, because the node's I/O thread reads the
 connections.
+
+## Children on the other side
+
+A supervisor can have a child in the other language. Write a start function that asks the other node
+to start a process, and then links to the new process. Here Elixir supervises a Python ``Worker``,
+which the server ``Starter`` starts on request:
+
+```python
+from otpy import GenServer, Reply, gen_server
+
+
+class Worker(GenServer):
+    pass
+
+
+class Starter(GenServer, name="starter"):
+    def handle_call(self, arg, from_, state):
+        return Reply(gen_server.start(Worker, arg))
+
+
+gen_server.start(Starter, None)
+```
+
+```elixir
+defmodule PythonWorker do
+  def child_spec(arg), do: %{id: __MODULE__, start: {__MODULE__, :start_link, [arg]}}
+
+  def start_link(arg) do
+    pid = GenServer.call({:starter, :"py@127.0.0.1"}, arg)
+    Process.link(pid)
+    {:ok, pid}
+  end
+end
+
+{:ok, sup} = Supervisor.start_link([{PythonWorker, 5}], strategy: :one_for_one)
+length(Supervisor.which_children(sup))  # => 1
+```
+
+And here Python supervises an Elixir process:
+
+```python
+from otpy import ChildSpec, erpc, process, supervisor
+from otpy.beam import Atom
+
+
+def elixir_worker():
+    _, pid = erpc.call("ex@127.0.0.1", "Agent.start", Atom("maps"), Atom("new"), [])
+    process.link(pid)
+    return pid
+
+
+supervisor.start_link([ChildSpec("worker", (elixir_worker, ()))])
+```
+
+When the connection breaks, the supervisor considers the child dead and starts a new child. The
+broken link also ends the old child, unless the old child traps exits. In that case the old child
+gets an ``Exit`` message and must stop itself, or you will have two children.
+
+Do not call ``Supervisor.count_children/1`` on an Elixir supervisor that has a child on another
+node. The supervisor crashes, whichever language the other node runs.
+``Supervisor.which_children/1`` is safe, and so is a ``DynamicSupervisor``.
+
+## Names and groups
+
+Connect to a BEAM node before you use the names of ``otpy.beam.global_`` or the groups of
+``otpy.beam.pg``:
+
+```python
+from otpy import GenServer, gen_server, node
+from otpy.beam import Atom, global_, pg
+
+
+class Cart(GenServer):
+    pass
+
+
+node.connect("ex@127.0.0.1")
+cart = gen_server.start(Cart, {"apples": 2})
+assert global_.register_name(Atom("cart"), cart)
+pg.start_link()
+pg.join(Atom("carts"), cart)
+```
+
+```elixir
+:sys.get_state({:global, :cart})  # => %{"apples" => 2}
+```
+
+**otpy does not repeat a ``node.connect`` that has failed.** For example, if your Python program
+starts before the Elixir node is up, ``node.connect`` returns ``False``, and the two nodes do not
+connect by themselves later. Check the result, and call ``node.connect`` again after a pause until
+it returns ``True``.
+
+## A send timeout
+
+If your Python program is suspended and accepts no more data, a BEAM node that sends to the program
+waits forever. The process groups of the BEAM node hang too. With this setting, the BEAM node
+disconnects after five seconds instead:
+
+```sh
+timeout="[{send_timeout,5000},{send_timeout_close,true}]"
+kernel="inet_dist_listen_options $timeout inet_dist_connect_options $timeout"
+iex --name ex@127.0.0.1 --cookie secret --erl "-kernel $kernel"
+```
 """
 
 from otpy.beam import _typed_requests as _typed_requests  # lets servers use ``tagged``

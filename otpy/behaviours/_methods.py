@@ -232,6 +232,10 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
       otpy saves that as usual. It also saves the id of a request that has ``request_id=`` or comes
       from ``horde.tell``, so such a request always writes to the database.
 
+    **Routers.** Suppose that a server passes requests on to other servers in ``handle_call``. This
+    router would take a bare ``Auction.bid(5)`` for a request to one of its own methods, so wrap the
+    request, as in ``("route", Auction.bid(5))``.
+
     **Types.** A return annotation may combine ``Reply``, ``NoReply`` and ``Stop`` with one plain
     type, as in ``int | NoReply[Lot]``. If the method is async or returns one of these three
     results, mypy checks the reply only if the method's annotations do not contain ``Any``.
@@ -240,7 +244,8 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     ``Reply[Lot, int | str] | NoReply[Lot]``.
 
     **Deploys.** If the server's code lacks the method, or has other required parameters, the call
-    raises ``NotHandled`` with the reason ``("unknown_request", why)``.
+    raises ``NotHandled`` with the reason ``("unknown_request", why)``. The server keeps running. If
+    the request was a cast, the server logs it and drops it.
 
     The decorator raises ``BadArgument`` if the method or an option is not valid.
     """

@@ -109,7 +109,8 @@ class ChildSpec(DataClass, frozen=True):
     - ``backoff`` asks for a growing pause before each restart. Pass True, the seconds of the first
       pause, ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts
       do not count towards ``max_restarts``. False means no pause, and None leaves the choice to the
-      supervisor. With None, a singleton still pauses if it fails to start at a takeover.
+      supervisor. With None, a singleton still pauses if it fails to start at a takeover, and the
+      node reports ``child_failing`` at once.
 
     **During a shutdown,** the child has ``shutdown`` seconds before the supervisor kills it.
     Whether its code can use that time depends on what the code is doing:

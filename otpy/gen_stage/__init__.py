@@ -6,6 +6,46 @@ items, or *events*, it can take. That number is its *demand*. A producer sends e
 ``Emit`` from a callback.
 
 The names and guarantees are the same as in Elixir's library GenStage.
+
+## Several consumers
+
+If one consumer cannot keep up, subscribe several to the same producer. The producer's *dispatcher*,
+which you set with ``Producer(state, dispatcher=...)``, decides which consumer gets an event:
+
+- With ``DemandDispatcher()``, the default, it goes to the consumer with the highest demand.
+- With ``BroadcastDispatcher()``, it goes to all consumers, at the pace of the slowest.
+- With ``PartitionDispatcher(partitions, hash)``, it goes to the consumer of its partition, so
+  related events stay in order.
+
+Consumers may run on other nodes. By default, a consumer ends when its producer does. That is not
+what you want if the producer has a ``Global`` name and can move to another node, so subscribe with
+``{"cancel": "resubscribe"}`` in that case. The consumers then wait for the producer, and follow it
+when it moves.
+
+## When a pipeline stalls
+
+One stuck stage brings the whole pipeline to a halt. To find it, run ``otpy inspect`` on a stage.
+The output shows the subscriptions, and names the stage that all others wait for:
+
+```text
+$ otpy inspect Doubler
+b.5 shop.Doubler  green, waiting
+stage        producer_consumer, 0 events buffered; all wait for b.9, which handles 5 events
+producer     b.3: 0 open demand, 0 in flight, 10 buffered
+consumer     b.9: 0 open demand, 10 in flight, 0 buffered
+```
+
+Here all stages wait for the process ``b.9``, the consumer. The words after "which" tell you why:
+
+- "handles 5 events": its ``handle_events`` is slow or hangs.
+- "was asked for 10 events": the producer emitted fewer events than it was asked for, and never the
+  rest.
+- "holds demand back": the producer is collecting demand until you call
+  ``gen_stage.demand(stage, "forward")``.
+- "asks for events itself": the subscription is manual, so the consumer gets events only when you
+  call ``gen_stage.ask``.
+- "has no consumer", "has no producer": the neighboring stage has ended, or the subscription was
+  never made.
 """
 
 from collections.abc import Iterable, Iterator
@@ -89,6 +129,10 @@ class GenStage(GenServer[S], Generic[S]):
     ``ConsumerSupervisor``, the stage drains until nothing has happened for two seconds. When the
     whole program stops, the program's deadline limits the drain, and replaces the default
     ``shutdown``. A class with ``drain=False`` does not drain, and stops like any ``GenServer``.
+
+    If events are still left when the time is over, a warning gives their number. They reach neither
+    ``handle_failed`` nor ``handle_done``, so a producer that commits its offset in ``handle_done``
+    reads them again at its next start.
 
     If you stop only a consumer, it handles the events that it has received, and its producer keeps
     the rest. While a producer drains, it refuses calls with ``wait=True``, which therefore go to

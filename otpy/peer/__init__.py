@@ -13,6 +13,19 @@ function in an OS process of its own, use ``isolated=True`` instead.
 ## Details of ``isolated=True``
 
 Here the *child* is the OS process that runs the isolated code, and the *parent* is your program.
+The child's logs and output appear with the parent's, and ``otpy top`` shows the child's memory and
+processor time. When the parent ends, even by ``kill -9``, the child ends too, along with any
+programs that it has started.
+
+When an isolated server stops gracefully, the child exits as any Python program does: it waits for
+its threads, runs ``atexit`` functions and closes its files. If that takes longer than the server's
+``shutdown`` time, 5 seconds by default, otpy kills the child. So if you start a thread that never
+ends, give it ``daemon=True``.
+
+If the child dies, the exit reason is a ``Crash``, whose ``type`` tells you what happened. After a
+fatal signal or an exceeded limit, its ``traceback_text`` shows where your Python code was.
+
+The remaining rules matter less often:
 
 - Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child.
 - In a simulation, ``isolated=True`` has no effect, and the code runs in your program.
@@ -37,9 +50,13 @@ Here the *child* is the OS process that runs the isolated code, and the *parent*
   It runs **without isolation** if its parameter is marked ``ByName``, as in ``erpc``, ``sys``, a
   Raft query or cron, or if it is in a child specification or ``Via``. You must define such a
   function at the top level of a module.
+- The parent imports the modules that a reply needs. For example, if you return a DataFrame, the
+  parent imports pandas. To keep a library out of the parent, return plain values such as lists and
+  dicts.
 - A request that cannot be copied raises ``NotSendable``. An unreadable request or a bad reply fails
   its call with ``("not_sendable", why)``. ``sys.get_state`` needs a state that can be copied.
-- ``max_memory`` is checked after each callback and every 50 ms (macOS: 500 ms).
+- ``max_memory`` is checked after each callback and every 50 ms (macOS: 500 ms). The limit counts
+  mapped files, but not the child's subprocesses.
 - A supervisor lets a callback finish; another exit signal interrupts it within a second. After a
   lost lease, an exceeded stall or mailbox limit, or a linked process's kill, the child has 0.5 s to
   exit. It closes what it owns and drops its state, but destructors of globals do not run.

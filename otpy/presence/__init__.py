@@ -18,6 +18,44 @@ reports this as ``unreadable_values``. The entry appears within a second after t
 the missing class.
 
 Each function also names its counterpart in Elixir's ``Phoenix.Tracker`` or ``Phoenix.Presence``.
+
+## Joins and leaves
+
+To react when somebody joins or leaves, subclass ``Presence`` and define ``handle_diff``. Start your
+class as the child, and pass the class in place of the tracker's name. ``handle_diff`` runs on every
+node, so this example uses ``pubsub.local_broadcast``, which reaches only the subscribers of the
+same node:
+
+```python
+from otpy import Presence, PubSub, presence, process, pubsub, self_pid, supervisor
+
+
+class Users(Presence):
+    def handle_diff(self, diff, state):
+        for room, (joins, leaves) in diff.items():
+            pubsub.local_broadcast("chat", room, [name for name, meta in joins])
+
+
+supervisor.start_link([(PubSub, {"name": "chat"}), Users])
+pubsub.subscribe("chat", "garden")
+presence.track(Users, self_pid(), "garden", "ann", {"device": "phone"})
+print(process.receive(list))  # ['ann']
+```
+
+## When nodes fail
+
+Users should vanish from the list when their node is gone, but not at every hiccup of the network.
+So the other nodes wait a little if they cannot be sure:
+
+- If a node stops, or its program is killed, its users leave at once.
+- If its connection breaks for a moment, or its ``Presence`` process crashes, they stay.
+- If it falls silent, its host is gone, or the network splits, they leave 5 seconds after the
+  connection is lost.
+- If it comes back, they are listed again, with all changes made meanwhile.
+
+A silent node counts as connected for up to ``net_ticktime``, 10 seconds by default. So if a host
+loses power, its users stay listed for up to 15 seconds in all. During a split, each side goes on
+listing its own users.
 """
 
 from collections import Counter

@@ -30,6 +30,67 @@ then be defined at the top level of a module that both nodes have.
 If the network fails only between some nodes, the cluster keeps working as long as one member
 reaches a majority. otpy normally cuts further connections in that case, to get a clean split, but
 it keeps the connections that Raft needs.
+
+## Effects
+
+If ``apply`` sent a message or set a timer itself, that would happen on every member, and again at
+every replay. Instead, ``apply`` returns a list of *effects* as a third value, and only the leader
+sends the messages and runs the timers. This machine uses a timer to free a reserved seat after ten
+minutes:
+
+```python
+from otpy import ra
+
+
+class Reservations(ra.Machine):
+    raises_before_changes = True
+
+    def init(self, config):
+        return set()
+
+    def apply(self, meta, command, seats):
+        match command:
+            case ("reserve", seat) if seat in seats:
+                return seats, False
+            case ("reserve", seat):
+                return seats | {seat}, True, [ra.Timer(seat, 600)]
+            case ra.TimedOut(seat):
+                return seats - {seat}, None
+        raise ValueError(f"unknown command {command!r}")
+
+
+reserved, expired = ra.try_out(Reservations, [("reserve", 7), ra.TimedOut(7)])
+assert reserved.reply and expired.state == set()
+```
+
+When the timer expires, the machine gets the command ``ra.TimedOut``. ``ra.Machine`` describes all
+effects, and how to make messages reliable.
+
+``Reservations`` returns an expected refusal, "this seat is taken", as an ordinary reply. An
+exception can cost more: unless you promise with ``raises_before_changes`` that ``apply`` raises
+only before it has changed the state, the leader may have to rebuild its state, and later commands
+wait meanwhile.
+
+## Testing a machine
+
+You can test a machine without nodes or disks. ``ra.try_out`` applies a list of commands and returns
+the outcome of each, as shown above.
+
+One mistake escapes such a test. A machine that depends on the order of a set behaves consistently
+within one OS process, but may behave differently on the next node.
+``testing.assert_deterministic(Counter, [5, 1])`` finds this by comparing several OS processes with
+different hash seeds.
+
+## Failures that need your attention
+
+- If a member cannot apply a command that the leader has applied, its node reports ``raft_stopped``.
+  The cluster goes on. If the member's code is older, deploy the newer code to that node.
+- If the members' states differ, a node reports ``raft_differs``. The member copies the leader's
+  state by itself, but the cause is in your code: either ``apply`` is not deterministic, or a query
+  changes the state.
+- If a folder is damaged, the node refuses to start. Follow the steps under ``ra.start_link``.
+- If a majority of the members is lost for good, ``ra.force_shrink_to`` lets you continue with one
+  survivor. You lose the commands that had not reached the survivor.
 """
 
 import time

@@ -20,6 +20,56 @@ there.
 
 The names and guarantees are those of Elixir's Task. ``Done(value)`` stands for Elixir's
 ``{:ok, value}``, ``Exited(reason)`` for ``{:exit, reason}``, and None for nil.
+
+## Letting tasks finish
+
+Suppose that a server starts a task to answer a call. A linked task ends with its server. So a
+deploy or a horde's idle timeout can interrupt a task halfway, and the waiting call fails. To
+prevent that, keep track of the tasks, and wait for them in ``terminate``:
+
+```python
+from otpy import Down, GenServer, NoReply, Ok, gen_server, process, supervisor, task
+
+
+def look_up(caller, item):
+    process.sleep(0.1)
+    gen_server.reply(caller, 30)
+
+
+class Prices(GenServer, name="prices"):
+    def init(self, arg):
+        process.flag(trap_exit=True)  # so that terminate runs; not needed in the server of a key
+        self.tasks = []
+        return Ok(None)
+
+    @gen_server.request
+    def price(self, state, item):
+        started = task.start_link(look_up, gen_server.caller(), item)
+        self.tasks = [*filter(process.alive, self.tasks), started]
+        return NoReply()
+
+    def handle_info(self, message, state):  # the exit of a task
+        pass
+
+    def terminate(self, reason, state):
+        refs = [process.monitor(pid) for pid in self.tasks]
+        for _ in refs:
+            process.receive(Down, where=lambda down: down.ref in refs)
+
+
+tree = supervisor.start_link([Prices])
+asked = gen_server.send_request("prices", Prices.price("lamp"))
+supervisor.stop(tree)
+assert gen_server.receive_response(asked) == ("reply", 30)
+```
+
+The last lines send a request and stop the server right away, and the reply still arrives.
+``terminate`` monitors each task, and returns only when it has received a ``Down`` message for all
+of them. Because the server traps exits, the end of a task also arrives as a message, which
+``handle_info`` ignores.
+
+In a deploy, the tasks must finish within the server's time to stop. In a durable server, use a
+saved task (``horde.start_task``) instead, which runs again if it is interrupted.
 """
 
 from collections.abc import Callable, Container, Coroutine, Iterable

@@ -537,7 +537,8 @@ class NotSendable(OtpyError, TypeError):
     - The factory of a ``defaultdict`` must not be a lambda or a local function.
     - Raft and a horde's hand-off keep shared objects and cycles as they are.
 
-    An exit reason or reply that cannot be sent becomes the reason ``("not_sendable", why)``.
+    An exit reason or reply that cannot be sent becomes the reason ``("not_sendable", why)``. If it
+    was a reply, the call fails and the server carries on.
     """
 
     def __init__(self, path: str, message: str) -> None:

@@ -1,7 +1,11 @@
 """The examples of the page about Elixir, from top to bottom, with an Elixir node."""
 
+import inspect
 import re
 
+import pytest
+
+from otpy import beam
 from tests.beam.nodes import Elixir
 from tests.helpers import programs
 from tests.helpers.forking import NODE
@@ -31,14 +35,24 @@ def check(elixir, text):
 
 
 def test_the_examples_of_the_manual_run(elixir, node):
-    page, known = "beam.md", {"__name__": "manual"}
-    blocks = re.findall(r"```(python|elixir) beam\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
+    page = (DOCS / "beam.md").read_text()
+    run(elixir, re.findall(r"```(python|elixir) beam\n(.*?)```", page, re.DOTALL))
+
+
+@pytest.mark.parametrize("value", [beam, beam.tagged])
+def test_the_examples_of_a_docstring_run(value, elixir, node):
+    run(elixir, re.findall(r"```(python|elixir)\n(.*?)```", inspect.getdoc(value), re.DOTALL))
+
+
+def run(elixir, blocks):
+    """Run blocks of both languages in their order."""
+    known = {"__name__": "manual"}
     assert {language for language, _ in blocks} == {"python", "elixir"}
     elixir.run("Process.put(:links, Process.info(self(), :links))")
     try:
         for language, text in blocks:
             if language == "python":
-                exec(compile(text, page, "exec"), known)
+                exec(compile(text, "<example>", "exec"), known)
             else:
                 check(elixir, text)
     finally:  # a supervisor that loses its child in Python would end the process that evaluates

@@ -1,7 +1,6 @@
 """The example with a model: an Elixir application asks it, through its web server."""
 
 import json
-import re
 import threading
 import urllib.error
 import urllib.parse
@@ -14,7 +13,7 @@ from examples.product_search.search import Search
 from otpy import supervisor
 from tests.beam.nodes import COOKIE, python
 from tests.helpers import programs
-from tests.helpers.paths import DOCS, ROOT
+from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON, own_home
 from tests.helpers.waiting import until
 
@@ -60,12 +59,6 @@ def measure(queries):
 
 def start(load):
     return supervisor.start_link([(Search, load)], strategy="one_for_one")
-
-
-def test_the_manual_shows_the_client_of_the_example():
-    page = (DOCS / "beam.md").read_text()
-    blocks = re.findall(r"```elixir phoenix\n(.*?)```", page, re.DOTALL)
-    assert blocks == [(EXAMPLE / MODULES[0]).read_text()]
 
 
 def test_a_controller_asks_the_model_and_the_model_comes_back(epmd, elixir, shop, tmp_path):

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, gen_server, process, start_node
+from otpy import At, GenServer, NodeError, NoReply, Ok, Reply, beam, gen_server, process, start_node
 from otpy import node as nodes
 from otpy.beam import Atom, Beam, pg
 from otpy.beam._epmd import Places, Unreachable, is_loopback
@@ -15,10 +15,8 @@ from otpy.testing import eventually
 from tests.beam.counter import HERE, Counter
 from tests.beam.nodes import COOKIE, STEP_TIMEOUT, Elixir, python
 from tests.beam.peer import Peer, port_of
-from tests.helpers.paths import DOCS
 from tests.helpers.waiting import until
 
-MANUAL = DOCS / "beam.md"
 PY = "py@127.0.0.1"
 
 
@@ -183,7 +181,8 @@ def test_bsec_10_a_hung_member_does_not_hold_up_pg(epmd, elixir, node, tmp_path)
 
 
 def test_bsec_10_the_setting_of_the_manual_ends_the_connection_with_a_hung_node(epmd, tmp_path):
-    (setting,) = re.findall(r"-kernel (inet_dist_listen_options .*)\"", MANUAL.read_text())
+    variables = dict(re.findall(r'^(\w+)="(.*)"$', beam.__doc__, re.MULTILINE))
+    setting = variables["kernel"].replace("$timeout", variables["timeout"])
     healthy = Elixir(epmd, "healthy", tmp_path, setting.replace("5000", "500"))
     healthy.run(":pg.start(:pg)")
     hung = Peer(epmd, healthy.name, "hung@127.0.0.1", asked=False)

@@ -113,10 +113,39 @@ def tagged(tag: str) -> Callable[[type[T]], type[T]]:
     It also does if otpy cannot evaluate the annotation, such as the name of a class that is defined
     inside a function.
 
+    This server receives its requests as ``Put``:
+
+    ```python
+    from dataclasses import dataclass
+
+    from otpy import GenServer, Reply, gen_server
+    from otpy.beam import Atom, tagged
+
+
+    @tagged("put")
+    @dataclass
+    class Put:
+        key: str
+        value: bytes
+
+
+    class Store(GenServer, name="store"):
+        def handle_call(self, request: Put, from_, state):
+            return Reply(Atom("ok"), state | {request.key: request.value})
+
+
+    gen_server.start(Store, {})
+    ```
+
+    ```elixir
+    GenServer.call({:store, :"py@127.0.0.1"}, {:put, "a", <<255>>})  # => :ok
+    ```
+
     You can annotate the fields with any type that can cross the connection, ``bytes``, ``float``,
     unions, ``Literal``, enums, ``list[...]``, ``tuple[...]``, ``dict[...]`` and other tagged
-    classes. If a call does not fit the annotations, it is answered with ``("badarg", why)``. A cast
-    that does not fit is logged and dropped. Any other message reaches ``handle_info`` unchanged.
+    classes. If a call does not fit the annotations, such as ``{:put, 1, 2}``, it exits with
+    ``{:badarg, why}``, and your server keeps running. A cast that does not fit is logged and
+    dropped. Any other message reaches ``handle_info`` unchanged.
 
     Raises ``BadArgument`` for an unsuitable class.
     """

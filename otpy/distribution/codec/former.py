@@ -50,7 +50,10 @@ def formerly(
     ``order`` lists the fields that the class had, in their order, for values that are written by
     position: keys, and stored values without field names.
 
-    Before you change a class whose instances are part of a key, list its current fields, as in
+    Take extra care with a value that identifies something: a key in a horde's registry, or the name
+    of a process group in ``pg``. otpy compares these values in their encoded form. For example,
+    ``numpy.int64(5)`` and ``5`` are different keys, although Python calls them equal. Before you
+    change a class whose instances are part of a key, list its current fields, as in
     ``@formerly(order=["region", "id"])``. You can then add and rename fields, but you cannot remove
     or convert any.
 
@@ -66,6 +69,10 @@ def formerly(
     and take at most 200 bytes: a constant, a built-in factory, a lambda of built-in containers such
     as ``lambda: deque(maxlen=3)``, or a data class with such defaults. In place of any other, such
     as ``uuid4``, begin with None.
+
+    If a node cannot read a value, other messages and the connection are not affected. A call fails
+    with the reason ``("unreadable", why)``. A horde, a presence or a stage skips the value, or
+    holds it back until it can be read. A Raft member stops and says why.
 
     An unreadable value that otpy keeps is read again once its module has been imported. If it is
     the result of a remote task or an exit reason, the reason becomes ``("unreadable", why)``.

@@ -15,10 +15,14 @@ from otpy import (
     gen_server,
     gen_statem,
     horde,
+    presence,
     ra,
     register_type,
+    task,
+    telemetry,
+    testing,
 )
-from tests.across.docs.terminal import run_python
+from tests.across.docs.terminal import run_pytest, run_python
 from tests.helpers import forking, programs
 from tests.helpers.paths import DOCS
 from tests.helpers.programs import PYTHON, own_home
@@ -43,10 +47,33 @@ def test_the_example_of_a_docstring_runs(value, own_cluster):
 
 @pytest.mark.parametrize(
     "value",
-    [application, consumer_supervisor, counters, ets, gen_statem, ra.NewVersion, register_type],
+    [
+        application,
+        consumer_supervisor,
+        counters,
+        ets,
+        gen_statem,
+        ra.NewVersion,
+        task,
+        register_type,
+        telemetry,
+    ],
 )
 def test_the_whole_programs_of_a_docstring_run(value, own_cluster):
     examples = re.findall(r"```python\n(.*?)```", reference.text_of(value), re.DOTALL)
     assert examples
     for example in examples:
         run_python("-c", example, env=own_cluster, preload=forking.NODE)
+
+
+@pytest.mark.parametrize("module", [presence, ra])
+def test_the_program_that_follows_the_fragments_of_a_docstring_runs(module, own_cluster):
+    (example,) = re.findall(r"```python\n(.*?)```", module.__doc__, re.DOTALL)
+    run_python("-c", example, env=own_cluster, preload=forking.NODE)
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="drills need Linux or macOS")
+def test_the_drill_of_recorded_work_passes(tmp_path, own_cluster):
+    (example,) = re.findall(r"```python\n(.*?)```", reference.text_of(testing.recording), re.DOTALL)
+    (tmp_path / "test_reporter.py").write_text(example)
+    assert "1 passed" in run_pytest(env=own_cluster)
