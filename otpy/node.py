@@ -18,12 +18,19 @@ A node tries to reconnect after about 10 ms, and then at growing intervals of up
 trying for as long as discovery finds the lost node, and for 5 minutes after a third node has
 mentioned the lost node. If you send to a known node meanwhile, your message waits up to 5 s for the
 next attempt. If a message or cast cannot be delivered, your node emits the event
-``send_unreachable``. After a node has drained, as it does in a graceful stop, the others check
-every 10 s whether it has restarted. ``node.connect`` checks at once.
+``send_unreachable``.
+
+A stopping node still needs its connections to finish calls and hand its work over. So it first
+*drains*: it keeps the connections that it has, but neither makes nor accepts new ones. The other
+nodes then check every 10 s whether it has restarted. ``node.connect`` checks at once.
 
 If one node refuses another, the refusing node logs at most one line a minute. The refused node logs
 one line, and no more until it has connected. A node that does not answer the handshake within 3 s
 is reported as busy. Nodes with different protocol versions log both versions once, and keep trying.
+
+On Linux, the nodes of a host learn when the OS process of one of them has ended, and pass the news
+on to the other hosts. Each node then logs a line such as
+``the OS process of web-41@10.0.0.6 has ended``.
 
 If a web worker is killed, a forked child that outlives it, as in a process pool, keeps the worker's
 port open without answering. Other nodes still take over, but the log reports failed handshakes, and
@@ -31,10 +38,15 @@ a new worker may take a few seconds longer to start.
 
 ## Overlapping partitions
 
-If two nodes cannot see each other, each node that sees both disconnects from the one that started
-later. Losing sight of a node that is hidden, draining or dead causes no such disconnection. And if
-a Raft cluster needs the connection for its majority, the node that sees both stays connected and
-reports a problem instead.
+Suppose that, of three nodes, only the connection between ``a`` and ``c`` fails. Both still see
+``b``, and each may tell ``b`` that it holds the same name. The three cannot agree, so otpy turns
+the situation into a clean split. After half of ``net_ticktime``, ``b`` disconnects from whichever
+of the two started later, and logs a warning. All three reconnect as soon as ``a`` and ``c`` see
+each other again. To find out which node sees which, use ``print(node.view())``.
+
+Losing sight of a node that is hidden, draining or dead causes no such disconnection. And if a Raft
+cluster needs the connection for its majority, the node that sees both stays connected and reports a
+problem instead.
 
 Losing sight of a script, a shell or a notebook causes no disconnection either, because it holds no
 names to disagree about. A node from ``start_node`` counts as a script until it competes for a
@@ -45,13 +57,25 @@ to a web worker or to a node of ``otpy run``. So if you start all nodes of such 
 To turn this behaviour off for the whole cluster, pass ``prevent_overlapping_partitions=False`` to
 all nodes.
 
+## Hidden nodes
+
+A tool that only inspects your cluster should not become a member of it. Start its node with
+``hidden=True``, as ``otpy ls`` and the observer do. A hidden node can call processes on other
+nodes, but shares no global names, locks or process groups with them. It connects to a node only
+when it sends something there. ``node.list_``, ``node.monitor_nodes`` and ``gen_server.multi_call``
+leave hidden nodes out unless you ask for them.
+
 ## Large messages and busy nodes
 
-A large message travels in pieces, so other messages can overtake it. Later messages from the same
-sender to the same receiver wait for it, and so do replies and ``Down`` messages for that receiver.
-If more than 16 MiB are waiting to be decoded, a node accepts data only as fast as it decodes them.
-Under a memory limit such as ``ulimit -v``, a large message counts as unreadable if it would leave
-less than 33 MiB free. In a container, the system kills the program instead.
+A message of more than 64 KiB travels in pieces, so other messages can overtake it. Later messages
+from the same sender to the same receiver wait for it, and so do replies and ``Down`` messages for
+that receiver. If more than 16 MiB are waiting to be decoded, a node accepts data only as fast as it
+decodes them. Under a memory limit such as ``ulimit -v``, a large message counts as unreadable if it
+would leave less than 33 MiB free. In a container, the system kills the program instead.
+
+``bytes`` and NumPy arrays are cheapest, since they need no encoding. In a coroutine, send other
+large values through ``await aio.blocking(...)``, so that encoding them does not hold up your event
+loop.
 
 otpy encodes and decodes large values in short steps, so that your other processes can run in
 between. Some values pause the receiving program all the same: one huge ``str`` or ``frozenset``, or

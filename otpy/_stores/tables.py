@@ -29,6 +29,10 @@ def alembic_filter(name: str | None, type_: str, parent_names: object = None) ->
 
     It returns False for exactly otpy's tables, in any schema. If you have an ``include_name``
     already, let it return False whenever this function does.
+
+    If one of the tables is dropped all the same, the node reports this as ``table_vanished`` until
+    you restart it. The exception is the cluster's table ``otpy_nodes``, which the nodes simply
+    create and fill again.
     """
     return not (type_ == "table" and name in TABLES)
 

@@ -156,7 +156,8 @@ def start_node(
 
     - This function does not read ``OTPY_CLUSTER`` or ``OTPY_CLUSTER_NAME``, so pass their values.
     - ``cluster`` replaces ``discovery``, ``directory`` and your cookie file. If you also pass a
-      ``cookie``, the other nodes need the same cookie.
+      ``cookie``, the other nodes need the same cookie. Passing both ``discovery`` and ``cluster``
+      is an error.
     - A name without ``@`` gets a unique suffix and this host's address. The address is ``host`` if
       you pass it, or else ``FLY_PRIVATE_IP``, or else the address from which the node connects to
       the database. If that connection stays on this host, the node uses the address of the default

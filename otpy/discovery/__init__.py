@@ -22,12 +22,38 @@ dials eight others at a time, and at most 1,000 of those that were found; a mess
 ``node.connect`` does not wait for its turn. A wrong address costs only attempts to connect, because
 the node there must have the cookie and the expected name.
 
+## When a node cannot be reached
+
 If a node has been found for ``net_ticktime`` and still cannot be reached, one warning gives the two
-addresses and the likely cause.
+addresses and the likely cause:
+
+- If a host name resolves to loopback, give the node its real address.
+- If the other node's host name does not resolve, correct the name, or add it to DNS.
+- If nothing answers at the port, start the node, or open the port in the firewall.
+- If the other node answers but cannot connect back, open this node's port too, because each node
+  dials the other.
+
+Discovery cannot tell an unreachable node from a node that you have stopped. For example, a spare
+host in a ``Static`` list causes the warning too. That is why the warning is not a lasting problem,
+and does not fail the probe ``/problemz``.
 
 You get one warning for each outage, and a line at the level ``INFO`` when the nodes connect. After
 ten warnings in a minute, one further line names the remaining nodes. otpy does not warn about a
 node that stays away on purpose, or whose refusal is already in the log.
+
+## Read-only containers
+
+By default, the nodes on one machine find each other through a shared folder, and keep their cookie
+in your home directory. With a read-only root file system, they can write to neither. If
+``OTPY_CLUSTER`` names a PostgreSQL or MySQL database, you have nothing to do, because the nodes
+then use neither place.
+
+Without ``OTPY_CLUSTER`` or ``--discovery``, the node runs alone, which is enough for cron and for
+elections in a database. If it also has no home directory and no cookie, it is a local node, which
+refuses ``Global`` names and hordes.
+
+To use ``otpy ls``, ``--nodes`` or ``--discovery local`` in such a container, mount a writable
+``/tmp`` and set ``OTPY_COOKIE``. ``--state-dir`` always needs a writable volume.
 """
 
 from otpy.discovery._dns import Dns

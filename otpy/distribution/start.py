@@ -128,6 +128,9 @@ def start_mesh(
 ) -> Mesh:
     """Start the mesh of a node: listen, and connect to every node that the discovery finds.
 
+    Use this to add connections to a ``Node`` that you have created yourself. They end with the
+    node. This function does not read ``OTPY_CLUSTER``, and gives the node no ``Global`` names.
+
     ``host`` defaults to the part of the node's name after the ``@``. A node that listens on all
     addresses ("0.0.0.0", "::") announces that part to other nodes. ``port`` 0 takes a free port.
     ``cookie`` defaults to the user's cookie. ``discovery`` is a list of strategies

@@ -116,6 +116,33 @@ otpy calls it on a background thread whenever it connects. If the function raise
 store counts as unreachable. Every URL that the function returns must lead to the same database.
 Define the function once and pass it everywhere, because otpy opens a separate connection for each
 distinct function.
+
+## Read-only databases
+
+During a switchover, a pooler may lead to a standby that lags behind. otpy therefore checks in each
+transaction that the database accepts writes, which takes no additional round trip. This applies to
+durable servers, elections, cron's ledger and the table of nodes, also when they use Django's
+``DATABASES``. A read-only database counts as unavailable. For example, a durable server that is in
+memory still answers reads, but no other durable server can start. Everything resumes by itself when
+the pooler leads to a primary again, or when the standby is promoted.
+
+In the meantime, otpy's errors say "the session is read-only", and the standby's log shows each
+refusal as "transaction read-write mode must be set before any query".
+
+## Tables on Supabase
+
+On each table and sequence that it creates, otpy revokes the privileges of ``anon`` and
+``authenticated``, the roles of Supabase's public API. The SQL that otpy prints for an administrator
+to run does the same.
+
+otpy leaves existing tables alone, because your program may depend on their grants. Instead, each
+node warns once per table and gives you the remedy, such as
+``REVOKE ALL ON public.otpy_keys FROM anon, authenticated``.
+
+Before you run that statement, check whether the role in otpy's URL has access only through those
+two roles. If so, grant the role privileges of its own first. It will also need them on any of
+otpy's tables that another role creates later. Check for grants to ``PUBLIC`` yourself, because otpy
+neither revokes nor reports them.
 """
 
 from importlib import import_module

@@ -46,6 +46,38 @@ The holder gets its lease from ``global_.lease``. A process can still be paused 
 To refuse that write, use ``lease.token`` as a fencing token. A lease has a token only if you list
 the nodes by name, and a majority of them have a ``state_dir``. If you write to PostgreSQL, it is
 simpler to hold the election there and add ``election.fence``, which needs no token.
+
+## Choosing who stays after a split
+
+When a split heals, a ``Global`` name may have two holders. To choose between them yourself,
+register the name with a **resolver**: a function that gets the name and both pids, and returns the
+one that keeps it. The other process loses the name but keeps running, so the resolver below also
+ends it. Define the function at the top level of a module, because either node may be the one that
+calls it.
+
+This test lets the holder on ``b`` stay:
+
+```python
+from otpy import GenServer, gen_server, global_, process
+
+
+def prefer_b(name, one, other):
+    keep, lose = (one, other) if one.node.startswith("b@") else (other, one)
+    process.exit(lose, "shutdown")
+    return keep
+
+
+def register():
+    global_.register_name("report", gen_server.start(GenServer, None), prefer_b)
+
+
+def test_the_resolver_chooses_who_stays(cluster):
+    nodes = cluster(2)
+    nodes.partition({"a"}, {"b"})
+    nodes.multicall(nodes.nodes, register)
+    nodes.heal()
+    nodes.wait_for(lambda: nodes.call("a", global_.whereis_name, "report").node == "b@127.0.0.1")
+```
 """
 
 from collections.abc import Callable, Iterator

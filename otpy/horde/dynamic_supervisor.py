@@ -13,7 +13,8 @@ nodes that know of it end.
 **Unreachable nodes.** A node counts as ended once it has been unreachable for ``takeover_after``
 seconds, so a connection that breaks for a moment moves no child. In a longer network split, both
 sides run all children. When the split heals, the horde stops the copy of each child that started
-first, and logs how many it has stopped. These stops do not count as restarts.
+first, and logs how many it has stopped. These stops do not count as restarts. The replacements
+remain, so the originals lose their state. The same happens when a frozen node returns.
 
 **Failures.** Only a failure of a child's very first start is raised in the caller. If a later start
 fails, or if the child crashes more than ``max_restarts`` times in ``max_seconds``, the horde
@@ -29,7 +30,8 @@ without pauses, and gives the child up after ``max_restarts``.
 
 **Moves.** When the horde stops gracefully on one node, each child of that node moves as soon as the
 child has stopped. A child can pass its state on with ``hand_off``. The telemetry event
-``child_moved`` gives the reason for each move.
+``child_moved`` gives the reason for each move. When a node joins, by default no child moves to it
+until you call ``redistribute``.
 
 **Names.** While a child starts, the child and the processes below it may take names in a
 ``horde.registry``. These names stay reserved while the child moves or is unreachable, so

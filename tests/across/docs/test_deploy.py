@@ -41,16 +41,17 @@ def systemd():
 
 
 def kubernetes():
-    return pod_of(block("yaml", RECIPES.partition("## Kubernetes")[2]))
+    pod = block("yaml", RECIPES.partition("## Kubernetes")[2])
+    return command_of(pod), float(re.search(r"terminationGracePeriodSeconds: (\d+)", pod)[1])
 
 
 def kubernetes_with_dns():
-    return pod_of(block("yaml"))
+    _, grace_period = kubernetes()
+    return command_of(block("yaml")), grace_period
 
 
-def pod_of(manifest):
-    words = json.loads(re.search(r"command: (\[.*?\])", manifest, re.DOTALL)[1])
-    return words, float(re.search(r"terminationGracePeriodSeconds: (\d+)", manifest)[1])
+def command_of(manifest):
+    return json.loads(re.search(r"command: (\[.*?\])", manifest, re.DOTALL)[1])
 
 
 @pytest.mark.parametrize("platform", [docker, systemd, kubernetes, kubernetes_with_dns])

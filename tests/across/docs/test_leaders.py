@@ -6,6 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from otpy import global_
 from otpy.testing import eventually
 from tests.across.docs.terminal import OtpyRun, run_pytest
 from tests.helpers.paths import DOCS
@@ -81,3 +82,9 @@ def test_the_nodes_of_a_horde_settle_on_one_leader_and_another_takes_over(start,
 
 def test_the_two_tests_pass(start, own_cluster):
     assert "2 passed" in run_pytest("-q", "test_report.py", env=own_cluster)
+
+
+def test_the_resolver_to_which_the_page_links_chooses_who_stays(tmp_path, own_cluster):
+    (example,) = re.findall(r"(?s)```python\n(.*?)```", global_.__doc__)
+    (tmp_path / "test_resolver.py").write_text(example)
+    assert "1 passed" in run_pytest("-q", "test_resolver.py", env=own_cluster)

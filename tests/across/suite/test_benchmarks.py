@@ -76,8 +76,13 @@ def test_a_run_goes_on_after_a_row_that_fails_and_saves_after_each(tmp_path, cap
     assert "the server did not start" in capsys.readouterr().err
 
 
+def benchmarks_of_the_speed_page():
+    """Return the page without its last section, whose figures come from the drills."""
+    return page.PAGE.read_text("utf-8").partition("## Tested sizes")[0]
+
+
 def test_a_run_fills_every_cell_of_the_speed_page():
-    text, measured = page.PAGE.read_text("utf-8"), page.Run([])
+    text, measured = benchmarks_of_the_speed_page(), page.Run([])
     measured.values = defaultdict(lambda: 1.0)
     marked = re.sub(r"(?<= \| )[\d.,?]+", "STALE", text)
     filled = page.fill(marked, measured)
@@ -90,7 +95,7 @@ def test_a_run_fills_every_cell_of_the_speed_page():
 def test_a_figure_that_a_run_lacks_is_reported_and_leaves_no_older_one_on_the_page():
     complete, empty = page.Run([]), page.Run([])
     complete.values = defaultdict(lambda: 1.0)
-    filled = page.fill(page.fill(page.PAGE.read_text("utf-8"), complete), empty)
+    filled = page.fill(page.fill(benchmarks_of_the_speed_page(), complete), empty)
     assert not re.search(r" \| (\d|nan)", filled)
     assert ("FastAPI, 32, CPU", "Redis") in empty.missing
     assert not complete.missing
