@@ -4,6 +4,47 @@ Every function may raise ``CallExit``, and raises ``WouldBlockLoop`` in a corout
 argument raises ``BadArgument``. If a process cannot do what it was asked for, it continues, and the
 caller gets ``CallExit``: ("unknown_debug", ...), ("unknown_system_msg", ...) or
 ("not_sendable", why).
+
+The following sections apply whenever you debug a process, with or without this module.
+
+## Breakpoints
+
+You can put ``breakpoint()`` into a callback, even under ``otpy run``. The caller would normally
+time out while you think, so otpy suspends the timeouts of calls, of starts and of ``task.await_``
+within the node for as long as the prompt is open. When you continue, those timeouts begin again,
+and so do the clocks behind ``green_limit`` and the warnings about stalled callbacks. This works
+with ``pdb`` and the debuggers that build on it, but not with your editor's debugger.
+
+The rest of the program keeps running, and other nodes know nothing of your prompt. So a call from
+another node times out as usual. Leases, ``stall_limit`` and the deadline of a stop do not wait for
+you either.
+
+A prompt in a green process pauses all green processes, because they share a thread. For the same
+reason, a prompt in a coroutine pauses its event loop.
+
+## Secrets
+
+otpy replaces secrets with ``***`` in its errors, logs and crash reports, and in what the commands
+and the observer show. It recognizes:
+
+- passwords in URLs and connection strings, bearer tokens, and private keys in PEM format;
+- strings under a dict key, field, argument or URL parameter whose name ends in ``password``,
+  ``secret``, ``token``, ``cookie``, ``api_key`` or ``authorization``.
+
+For example, ``{"api_token": "abc123"}`` appears as ``{'api_token': '***'}``. The same string in a
+list or a tuple stays visible, because no name marks it as a secret. A field called ``token`` also
+stays visible if its value is a UUID or an int, not a string.
+
+otpy does not filter your own log calls. A log handler can also still find the original values, in a
+record's ``exc_info`` and ``otpy_report``.
+
+## Configuring the log
+
+By default, ``logging.config.dictConfig`` and ``fileConfig`` disable every existing logger that your
+configuration does not name. That would hide all crashes from you, so otpy's loggers go on logging
+warnings and errors, and drop only the lower levels. Under ``otpy run``, they keep the level that
+they had. If you do want to silence otpy, set a level on the logger ``otpy``, call
+``logging.disable``, or set ``disabled`` on one of otpy's loggers yourself.
 """
 
 from collections.abc import Callable

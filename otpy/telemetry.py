@@ -1,18 +1,33 @@
 """The telemetry events of otpy, in ``EVENTS``, and the kinds of lasting problems, in ``PROBLEMS``.
 
-``node.events.attach(id, event, handler)`` calls ``handler(event, data)`` for each event of that
-name, until ``node.events.detach(id)``. ``node.events.emit("shop.order_paid", euros=3)`` emits an
-event of your own. Your events have a dot in their names, and otpy's have none.
+A node emits an event for each crash, restart, new leader, lost connection and so on, but not for
+individual messages. To attach a handler, give it an id of your choice, the name of the event, and a
+function::
 
-A handler runs on the thread that emits the event. If many processes share that thread, a thread of
-the node runs the handler instead, and up to 10,000 later events wait for it. Further events are
-dropped and counted in the log. A handler that raises is logged and detached.
+    from otpy import Node
+
+    paid = []
+    with Node("a@127.0.0.1") as node:
+        node.events.attach("crashes", "process_crashed", lambda event, data: print(data["error"]))
+        node.events.attach("orders", "shop.order_paid", lambda event, data: paid.append(data))
+        node.events.emit("shop.order_paid", euros=3)
+    assert paid == [{"euros": 3}]
+
+The node calls the handler for each event of that name, until ``node.events.detach(id)``. ``emit``
+emits an event of your own. Your events have a dot in their names, and otpy's have none.
+
+Keep a handler quick, because it runs on the thread that emits the event. If many processes share
+that thread, a thread of the node runs the handler instead, and up to 10,000 later events wait for
+it. Further events are dropped and counted in the log. A handler that raises is logged and detached.
 
 The data are numbers, strings, and lists of these. Durations are in seconds. In ``node_down``,
 ``busy_peer`` and the events of schedulers and orphans, a pid, a class or a reason is an object.
 ``plain`` converts the data of any event for JSON.
 
 Each node keeps its latest 1,000 events, in at most 1 MB. Frequent events are evicted first.
+
+The log and ``otpy ls`` describe a problem in a sentence, without the name of its kind. You find
+that name in ``otpy ls --json``, and as a label of the metric ``otpy_problem_seconds``.
 
 Only a ``Leader`` emits ``elected``. A standby that takes over a ``Global`` name logs that instead.
 """

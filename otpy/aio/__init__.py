@@ -49,6 +49,19 @@ In a notebook, plain code works as it does at a prompt, so a server that one cel
 there in the next. But a cell that contains an ``await`` is a process of its own. If such a cell
 starts a supervisor with ``start_link``, the supervisor ends with the cell, unless you call
 ``process.unlink`` on it.
+
+## Async servers
+
+Outside ``asgi.running`` and ``asgi.lifespan``, otpy runs an async server on an event loop of its
+own, in another thread. That is slower, and the server cannot use objects that belong to your loop,
+such as an open HTTP session.
+
+Among the callbacks of an async server, ``terminate`` may be async too, but ``code_change`` and
+``format_status`` are always plain functions.
+
+If your server opens a port with ``asyncio.start_server``, the handlers are ordinary asyncio tasks,
+so killing the server leaves its connections running. To avoid that, let the handler cast each
+connection to your server, which passes it to ``task.start_link``.
 """
 
 from importlib import import_module

@@ -27,6 +27,25 @@ otpy releases Django's connections after each callback. A server with its own th
 If ``otpy.django`` is not in ``INSTALLED_APPS``, ``Cron`` releases the connections of plain jobs
 only. When you add the app to such a project, a ``Cron`` that names no ledger switches from its
 default file to Django's database, and starts there without its history.
+
+## Connections
+
+otpy's own connections come on top of your pool. Each worker needs one for ``Cron``, two for each
+election, and one if it joins a cluster through the database. For example, four workers with
+``Cron`` and one election need 12 connections, or 16 with the cluster. A ``DatabaseStore`` needs at
+most two more in each worker. Each saved task that uses your models holds one more connection while
+it runs, so limit such tasks with ``concurrency``.
+
+``cron.add`` uses its own connection too, so call it after your commit. On SQLite with
+``ATOMIC_REQUESTS``, your view holds the database's lock, so a direct ``cron.add`` would wait for
+that lock and fail after 5 seconds.
+
+## In tests
+
+In a test with ``@pytest.mark.django_db(transaction=True)``, otpy keeps cron's ledger and the states
+of durable servers in the test database, even if your children name another database by URL. Each
+test begins with an empty ledger and no saved states. ``DatabaseElection`` uses the test database
+too, and ``election.in_database`` is held in memory. Other elections are not redirected.
 """
 
 from typing import Any

@@ -8,6 +8,9 @@
 
 Both need the extra ``otpy-actors[observer]``.
 
+You can leave ``otpy observer`` running. It joins the cluster as a hidden node, which affects no
+election, and it polls the nodes only while a page is open.
+
 Each page has its own URL. The lists show only the processes that run your code, so click
 *Show otpy's own* if you want to see the others, such as the cron scheduler.
 
@@ -25,6 +28,9 @@ The actions are "stop" (stop a process gracefully, or kill it), "trace" (show it
 "log-level" (set a node's log level), "cron" (run, pause or resume an entry) and "tasks" (retry or
 discard saved tasks). The page asks for confirmation, and the node logs each action as a warning
 with the visitor's name.
+
+On the page of tasks, click a count to list its tasks. With the action "tasks", you can retry or
+discard a single task, the tasks that you select, or all failed tasks of a function.
 """
 
 from otpy.observer.application import Access as Access

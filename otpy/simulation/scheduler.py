@@ -287,6 +287,17 @@ class Simulation:
 
     ``run(fn, *args)`` runs ``fn`` as a process of the first node and returns its result.
 
+    Waiting is free, but every periodic step still has to run. For example, a horde needs about one
+    real second for each simulated hour and node, so a month would take over ten minutes. To reach a
+    distant alarm, call ``jump_clock(timedelta(days=30))`` instead.
+
+    The wall clock starts in January 1970, and ``time.time()`` and ``datetime.datetime.now(UTC)``
+    follow it. If your test needs a later date, pass that datetime to ``jump_clock``.
+
+    **After ``from datetime import datetime``, however, ``datetime.now`` shows the real time.**
+    Suppose that you set an alarm for ``datetime.now(UTC)`` plus one day. Seen from 1970, that alarm
+    is decades away. Give the alarm a delay instead of a date, or write ``import datetime``.
+
     The simulation replaces these parts of the standard library, so that they follow the virtual
     clock and the seed:
 
@@ -306,6 +317,7 @@ class Simulation:
     Sockets, DNS, OS processes, threads, files and ``sqlite3`` raise ``NotSimulated``, with the pid
     and the stack. ``simulate`` fails even if the code catches that. Imports, tracebacks,
     ``logging`` and ``sys.log_to_file`` may use files, and other threads are not affected.
+    A horde's ``store=`` and ``election.in_database`` keep their data in memory, whatever the URL.
 
     The simulation does not notice:
 

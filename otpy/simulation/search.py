@@ -112,6 +112,19 @@ def smallest(items: Sequence[T], fails: Callable[[list[T]], bool], tries: int = 
 class SimulationFailed(AssertionError):
     """A simulated test has failed. The exception's cause is the error that the test raised.
 
+    Usually only a few of a seed's faults matter. The message lists those, and has a command that
+    replays the run::
+
+        seed 41: AssertionError: two leaders
+        1 of 5 faults are needed, instants in seconds:
+            (17.201, OneWay(source='a@sim', target='c@sim', seconds=12.25)),
+        replay: OTPY_SEED=41 pytest tests/test_leader.py::test_one_leader
+        timeline: /tmp/otpy-one_leader-41.md
+
+    Here a single fault is enough: a failure of the network in one direction between ``a`` and
+    ``c``, which begins after 17 seconds. The timeline is a file with a chart of the faults,
+    connections and leaders, followed by every event.
+
     ``seed`` is the seed that failed, and ``picture`` is the file with the run's timeline.
     ``faults`` lists the faults that are needed for the failure, with their times. A fault is left
     out if the test fails in the same way without it: with the same type of error, at the same lines

@@ -62,6 +62,39 @@ def recording(kind: str, key: object = None, /, **details: Any) -> Generator[Non
     """Record the beginning and the end of a block, as one piece of work. See ``record``.
 
     A drill can then count work that raised or was killed, and work that overlapped.
+
+    A periodic job has no clients that could count its results. Instead, wrap the job's work in
+    ``recording``, and let the drill watch the records. ``recording`` does nothing outside a drill,
+    so it can stay in your production code::
+
+        import os
+        import time
+
+        from otpy import Leader, election
+        from otpy.testing import recording
+
+        def database_url():  # a function, because only the drill's nodes have the variable
+            return os.environ["DATABASE_URL"]
+
+        reporter = election.in_database("reporter", database_url)
+
+        class Reporter(Leader, election=reporter, every=0.05):
+            def handle_tick(self, state):
+                with recording("report"):
+                    time.sleep(0.01)
+
+        def children():
+            return [Reporter]
+
+        def test_one_reporter_works_at_a_time(drill):
+            d = drill(children, env={"DATABASE_URL": "sqlite:///{shared}/jobs.db"})
+            reports = d.watch("report")
+            reports.wait()
+            d.kill(reports.records[-1].host, lambda: reports.wait(3))
+            reports.count().check(failed=1, pause=15.0)  # the kill may interrupt one report
+
+    The test kills the host that made the latest report, and keeps it down until there have been
+    three more reports. For recorded work, ``check`` also fails if two runs ever overlapped.
     """
     block = secrets.token_hex(8)
     begin = {"kind": kind, "key": key_of(key), "at": time.monotonic(), "details": details}

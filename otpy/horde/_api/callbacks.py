@@ -59,9 +59,59 @@ def load_state(self: Any, key: Any) -> tuple[Any, int] | None:
     horde calls this method when it starts the server. It also calls it after a failed save, to find
     out whether the database is up and whether the row was written after all.
 
+    Give your class ``load_state`` and ``save_state`` if your own table must be the only copy of the
+    state. If you only want to read the data with SQL, add a ``horde.Row`` instead, which works
+    together with alarms, saved tasks and request ids.
+
+    In this example, ``execute`` stands for a function of yours that commits a statement and returns
+    its rows::
+
+        import json
+        from dataclasses import dataclass
+
+        from otpy import GenServer, Ok, gen_server
+
+        TABLE = "CREATE TABLE carts (name TEXT PRIMARY KEY, items TEXT, version INTEGER)"
+
+        @dataclass
+        class Contents:
+            items: list[str]
+
+        class Cart(GenServer):
+            def init(self, user):
+                return Ok(Contents([]))
+
+            @gen_server.request
+            def add(self, cart, items):
+                cart.items += items
+                return list(cart.items)
+
+            def load_state(self, user):  # (state, version), or None for a new key
+                rows = execute("SELECT items, version FROM carts WHERE name = ?", user)
+                return (Contents(json.loads(rows[0][0])), rows[0][1]) if rows else None
+
+            def save_state(self, user, cart, version):  # False unless the row has version - 1
+                statement = '''
+                    INSERT INTO carts VALUES (?, ?, ?)
+                    ON CONFLICT (name) DO UPDATE
+                    SET items = excluded.items, version = excluded.version
+                    WHERE carts.version = excluded.version - 1
+                    RETURNING version'''
+                return bool(execute(statement, user, json.dumps(cart.items), version))
+
+    You call the server as usual, with ``horde.call("carts", (Cart, "ann"), Cart.add(["tea"]))``.
+    When the horde starts the server, it calls ``load_state`` with the key ``"ann"``. After each
+    change it calls ``save_state``, and only then sends the reply.
+
+    The version keeps two processes from overwriting each other's changes. Suppose that a network
+    split leaves Ann's cart running on two nodes, both at version 4. Each process tries to write
+    version 5, but the ``WHERE`` clause lets only the first write through. The second ``save_state``
+    returns ``False``, which tells otpy that this process is out of date.
+
     The following holds for both ``load_state`` and ``save_state``:
 
     - They may block or be ``async def``, even in a green server.
+    - Several of them can run at once, so take their connections from a pool.
     - They apply only to servers that you reach with ``horde.call`` or ``horde.cast``.
     - A node normally runs 16 of these callbacks at a time, and the others wait their turn. The
       option ``store_concurrency`` of ``horde.child_spec`` changes that number. If your class has
@@ -80,7 +130,7 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
     ``version`` is 1 for the first save, and grows by one with each save. Write the state and the
     version only if the row has ``version - 1`` or does not exist yet, and return True. Otherwise
     return False, which tells otpy that another process has saved this key. The class also needs
-    ``load_state``, whose description has the rules that apply to both methods.
+    ``load_state``, whose description has an example, and the rules that apply to both methods.
 
     By default the horde calls this method after each change, and sends the reply afterwards. If
     calls arrive faster than you can save, it skips the calls whose callers have timed out. The
@@ -88,7 +138,10 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
 
     **Differences from a store**
 
-    - Alarms, saved tasks, deleting and listing are not available.
+    - Alarms, saved tasks, request ids, deleting and listing all need otpy's own table, so they are
+      not available.
+    - If the horde also has a ``store``, a reply may miss the last save of a killed worker. See
+      ``takeover_after`` in ``horde.child_spec``.
     - A reply that you send with ``gen_server.reply`` does not wait for the save.
     - With a ``save_interval``, a callback that crashes loses all changes since the last save.
     - All programs that share your table must form one cluster. If a node may start during a network
@@ -98,15 +151,24 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
 
     **When the method raises an exception**
 
+    A save may fail because the database is down, and then otpy should try again. It may also fail
+    because the database will never accept this state, and then trying again would block the server
+    forever. Always roll a failed transaction back, because otpy calls ``load_state`` next to see
+    whether the database is up.
+
     otpy either repeats the save or gives the change up. Giving a change up loses it, together with
     the server's later unsaved changes, such as the rest of a batch under ``share_saves=True``.
     Their callers get ``MaybeHandled``, and the server starts again from its saved state. Requests
-    that the old process had not begun go to the new process.
+    that the old process had not begun go to the new process. The log names the key.
 
-    After ``StoreRefused``, otpy gives the change up at once. After any other exception it repeats
-    the save, and further requests wait meanwhile unless the horde has a ``save_interval``. As long
-    as ``load_state`` fails too, otpy gives nothing up, because the database may just be down. If
-    ``load_state`` works, otpy gives the change up in these cases:
+    After ``otpy.StoreRefused``, otpy gives the change up at once. So raise it only for a state that
+    can never be saved, such as a cart that is too long for its column. Where you can, check the
+    rule in the request method before you change the state, so that the caller gets a clear error.
+
+    After any other exception otpy repeats the save, and further requests wait meanwhile unless the
+    horde has a ``save_interval``. As long as ``load_state`` fails too, otpy gives nothing up,
+    because the database may just be down. If ``load_state`` works, otpy gives the change up in
+    these cases:
 
     - The change came from a call, and the caller has timed out.
     - The change came from a cast, or its caller already has the reply, and saving it has failed for
@@ -150,9 +212,8 @@ def save_state(self: Any, key: Any, state: Any, version: int) -> bool:
     code would save the same server in two different tables, and you would lose changes.
 
     In the new release, give the horde ``store=`` without ``save_interval``, and replace the
-    callbacks with code that imports the old rows. In this example, ``execute`` runs a statement and
-    returns its rows, and ``Contents`` is a dataclass with the field ``items``. The state None marks
-    a cart that has not been imported yet::
+    callbacks with code that imports the old rows. This example continues that of ``load_state``.
+    The state None marks a cart that has not been imported yet::
 
         from otpy import NoReply, horde
 

@@ -1,4 +1,4 @@
-"""The application of the guide to FastAPI, and the guide's advice on ``asyncio.start_server``."""
+"""The application of the guide to FastAPI, and otpy's advice on ``asyncio.start_server``."""
 
 import asyncio
 import re

@@ -108,9 +108,53 @@ def test_sentry_gets_a_crash_without_the_hidden_state(own_cluster):
     assert "CONFIDENTIAL" not in output
 
 
+# The application around the guide's function ``forward``.
+GAME = """
+import asyncio
+from dataclasses import dataclass
+
+from fastapi import FastAPI, WebSocket, WebSocketDisconnect
+
+from otpy import GenServer, Ok, PubSub, aio, asgi, gen_server, horde, pubsub
+
+@dataclass
+class Game:
+    room: str
+    moves: list[str]
+
+class Room(GenServer, green=True):
+    def init(self, room):
+        return Ok(Game(room, []))
+
+    @gen_server.request
+    def play(self, game, move):
+        game.moves.append(move)
+        pubsub.broadcast("news", game.room, "changed")
+
+    @gen_server.request
+    def moves(self, game):
+        return list(game.moves)
+
+children = [(PubSub, {"name": "news"}), horde.child_spec(name="rooms", idle_timeout=3600)]
+app = FastAPI(lifespan=asgi.lifespan(children, node="game"))
+
+@app.websocket("/rooms/{room}")
+async def play(socket: WebSocket, room: str):
+    await socket.accept()
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(forward(socket, room))
+            while True:
+                move = await socket.receive_text()
+                await aio.horde.call("rooms", (Room, room), Room.play(move))
+    except* WebSocketDisconnect:
+        pass
+"""
+
+
 @pytest.mark.skipif(os.name != "posix", reason="nodes connect on Linux and macOS only")
 def test_the_players_of_a_room_see_each_others_moves(tmp_path, own_cluster):
-    (tmp_path / "game.py").write_text(block("from-asyncio.md", "websocket"))
+    (tmp_path / "game.py").write_text(GAME + block("from-asyncio.md", "websocket"))
     with uvicorn("game:app", own_cluster) as server:
         room = f"{address_of(server).replace('http', 'ws')}/rooms/chess"
         with connect(room, proxy=None) as ann, connect(room, proxy=None) as bob:

@@ -1,4 +1,4 @@
-"""The example of the page on ``save_state``, and the move to a store that its reference shows."""
+"""The example of ``load_state``, and the move to a store that ``save_state`` shows."""
 
 import inspect
 import re
@@ -11,13 +11,13 @@ from types import ModuleType
 import pytest
 
 from otpy import CallExit, horde, supervisor
-from otpy.horde._api.callbacks import save_state
+from otpy.horde._api.callbacks import load_state, save_state
 from otpy.testing import ClusterSimulation
-from tests.helpers.paths import DOCS
 
-PAGE = (DOCS / "save-state.md").read_text()
-CALLBACKS = re.search(r"(?s)```python callbacks\n(.*?)```", PAGE)[1]
-IMPORT = textwrap.dedent(re.search(r"(?s)::\n(.*?\n)\S", inspect.getdoc(save_state))[1])
+CALLBACKS, IMPORT = (
+    textwrap.dedent(re.search(r"(?s)::\n(.*?\n)\S", inspect.getdoc(callback))[1])
+    for callback in (load_state, save_state)
+)
 
 
 def release(monkeypatch, code, **names):
@@ -30,7 +30,7 @@ def release(monkeypatch, code, **names):
 
 
 class Shop:
-    """A simulated cluster with the carts of the page, and their old table."""
+    """A simulated cluster with the carts of the example, and their old table."""
 
     def __init__(self, monkeypatch, database):
         self.monkeypatch, self.database, self.options = monkeypatch, database, {}
