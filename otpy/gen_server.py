@@ -129,7 +129,7 @@ class GenServer(CallbackModule, Generic[S]):
     - ``stall_limit`` is the number of seconds that one callback may take, including ``init``. If a
       callback takes longer, the process exits with ``("stall_limit", seconds)``, and ``terminate``
       does not run. By default, the server inherits the limit of the nearest supervisor class above
-      it that has a limit. Pass ``math.inf`` for no limit.
+      it that has a limit, whereas a ``Task`` does not. Pass ``math.inf`` for no limit.
     - ``restart``, ``shutdown``, ``backoff``, ``significant`` and ``id`` tell a supervisor how to
       treat the server. They are the fields of ``ChildSpec``.
     - ``green=True`` runs the server on a thread that it shares with the node's other green
@@ -518,8 +518,8 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
             return call(server, request, timeout, wait)
     timeout = 5.0 if timeout == 5.0 else check_timeout(timeout)
     node = me.node
-    if TRACING.tracer is not None:
-        span = TRACING.tracer.call(me, server, request)
+    if (tracer := TRACING.tracer) is not None:
+        span = tracer.call(me, server, request)
         if span is not None:
             return _traced_call(me, server, request, timeout, span, wait)
     pid = server if type(server) is Pid else resolve(me, server, request, timeout, wait)
@@ -608,8 +608,8 @@ def cast(server: Dest, request: Any) -> None:
         me = current()
         sched = me.sched
     node = me.node
-    if TRACING.tracer is not None:
-        span = TRACING.tracer.cast(me, server, request)
+    if (tracer := TRACING.tracer) is not None:
+        span = tracer.cast(me, server, request)
         if span is not None:
             _traced_cast(me, server, request, span)
             return
@@ -675,9 +675,9 @@ def caller() -> From:
     me = current()
     if not isinstance(me.server, Loop) or running_task() not in (None, getattr(me, "task", None)):
         raise BadArgument("call gen_server.caller() in the method itself, and pass its result on")
-    if me.handling is None or me.server.starter is me.handling:
+    if (handling := me.handling) is None or me.server.starter is handling:
         return From(me.pid, next(me.node.numbers), me.pid)
-    return me.handling
+    return handling
 
 
 def reply(from_: From, value: Any) -> None:
@@ -739,7 +739,8 @@ def abcast(name: str | type, request: Any, nodes: list[str] | None = None) -> No
 
 def _all_nodes() -> list[str]:
     node = current().node
-    return [node.name, *(node.router.nodes() if node.router is not None else ())]
+    router = node.router
+    return [node.name, *(router.nodes() if router is not None else ())]
 
 
 @overload

@@ -601,8 +601,8 @@ class BehaviourLoop:
         If one of them fails, that is the reason instead.
         """
         last: Any = None
-        if self.proc.term is not None and is_word(reason, NORMAL):
-            self.proc.term.spare_last_tasks(self.proc)
+        if (term := self.proc.term) is not None and is_word(reason, NORMAL):
+            term.spare_last_tasks(self.proc)
         self.proc.begin_callback()
         if self.suspended or self.lost_lease is not None:
             put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does
@@ -649,8 +649,8 @@ class BehaviourLoop:
             report_termination(self, reason, error, item)
             if error is not None:
                 pass_on_cause(self.proc, reason, error)
-        if self.proc.term is not None and is_word(reason, NORMAL):
-            self.proc.term.spare_last_tasks(self.proc)  # those of ``terminate``
+        if (term := self.proc.term) is not None and is_word(reason, NORMAL):
+            term.spare_last_tasks(self.proc)  # those of ``terminate``
         if then is not None:
             then()
         raise ProcessExit(reason) from None

@@ -12,12 +12,14 @@ FEATURE = WHOLE_VALUES  # that release was the first to announce it in the hands
 
 def is_outdated(node: Node, peer: str) -> bool:
     """Return whether ``peer`` is connected and runs a release before ``OLDEST_RELEASE``."""
-    return node.router is not None and node.router.lacks(peer, FEATURE)
+    router = node.router
+    return router is not None and router.lacks(peer, FEATURE)
 
 
 def is_recent(node: Node, peer: str) -> bool:
     """Return whether ``peer`` is connected and runs ``OLDEST_RELEASE`` or a later one."""
-    return node.router is not None and node.router.understands(peer, FEATURE)
+    router = node.router
+    return router is not None and router.understands(peer, FEATURE)
 
 
 def refusal(peer: str, subject: str) -> str:

@@ -95,8 +95,8 @@ def call_leader(
             known.look_up()
         elif tried or known.pid is None:
             known.refresh()
-        if known.lookups > lookups and isinstance(known.failure, StoreRefused):
-            raise StoreRefused(*known.failure.args)
+        if known.lookups > lookups and isinstance(failure := known.failure, StoreRefused):
+            raise StoreRefused(*failure.args)
         tried = True
         return known.pid if election.remembers_leader or known.failure is None else None
 

@@ -191,5 +191,6 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
 
 def _trace(child: Pid) -> Any:
     """Return the trace context for a request that is passed on."""
-    sending = None if TRACING.tracer is None else TRACING.tracer.sending(current())
+    tracer = TRACING.tracer
+    sending = None if tracer is None else tracer.sending(current())
     return None if sending is None else sending.to(child)

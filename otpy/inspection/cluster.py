@@ -58,7 +58,7 @@ class Cluster:
         self.refusing: Collection[str] = ()  # nodes that are known to have another cookie
         # When the nodes were last asked for others; None if discovery finds these.
         self.met: float | None = None
-        if not (isinstance(node.router, Mesh) and node.router.inspects):
+        if not (isinstance(mesh := node.router, Mesh) and mesh.inspects):
             self.known[node.name] = None
 
     def ask(

@@ -255,9 +255,9 @@ def why_gave_up(node: Node, supervisor: Pid) -> str | None:
 
 def _held(node: Node) -> Iterator[dict[str, Any]]:
     """Yield the green processes that block their scheduler now."""
-    if node.watchdog is None:
+    if (watchdog := node.watchdog) is None:
         return
-    for proc, seconds, callback in node.watchdog.holding():
+    for proc, seconds, callback in watchdog.holding():
         what = shown(callback).strip("'") if callback is not None else "its code"
         text = f"{what} has blocked the other green processes for {seconds:.1f} s"
         yield _warning("scheduler_held", proc, text)

@@ -227,11 +227,11 @@ class ClusterPoller:
         node = self.cluster.node
         found = {row["node"]: row["sees"] or () for row in list(self._rows.values())}
         seen = {other for name, sees in found.items() if name not in self._silent for other in sees}
-        if not isinstance(node.router, Mesh):
+        if not isinstance(mesh := node.router, Mesh):
             return seen
-        entries = node.router.discovery.first(0.0)
+        entries = mesh.discovery.first(0.0)
         seen |= {entry.name for entry in entries if not entry.hidden}
-        return seen | (set(node.router.connected) - set(node.connections.inspectors))
+        return seen | (set(mesh.connected) - set(node.connections.inspectors))
 
     def _probe(self, name: str) -> None:
         """Ask a silent node again, unless the last question still waits for its answer."""

@@ -259,7 +259,8 @@ class Pool(InternalServer[Dispatcher], green=False):
         assert pid is not None
         ref = me.pid.request(me.tag_for(pid, Proof.ANY))
         self._expect(worker, pid, ref)
-        sending = None if TRACING.tracer is None else TRACING.tracer.sending(me)
+        tracer = TRACING.tracer
+        sending = None if tracer is None else tracer.sending(me)
         trace = None if sending is None or kind != "call" else sending.to(pid)
         signal = CallSignal(me.pid, pid, ref, kind, request, trace)
         if kind != "call" or not self._put(pid, signal):

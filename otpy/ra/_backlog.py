@@ -69,11 +69,11 @@ class Backlog:
         """Return whether a node is busy; the process then gets ``Writable`` later."""
         here, pid = self.me.node, self.me.pid
         busy = here.connections.busy
-        if not busy or here.router is None:
+        if not busy or (router := here.router) is None:
             return False
         for who in (node, (node, pid)):
             if who in busy:
-                here.router.when_free(who, partial(self.me.put, Writable(node)))
+                router.when_free(who, partial(self.me.put, Writable(node)))
                 return True
         return False
 

@@ -215,7 +215,8 @@ def find(node: Node, name: Name) -> Table:
     key = name if type(name) is str else local_key(name)
     pid = node.names.table.get(key)
     proc = node.procs.get(pid) if pid is not None else None
-    found = proc.dictionary.get(TABLE) if proc is not None and proc.dictionary else None
+    dictionary = proc.dictionary if proc is not None else None
+    found = dictionary.get(TABLE) if dictionary else None
     if found is None:
         raise NotRegistered(f"unknown registry: {shown(name)}")
     table: Table = found

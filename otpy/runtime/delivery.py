@@ -90,8 +90,8 @@ def answer_later(me: Process, from_: From, ok: bool, value: Any) -> None:
     """Answer a deferred call from any process, and remove it from the server's pending calls."""
     if me.pid == from_.server:
         answer_call(me, from_, ok, value)
-        if me.deferred:
-            me.deferred.pop(from_.ref, None)
+        if deferred := me.deferred:
+            deferred.pop(from_.ref, None)
         return
     server = me.node.procs.get(from_.server)
     if ok and me.alive and behaviour_of(server).holds_reply(from_, value):

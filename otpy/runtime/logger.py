@@ -231,7 +231,7 @@ def _finish() -> None:
     """
     LOG_THREAD.settle(EXIT_TIMEOUT)
     handlers: dict[int, logging.Handler] = {}
-    for name in _NAMES:
+    for name in _NAMES.copy():  # a daemon thread may still import a module
         above: logging.Logger | None = logging.getLogger(name)
         while above is not None:
             handlers.update((id(one), one) for one in above.handlers)

@@ -297,8 +297,8 @@ class Node:
         return list(self.orphans.awaited())
 
     def _end(self, timeout: float) -> None:
-        if self.router is not None:
-            self.router.stop()
+        if (router := self.router) is not None:
+            router.stop()
         # Not ``items()``: its tuples may start a garbage collection, in which other threads run.
         for proc in list(self.procs.values()):
             proc.submit(ExitSignal(proc.pid, proc.pid, "kill", False))
@@ -326,10 +326,10 @@ class Node:
         not connect to it again until it is restarted. The node takes over no leadership and begins
         no cron job any more. Draining cannot be undone. ``stop`` begins with it.
         """
-        if self.router is not None and not self.is_forked_child:
+        if (router := self.router) is not None and not self.is_forked_child:
             if self.readiness.phase != "stopping":
                 self.readiness.enter("draining", "drain")
-            self.router.drain()
+            router.drain()
 
     def halt(self, reason: Any, timeout: Seconds = 5.0) -> None:
         """Stop the node on a separate thread, and return at once: ``init:stop``."""

@@ -43,11 +43,11 @@ def checked(what: str, name: object) -> str:
 
 def router_of(node: Node, what: str) -> Router:
     """Return the node's router; raises ``NotDistributed``."""
-    if node.router is None:
+    if (router := node.router) is None:
         raise NotDistributed(
             f"{what}: {node.name} has no mesh; call node.start or start_mesh first"
         )
-    return node.router
+    return router
 
 
 # Names and views of nodes.
@@ -78,8 +78,9 @@ def list_(which: Which | list[Which] = "visible") -> list[str]:
     Raises ``BadArgument``.
     """
     node = current().node
-    connected = node.router.nodes("all") if node.router is not None else []
-    hidden = node.router.nodes("hidden") if node.router is not None else []
+    router = node.router
+    connected = router.nodes("all") if router is not None else []
+    hidden = router.nodes("hidden") if router is not None else []
     groups = {
         "visible": [name for name in connected if name not in hidden],
         "hidden": hidden,

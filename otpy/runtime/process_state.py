@@ -719,7 +719,8 @@ class Process:
             case ReplySignal(ref=ref):
                 return self.announce() if work.discard(ref.number) else None
             case ExitSignal(reason=reason, link=False) if is_word(reason, KILL):
-                for term in self.term.held_by(self) if self.term is not None else ():
+                innermost = self.term
+                for term in innermost.held_by(self) if innermost is not None else ():
                     self.node.kernel.post(None, term.kill)
                 if self.ending.phase == "spared":
                     self.ending = Ending("lingering", self.ending.reason, work)
@@ -771,8 +772,8 @@ class Process:
             return self.die(KILLED, is_kill=True)
         if self._traps(sender):
             item: Any = Exit(sender, reason)
-            if self.term is not None and not signal.link:
-                for term in self.term.held_by(self):
+            if (innermost := self.term) is not None and not signal.link:
+                for term in innermost.held_by(self):
                     item = term.trapped(item)
             self._append_exit(sender, item)
             return None
@@ -781,8 +782,8 @@ class Process:
         return self.die(reason, is_by_signal=True)
 
     def _append_exit(self, sender: Pid, item: Any) -> None:
-        if self.term is not None and self.server is not None:
-            self.server.prepare_exit(sender)
+        if self.term is not None and (server := self.server) is not None:
+            server.prepare_exit(sender)
         self.append(item)
 
     def _on_overflowed(self, signal: Overflowed) -> Effects:
@@ -854,7 +855,8 @@ class Process:
             self.raise_dead()
 
     def _traps(self, sender: Pid) -> bool:
-        return self.trap_exit or (self.server is not None and self.server.ends_in_order(sender))
+        server = self.server
+        return self.trap_exit or (server is not None and server.ends_in_order(sender))
 
     def _on_monitor(self, signal: MonitorSignal) -> Effects:
         if self.monitored_by is None:
@@ -987,8 +989,8 @@ class Process:
         for ref in [ref for ref, by in (self.monitored_by or {}).items() if by[0].node == peer]:
             del self.monitored_by[ref]  # type: ignore[union-attr]  # not None: it had items
         # ``call_to`` stays set after an answer; ``take_reply`` checks that the call still waits.
-        if self.call_to is not None and self.call_to[1].node == peer:
-            self.take_reply(self.call_to[0], False, ("nodedown", peer))
+        if (called := self.call_to) is not None and called[1].node == peer:
+            self.take_reply(called[0], False, ("nodedown", peer))
         return effects
 
     def die(self, reason: Any, is_kill: bool = False, is_by_signal: bool = False) -> Effects:
@@ -1013,7 +1015,7 @@ class Process:
         if may_outlive_term and runs_code(self):
             self.node.old_terms.watch_dead(self)
         if lingers:
-            stopper = None if self.term is None else self.term.stopper_of(self)
+            stopper = None if (term := self.term) is None else term.stopper_of(self)
             self.handling = None if stopper is not None else self.handling
             self._fail_calls(reason, effects)
             self.handling = stopper
@@ -1031,8 +1033,8 @@ class Process:
         effects: list[Signal] = []
         reason, pid = self.reason, self.pid
         self.node.clean_up(self)
-        if self.term is not None:
-            self.term.remove(self)
+        if (term := self.term) is not None:
+            term.remove(self)
         for listener in list(self.node.end_listeners.values()):
             effects.extend(listener(pid))
         self._fail_calls(reason, effects)

@@ -146,7 +146,8 @@ def class_of(proc: Process) -> Any:
     """Return the callback class of a behaviour, or the user's function of another process."""
     module = (proc.server or NO_LOOP).module
     if module is None:
-        return user_function(proc.fn) if proc.fn is not None else None
+        fn = proc.fn
+        return user_function(fn) if fn is not None else None
     instance: object = module
     kind = type(instance)
     return module._otpy_callback_class() if stands_for_another(kind) else kind
@@ -173,9 +174,10 @@ def called(proc: Process) -> str:
 
 def initial_call(proc: Process) -> str | None:
     """Return the name of the function that a process began with; a behaviour's is its ``init``."""
-    if proc.server is not None:
-        return proc.server.initial_call
-    return function_name(user_function(proc.fn)) if proc.fn is not None else None
+    if (server := proc.server) is not None:
+        return server.initial_call
+    fn = proc.fn
+    return function_name(user_function(fn)) if fn is not None else None
 
 
 def user_function(fn: Any) -> Any:

@@ -661,8 +661,8 @@ class Scheduler:
         if not self.inbound:
             self.poller.wait(-1.0 if due is None else min(max(0.0, due - self.now()), 3600.0))
         self._sleeping = False
-        if self.on_wake is not None:
-            self.on_wake()
+        if (on_wake := self.on_wake) is not None:  # read once, because other threads clear it
+            on_wake()
         if self.inbound and not self.ready and not self.after_dispatch:
             self.poll()  # now, instead of after another turn of the loop
         return True

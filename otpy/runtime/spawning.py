@@ -137,8 +137,8 @@ def launch(
                 if me.links is None:
                     me.links = {}
                 me.links[pid] = None
-                if me.term is not None:
-                    me.term.admit(me, proc)
+                if (term := me.term) is not None:
+                    term.admit(me, proc)
             if ref is not None:
                 Monitor(pid, None).enter(me, ref)
         if link and node.has_elections:

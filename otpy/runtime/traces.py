@@ -88,15 +88,16 @@ TRACING = Tracing()
 
 def start(proc: "Process", traceparent: str | None = None) -> None:
     """Start a process, in the present context if there is a tracer."""
-    if TRACING.tracer is None:
+    if (tracer := TRACING.tracer) is None:
         proc.start()
     else:
-        TRACING.tracer.start(proc, traceparent)
+        tracer.start(proc, traceparent)
 
 
 def bound(fn: Callable[..., Any]) -> Callable[..., Any]:
     """Return a function that runs ``fn`` in the present context; ``fn`` without a tracer."""
-    return fn if TRACING.tracer is None else TRACING.tracer.bound(fn)
+    tracer = TRACING.tracer
+    return fn if tracer is None else tracer.bound(fn)
 
 
 def handled(me: "Process", item: Any, trace: Trace, work: Callable[[], Any]) -> Any:

@@ -384,8 +384,8 @@ def adopt(me: Process, pid: Pid, fn: Callable[..., T], link: bool) -> Task[T]:
     try:
         if link:
             process.link(pid)
-            if me.term is not None:
-                me.term.adopt(me, pid)
+            if (term := me.term) is not None:
+                term.adopt(me, pid)
             if me.node.has_elections and (proc := me.node.procs.get(pid)) is not None:
                 pass_on_terms(proc)
         ref = process.monitor(pid, alias="demonitor")

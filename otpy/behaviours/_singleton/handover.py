@@ -111,8 +111,8 @@ def is_connected(me: Process, dest: Pid | At) -> bool:
     node = me.node
     if node.is_here(dest) or dest.node in node.connections.peers:
         return True
-    if node.router is not None:
-        node.router.reach(dest.node, lambda _: None)
+    if (router := node.router) is not None:
+        router.reach(dest.node, lambda _: None)
     return False
 
 

@@ -175,8 +175,9 @@ def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
 def as_sent(me: Process, pid: Pid, request: Any) -> Any:
     """Return the request to send, which is a copy for a durable server on this node."""
     proc = None if type(request) in PLAIN else me.node.procs.get(pid)
-    if proc is not None and type(proc.server) is DurableLoop and proc.server.has_table:
-        return copy_of_request(proc.server.child[0], request)
+    loop = None if proc is None else proc.server
+    if type(loop) is DurableLoop and loop.has_table:
+        return copy_of_request(loop.child[0], request)
     return request
 
 

@@ -162,8 +162,8 @@ class TermPerChild(Term):
     __slots__ = ()
 
     def admit(self, starter: Process, proc: Process) -> None:
-        if self.outer is not None:
-            self.outer.admit(starter, proc)
+        if (outer := self.outer) is not None:
+            outer.admit(starter, proc)
         proc.term = ChildTerm(proc, self.name)
 
 
@@ -204,11 +204,11 @@ def local_child_of(proc: Process) -> LocalChild | None:
     procs = proc.node.procs
     for one in (proc.pid, *proc.ancestors):
         above = procs.get(one) if isinstance(one, Pid) else None
-        if above is not None and above.dictionary and LOCAL_CHILD in above.dictionary:
-            found: LocalChild = above.dictionary[LOCAL_CHILD]
+        if above is not None and (dictionary := above.dictionary) and LOCAL_CHILD in dictionary:
+            found: LocalChild = dictionary[LOCAL_CHILD]
             return found
-        if above is not None and isinstance(above.server, ChildLoop):
-            return above.server.local_child()
+        if above is not None and isinstance(loop := above.server, ChildLoop):
+            return loop.local_child()
     return None
 
 

@@ -92,8 +92,8 @@ class Answers:
             return STARTING
         local = self.host.local_keys.get(identity)
         self._expect_request(identity)
-        if local is not None and local.failed_starts is not None:
-            self._hurry(local, local.failed_starts)
+        if local is not None and (failed := local.failed_starts) is not None:
+            self._hurry(local, failed)
         if children.is_listed(identity):
             return self._check_entry(identity, children.entries[identity][1])
         if any(one.has_seen_failure for one in self.askers[identity]):

@@ -1013,8 +1013,8 @@ class DurableLoop(KeyLoop):
         failure = failure or self.saving.doubt
         if failure is not None and self.life.keeps_last_changes:
             self.saving.fail_callers(failure)
-            if self.proc.handling is not None:
-                answer_later(self.proc, self.proc.handling, False, failure)
+            if (handling := self.proc.handling) is not None:
+                answer_later(self.proc, handling, False, failure)
         self.life.stopped(has_succeeded=failure is None)
         if self.task_replies is not None:
             self.task_replies.send_last()

@@ -80,8 +80,8 @@ def has_waiting_caller(me: Process, replies: Iterable[HeldReply]) -> bool:
     """Return whether a caller waits for one of these replies, or for another call to ``me``."""
     callers = [reply.from_ for reply in replies if reply.is_wanted(me)]
     callers += [item.from_ for item in queued(me) if issubclass(type_of(item), Call)]
-    if me.handling is not None:
-        callers.append(me.handling)
+    if (handling := me.handling) is not None:
+        callers.append(handling)
     return any(still_waits(me, from_) for from_ in callers)
 
 

@@ -129,7 +129,8 @@ def find(node: Node, name: Name) -> tuple[Registries, LocalRegistry]:
     """Return the registry with this name. Raises ``NotRegistered``."""
     pid = node.names.table.get(name if type(name) is str else local_key(name))
     proc = node.procs.get(pid) if pid is not None else None
-    found = proc.dictionary.get(REGISTRY) if proc is not None and proc.dictionary else None
+    dictionary = proc.dictionary if proc is not None else None
+    found = dictionary.get(REGISTRY) if dictionary else None
     if found is None:
         raise NotRegistered(
             f"unknown horde.registry: {shown(name)}; no registry of that name runs here. Each node "

@@ -33,5 +33,6 @@ def start_on_demand(node: Node, name: str, server: type[InternalServer[Any]]) ->
 
 def possible_hosts(node: Node) -> list[str]:
     """Return the connected nodes that may run a horde, leaving out outdated and Erlang nodes."""
-    peers = () if node.router is None else node.router.nodes("all")
+    router = node.router
+    peers = () if router is None else router.nodes("all")
     return [peer for peer in peers if is_recent(node, peer)]

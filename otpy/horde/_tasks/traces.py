@@ -14,21 +14,22 @@ LINK = "link "
 
 def saved_trace(is_delayed: bool) -> str | None:
     """Return the current trace's header for saving with a new task, or None outside a trace."""
-    header = None if TRACING.tracer is None else TRACING.tracer.header()
+    tracer = TRACING.tracer
+    header = None if tracer is None else tracer.header()
     return LINK + header if header and is_delayed else header
 
 
 def span_of(name: str, saved: str | None) -> AbstractContextManager[None]:
     """Return the span of one attempt of a task."""
-    if TRACING.tracer is None:
+    if (tracer := TRACING.tracer) is None:
         return nullcontext()
-    return TRACING.tracer.resume(name, saved and saved.removeprefix(LINK), is_link(saved))
+    return tracer.resume(name, saved and saved.removeprefix(LINK), is_link(saved))
 
 
 def note_error(error: BaseException) -> None:
     """Note in the span of the current attempt that it has failed."""
-    if TRACING.tracer is not None:
-        TRACING.tracer.note_error(error)
+    if (tracer := TRACING.tracer) is not None:
+        tracer.note_error(error)
 
 
 def is_link(saved: str | None) -> bool:

@@ -237,7 +237,7 @@ class Deadlocks:
                 by_node.setdefault(place, []).append(call)
         _end(node, _put_off(node, by_node.pop(node.name, [])))
         for place, its_calls in by_node.items():
-            if node.router is not None and node.router.understands(place, IDLE_CALLS):
+            if (router := node.router) is not None and router.understands(place, IDLE_CALLS):
                 _run_on(node, place, check_for_peer, its_calls)
 
 

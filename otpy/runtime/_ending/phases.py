@@ -176,7 +176,8 @@ def linger(dead: "Process", effects: list[Signal], is_kill: bool) -> bool:
     pool_call = dead.offload_tag if dead.offload_tag == dead.call_tag else 0
     may_have_work = is_in_code or pool_call or dead.links or dead.node.orphans
     names = dead.node.cluster_names(dead.pid) if may_have_work else []
-    terms = [one for one in dead.term.held_by(dead) if one.close()] if dead.term else ()
+    innermost = dead.term
+    terms = [one for one in innermost.held_by(dead) if one.close()] if innermost else ()
     if terms and not names:
         names = [term.name for term in terms]
     own = LingeringWork(dead, names) if names else None

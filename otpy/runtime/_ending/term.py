@@ -124,8 +124,8 @@ class Term:
             self.members[proc] = starter
             if starter.server is not None and proc.server is None:
                 note_task(starter, proc.pid)
-        elif self.outer is not None:
-            self.outer.admit(starter, proc)
+        elif (outer := self.outer) is not None:
+            outer.admit(starter, proc)
 
     def spare_last_tasks(self, server: Process) -> None:
         """Let the tasks of the present callback finish, because it stops its server normally."""
@@ -283,8 +283,8 @@ def is_task_stopped() -> bool:
 
 def check_holder(proc: Process | None) -> None:
     """Let the terms of a process check whether it still has its global name."""
-    if proc is not None and proc.alive and proc.term is not None:
-        for term in proc.term.held_by(proc):
+    if proc is not None and proc.alive and (innermost := proc.term) is not None:
+        for term in innermost.held_by(proc):
             term.check()
 
 

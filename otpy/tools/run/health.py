@@ -72,7 +72,8 @@ class Health:
         """Return why the program should get no requests; nothing if it is ready."""
         if self.reason or self.node is None:
             return self.reason
-        seen = 1 + len(self.node.router.nodes()) if self.node.router is not None else 1
+        router = self.node.router
+        seen = 1 + len(router.nodes()) if router is not None else 1
         return f"{seen} of {self.min_nodes} nodes" if seen < self.min_nodes else ""
 
     def problems(self) -> str:
@@ -89,7 +90,7 @@ class Health:
     def _status(self) -> str:
         node = self.node
         assert node is not None
-        others = len(node.router.nodes()) if node.router is not None else 0
+        others = len(router.nodes()) if (router := node.router) is not None else 0
         led = sorted(leads(node))
         more = ", ..." if len(led) > SHOWN_NAMES else ""
         listed = ", ".join(led[:SHOWN_NAMES]) or "nothing"
