@@ -109,14 +109,15 @@ class Cron(GenServer["Scheduler"]):
     - ``wait_for_killed``: whether a killed job counts as running until its thread has ended; True
       by default. With False, the job's next attempt and later slots may run beside that thread.
 
-    **Code around each job.** The context manager from ``around`` runs on the job's thread. For a
-    coroutine function, that is the event loop's thread. An async context manager works for both
-    kinds of job, and runs on the event loop. If a manager supports both protocols, plain jobs use
-    ``with``, and coroutines use ``async with``. The manager sees the job's exception, but cannot
-    suppress it. If the manager itself raises, the attempt fails.
+    **Code around each job.** Use ``around`` if all your jobs need the same setup or cleanup, such
+    as returning a database connection to its pool. In a Django project, otpy already takes care of
+    Django's connections.
 
-    For example, use ``around`` to return a database connection to its pool. In a Django project,
-    otpy already takes care of Django's connections.
+    The context manager from ``around`` runs on the job's thread. For a coroutine function, that is
+    the event loop's thread. An async context manager works for both kinds of job, and runs on the
+    event loop. If a manager supports both protocols, plain jobs use ``with``, and coroutines use
+    ``async with``. The manager sees the job's exception, but cannot suppress it. If the manager
+    itself raises, the attempt fails.
 
     **Ledgers.** You can write the URL as for SQLAlchemy, such as ``postgresql+psycopg://...``, and
     otpy ignores whitespace and quotes around it. You can also pass SQLAlchemy's URL object, or a

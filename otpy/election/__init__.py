@@ -4,7 +4,7 @@ Give an election, such as ``Postgres`` or ``Etcd``, to any child with
 ``supervisor.child_spec(child, election=...)``, or to a subclass of ``Leader``. The processes that
 compete are the *candidates*, the winner is the *leader*, and the time for which it leads is its
 *term*. Either your nodes decide among themselves, or an outside *store* does, such as your
-database.
+database. In tests, you can use ``election.Memory`` in place of a real store.
 
 ## A child with an election
 

@@ -94,7 +94,8 @@ class Consul(StoreElection):
     **A change of Consul's own leader can end your leader's term.** No lease is renewed while
     Consul's servers elect a leader among themselves. With Consul's default settings, that can take
     18 seconds, which is longer than the default ``ttl``. Terms do not overlap, but nobody may lead
-    for ten seconds or so. Pass ``ttl=30`` to ride out these elections.
+    for ten seconds or so. Pass ``ttl=30`` to ride out these elections. The price is that a dead
+    leader takes longer to replace.
 
     However long the ``ttl`` is, a term lasts at most 60 seconds without a renewal. If the agent
     that your leader uses leaves Consul's cluster, as in a restart, nobody is elected for one more

@@ -109,9 +109,11 @@ class Redis(ServerElection):
     the leader and still accepts writes. Fencing tokens follow Redis's clock, so they keep growing
     after a loss of data, unless that clock is set back.
 
-    An election goes on while Redis has reached ``maxmemory`` and refuses other writes. Redis 8 also
-    refuses new subscriptions while it is full. A candidate that connects in that time polls
-    instead, and takes over a second or two later than usual.
+    An election goes on while Redis has reached ``maxmemory`` and refuses other writes, because it
+    needs only one small hash that never grows. So if a Celery queue has filled Redis, the leader
+    that drains the queue still runs, and another node can take over. Redis 8 also refuses new
+    subscriptions while it is full. A candidate that connects in that time polls instead, and takes
+    over a second or two later than usual.
     """
 
     url: Url = field(repr=False)  # it may have a password

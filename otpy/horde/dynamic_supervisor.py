@@ -46,9 +46,8 @@ nodes report this as ``horde_children_wait``.
 During a rolling deploy, start arguments, handed-over states and registry values travel between old
 and new code. They follow the same rules as any other value whose class changes. Suppose that your
 new release hands over an instance of a new class. An old node cannot decode that state, so it
-leaves the child to the new nodes. If no node can decode the state, as after a rollback, the child
-waits. The waiting state exists only in memory, so keep at least one node up until you have deployed
-code that can read it.
+leaves the child to the new nodes. If you then roll back, the child has to wait. Its state exists
+only in memory, so keep at least one node up until you have deployed code that can read it.
 """
 
 from inspect import Signature

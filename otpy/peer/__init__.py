@@ -98,8 +98,9 @@ def start_link(
     """Start a peer; return the process that controls it, which is linked to the caller.
 
     With a ``name`` such as ``"b@127.0.0.1"`` the peer calls ``start_node(name, **options)``.
-    Without one it is in no cluster. It first imports ``modules``, so that other nodes can send it
-    their classes. ``register`` is a local name for the process that controls it.
+    That function does not read ``OTPY_CLUSTER``, so pass the database's URL as ``cluster=`` if you
+    use one. Without a name, the peer is in no cluster. It first imports ``modules``, so that other
+    nodes can send it their classes. ``register`` is a local name for the process that controls it.
 
     The peer is killed if it has more than ``max_memory`` bytes resident. When it is stopped, its
     node has ``shutdown`` seconds. If its OS process ends by itself, the controlling process ends
