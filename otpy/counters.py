@@ -1,6 +1,6 @@
 """Counters that any process of a node changes without a message: Erlang's ``counters``.
 
-If you only want to count a few things, such as requests and errors, you need no table.
+If you only want to count a few things, such as requests and errors, you need no ``ets`` table.
 ``counters.new`` returns an array of integers, numbered from 1, which any process of the node can
 change without losing an update::
 
@@ -12,8 +12,8 @@ change without losing an update::
     assert counters.exchange(statistics, ERRORS, 0) == 5  # reads and resets
 
 The integers live as long as anything refers to them. They do not wrap around, because Python's
-grow. ``add_get``, ``sub_get``, ``exchange`` and ``compare_exchange`` are those of Erlang's
-``atomics``.
+integers have no limit. ``add_get``, ``sub_get``, ``exchange`` and ``compare_exchange`` correspond
+to the functions of Erlang's ``atomics``.
 
 All functions raise ``BadArgument`` for an index that does not exist, and for a value that is not an
 int.

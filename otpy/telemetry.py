@@ -407,11 +407,11 @@ PROBLEMS: dict[str, tuple[str, str]] = {
         "The report shows where the code is waiting. A tick is reported after ten intervals, but "
         "after at least 10 seconds and at most an hour. Any other callback is reported after 10 "
         "seconds if its server has `every=`, is a singleton, is supervised by a singleton, or runs "
-        "in a horde. With a `stall_limit`, the node reports nothing until half of that time has "
-        "passed, so use `stall_limit=math.inf` for a callback that is meant to run forever. In any "
-        "other server, a slow `init` does not count as a problem. But the supervisor cannot start "
-        "the later children until `init` returns, so after 10 seconds you get one warning with the "
-        "stack",
+        "in a horde. In any other server, a slow `init` does not count as a problem. But the "
+        "supervisor cannot start the later children until `init` returns, so after 10 seconds you "
+        "get one warning with the stack. With a `stall_limit`, the node reports nothing until half "
+        "of that limit has passed, so use `stall_limit=math.inf` for a callback that is meant to "
+        "run forever",
     ),
     "child_failing": (
         "the child and its supervisor",
@@ -508,7 +508,7 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "horde_other_writer": (
         "the horde",
         "A program outside this cluster has changed the saved state of a durable server that is "
-        "running here",
+        "running here. This is not reported with `OTPY_CLUSTER=none`, where it is expected",
     ),
     "horde_outdated_node": (
         "the horde or registry",

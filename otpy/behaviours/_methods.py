@@ -237,8 +237,9 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     request, as in ``("route", Auction.bid(5))``.
 
     **Types.** A return annotation may combine ``Reply``, ``NoReply`` and ``Stop`` with one plain
-    type, as in ``int | NoReply[Lot]``. If the method is async or returns one of these three
-    results, mypy checks the reply only if the method's annotations do not contain ``Any``.
+    type, as in ``int | NoReply[Lot]``, where ``Lot`` is the type of the state. If the method is
+    async or returns one of these three results, mypy checks the reply only if the method's
+    annotations do not contain ``Any``.
 
     If a later reply can have several types, put them inside ``Reply``, as in
     ``Reply[Lot, int | str] | NoReply[Lot]``.

@@ -147,10 +147,11 @@ class GenStage(GenServer[S], Generic[S]):
     that option, the event waits in the consumer. If the subscription ends first, the event is lost,
     and the log says so.
 
-    Such an event is not confirmed, and does not count towards ``max_deliveries``. If the producer
-    keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are waiting,
-    the consumer gets no further events in their place. If a producer cannot read the ``selector``
-    or ``partition`` of a subscription, the subscription ends with ``("unreadable", why)``.
+    An unreadable event is not confirmed, and does not count towards ``max_deliveries``. If the
+    producer keeps the event, this is reported as ``stage_events_wait``. Once 10,000 such events are
+    waiting, the consumer gets no further events in their place. If a producer cannot read the
+    ``selector`` or ``partition`` of a subscription, the subscription ends with
+    ``("unreadable", why)``.
     """
 
     _otpy_loop = StageLoop

@@ -1,8 +1,8 @@
 """Peers: whole nodes in child OS processes. Erlang's ``peer``.
 
-Start a peer if you want to run more than one server in a child, for example a whole supervision
-tree. ``peer.start_link()`` starts the node and returns a pid, and ``peer.call(pid, fn, *args)``
-then runs a function on that node. On Windows, peers need WSL.
+Start a peer if you want to run more than one server in a separate OS process, for example a whole
+supervision tree. ``peer.start_link()`` starts the node and returns a pid, and
+``peer.call(pid, fn, *args)`` then runs a function on that node. On Windows, peers need WSL.
 
 A peer is controlled through a socket pair, so it needs no cluster and opens no port. It ends with
 the process that controls it, and with this program. Its log records and output appear here.

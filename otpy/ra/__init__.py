@@ -78,8 +78,8 @@ the outcome of each, as shown above.
 
 One mistake escapes such a test. A machine that depends on the order of a set behaves consistently
 within one OS process, but may behave differently on the next node.
-``testing.assert_deterministic(Counter, [5, 1])`` finds this by comparing several OS processes with
-different hash seeds.
+``testing.assert_deterministic(machine, commands)`` finds this by comparing several OS processes
+with different hash seeds.
 
 ## Failures that need your attention
 

@@ -52,6 +52,7 @@ class Backoff(DataClass, frozen=True):
 
         from tenacity import wait_incrementing, wait_random
 
+        from otpy import GenServer, Ok, gen_server, supervisor
         from otpy.testing import eventually
 
         failures = [ConnectionError("the broker is down")] * 3

@@ -76,7 +76,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     ``async def``. In an async function, use ``aio.blocking`` instead of ``asyncio.to_thread``,
     whose thread would hold up the stop of the node. The function must belong to a module that the
     nodes import, and the arguments must be sendable. Use ``functools.partial`` for keyword
-    arguments.
+    arguments. The function gets copies of its arguments, so changing them does not change the
+    state. Return a result to ``then`` instead.
 
     The function runs at least once; ``task_options`` sets its time limit and its retries. Two
     attempts can overlap after a timeout, a move or a network split, because a thread cannot be
