@@ -54,7 +54,7 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._singleton.handover import call_name
 from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, start_and_wait
 from otpy.behaviours._state_mistakes import warn_of_swapped_state
-from otpy.behaviours._ticker import TICKING_CHILD, checked_interval
+from otpy.behaviours._ticker import TICKING_CHILD, checked_interval, missing_tick
 from otpy.behaviours.isolation import isolation_of
 from otpy.behaviours.results import CallResult, InitResult, Next, NoReply, Ok, Reply, Stop
 from otpy.process import Dest
@@ -274,7 +274,7 @@ class GenServer(CallbackModule, Generic[S]):
         - ``shutdown`` becomes "infinity", so that a stopping supervisor lets a running tick finish.
           The server then runs ``terminate``.
         """
-        raise RuntimeError(f"{type(self).__qualname__} has every=, but no handle_tick(self, state)")
+        raise RuntimeError(missing_tick(type(self)))
 
     def handle_continue(self, arg: Any, state: S, /) -> Next[S]:
         """Do the work that the previous callback has asked for with ``continue_=arg``.

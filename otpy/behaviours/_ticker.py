@@ -76,11 +76,20 @@ def checked_interval(cls: type, every: Any) -> float:
 
 def warn_of_missing_interval(proc: Process, cls: type) -> None:
     """Warn that a class has started with ``handle_tick``, but without ``every=``."""
-    warn_once(
-        proc.node,
+    warn_once(proc.node, missing_interval(cls))
+
+
+def missing_interval(cls: type) -> str:
+    """Return the text for a class that has ``handle_tick``, but no ``every=``."""
+    return (
         f"handle_tick of {cls.__name__} is never called, because the class has no interval; write "
-        f"class {cls.__name__}(..., every=60) for a tick each minute, or every=None for no ticks",
+        f"class {cls.__name__}(..., every=60) for a tick each minute, or every=None for no ticks"
     )
+
+
+def missing_tick(cls: type) -> str:
+    """Return the text for a class that has ``every=``, but no ``handle_tick``."""
+    return f"{cls.__qualname__} has every=, but no handle_tick(self, state)"
 
 
 class Ticker(OwnItem):

@@ -1,6 +1,6 @@
-"""The ``Cron`` processes that a supervision tree would start."""
+"""The ``Cron`` processes, and the other classes, that a supervision tree would start."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from otpy import supervisor
@@ -12,6 +12,13 @@ from otpy.terms.values import is_list, is_tuple
 
 def crons_in(tree: Any, arg: Any = None) -> Iterator[CronOptions]:
     """Yield the options of each ``Cron`` in a list of children, or below a ``Supervisor``."""
+    for cls, args in classes_in(tree, arg):
+        if issubclass(cls, Cron):
+            yield args[0]
+
+
+def classes_in(tree: Any, arg: Any = None) -> Iterator[tuple[type, Sequence[Any]]]:
+    """Yield each class that a tree would start, with the arguments of its start function."""
     children: Iterable[Any] = ()
     if is_list(tree) or is_tuple(tree):
         children = tree
@@ -22,12 +29,12 @@ def crons_in(tree: Any, arg: Any = None) -> Iterator[CronOptions]:
         yield from _in_child(child_spec(child))
 
 
-def _in_child(spec: ChildSpec) -> Iterator[CronOptions]:
+def _in_child(spec: ChildSpec) -> Iterator[tuple[type, Sequence[Any]]]:
     function, args = spec.start
     owner = getattr(function, "__self__", None)
-    if isinstance(owner, type) and issubclass(owner, Cron):
-        yield args[0]
-    elif function is supervisor.start_link:
-        yield from crons_in(args[0])
-    elif isinstance(owner, type) and issubclass(owner, Supervisor):
-        yield from crons_in(owner, *args[:1])
+    if function is supervisor.start_link:
+        yield from classes_in(args[0])
+    elif isinstance(owner, type):
+        yield owner, args
+        if issubclass(owner, Supervisor):
+            yield from classes_in(owner, *args[:1])

@@ -19,7 +19,11 @@ The children and their supervisor are called the *tree*. The setting ``OTPY`` ta
   gunicorn and Kubernetes wait. It also replaces the 8 seconds that ``manage.py otpy run --help``
   gives as the default.
 
-An unknown key or a wrong type in ``OTPY`` stops Django from starting.
+An unknown key or a wrong type in ``OTPY`` stops Django from starting. ``manage.py check`` warns of
+children that cannot be imported and of wrong options of ``Cron`` (W001), of a server whose
+``handle_tick`` or ``every=`` is missing or whose ``handle_tick`` has the wrong parameters (W002),
+and of unknown keys in ``NODE`` (W003). If ``CHILDREN`` names a function, the check does not call
+it, and so does not see the children.
 
 otpy releases Django's connections after each callback. A server with its own thread follows
 ``CONN_MAX_AGE`` in this, and keeps a connection that is still in a transaction.
@@ -46,6 +50,15 @@ In a test with ``@pytest.mark.django_db(transaction=True)``, otpy keeps cron's l
 of durable servers in the test database, even if your children name another database by URL. Each
 test begins with an empty ledger and no saved states. ``DatabaseElection`` uses the test database
 too, and ``election.in_database`` is held in memory. Other elections are not redirected.
+
+The nodes of the fixtures ``cluster`` and ``drill`` are programs of their own, which read your
+settings anew. So call ``django.setup()`` in the test's module, above the imports of your models.
+For a drill, also import your children there, and name the tree by that module.
+
+In a test with the mark above, the aliases of ``DATABASES`` lead to the test databases on these
+nodes too, except for test mirrors. Without the mark, they may lead to your real databases.
+**Nothing else is redirected on these nodes**, so they use your real mail backend, and any database
+that you name by URL.
 """
 
 from typing import Any

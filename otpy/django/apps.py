@@ -12,7 +12,7 @@ from django.db import connections
 from django.db.models.signals import post_migrate
 from django.utils.decorators import sync_and_async_middleware
 
-from otpy.django._checks import check_children
+from otpy.django._checks import check_children, check_node
 from otpy.django._framework import Django
 from otpy.django._ledger import empty_stores
 from otpy.django._rollback import RollbackLedgers
@@ -40,6 +40,7 @@ class OtpyConfig(AppConfig):
         self.rollback_ledgers = RollbackLedgers()
         JOINED.framework = Django()
         checks.register(check_children)
+        checks.register(check_node)
         post_migrate.connect(_migrated)
         path = f"{__name__}.{application_loaded.__name__}"
         if path not in settings.MIDDLEWARE:

@@ -8,8 +8,9 @@ If the tree cannot start, or ends, the worker keeps serving your views. It repor
 ``worker_tree``, and starts the tree again after a pause. Commands and tests start no tree.
 """
 
+import sys
 from collections.abc import Callable, Iterable
-from functools import partial
+from functools import cache, partial
 from typing import Any, Unpack
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
@@ -19,7 +20,7 @@ from otpy.asgi._worker_node import check_no_cluster
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.runtime.node import Node
 from otpy.terms.values import Seconds, all_in_seconds
-from otpy.wsgi._tree import SHUTDOWN, START_WAIT, Plan
+from otpy.wsgi._tree import LOG, SHUTDOWN, START_WAIT, Plan
 from otpy.wsgi._worker import WORKER
 
 
@@ -103,9 +104,23 @@ def tree_runs() -> bool:
     """Return whether this worker's children have started, and their supervisor still runs.
 
     Call this in your readiness view, with either ``Lifespan`` or Django. It never waits. The result
-    is False wherever no children are started, for example in a test or a command.
+    is False wherever no children are started, for example in a test or a command. It stays True
+    while the supervisor keeps restarting a child, such as a job whose tick always crashes.
     """
-    return WORKER.host is not None and WORKER.host.tree_runs()
+    if WORKER.host is None:
+        _warn_of_missing_app()
+        return False
+    return WORKER.host.tree_runs()
+
+
+@cache  # so that only the first call warns
+def _warn_of_missing_app() -> None:
+    """Warn if a Django project has the setting ``OTPY``, but not the app that reads it."""
+    apps = getattr(sys.modules.get("django.apps"), "apps", None)
+    if apps is None or not apps.ready or apps.is_installed("otpy.django"):
+        return
+    if hasattr(sys.modules["django.conf"].settings, "OTPY"):
+        LOG.warning('the setting OTPY starts no children until "otpy.django" is in INSTALLED_APPS')
 
 
 __all__ = ["Lifespan", "post_worker_init", "tree_runs"]

@@ -34,6 +34,22 @@ def test_a_fence_in_the_settings_is_refused_before_it_reads_them(project, tmp_pa
     assert "Call it in the module that defines your leader" in output
 
 
+@pytest.mark.parametrize(
+    ("settings", "warnings"),
+    [("OTPY={}", 1), ("OTPY={}, INSTALLED_APPS=['otpy.django']", 0), ("", 0)],
+)
+def test_the_readiness_check_warns_once_of_a_forgotten_app(project, settings, warnings):
+    program = f"""
+import django.conf
+from otpy import wsgi
+django.conf.settings.configure({settings})
+django.setup()
+assert not wsgi.tree_runs()
+assert not wsgi.tree_runs()
+"""
+    assert project("sqlite").run("-c", program, fresh=True).count("INSTALLED_APPS") == warnings
+
+
 def test_keys_are_stored_in_a_test_database_in_memory(project):
     run_cases(project, "sqlite", "-k", "stored_keys", IN_MEMORY=1)
 

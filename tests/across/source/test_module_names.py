@@ -17,7 +17,7 @@ NO_MODULES = {
     *MERGED,
     "otpy.applications",  # a group of entry points
     "otpy.queue_seconds",  # an attribute of spans
-    "otpy.W001",  # the id of a check for Django
+    *("otpy.W001", "otpy.W002", "otpy.W003"),  # the ids of the checks for Django
 }
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from functools import partial
+from functools import partial, wraps
 
 import pytest
 from asgiref.sync import sync_to_async
@@ -35,6 +35,7 @@ from otpy import (
     gen_statem,
     horde,
     process,
+    supervisor,
     task,
 )
 from otpy._stores.mysql import mysql_url
@@ -545,6 +546,43 @@ def test_the_system_check_warns_of_children_that_cannot_start(settings, children
     settings.OTPY = {"CHILDREN": children}
     found = [one.msg for one in checks.run_checks() if one.id == "otpy.W001"]
     assert [why in text for text in found] == ([True] if why else [])
+
+
+def with_session(method):
+    return wraps(method)(lambda self, state: method(self, state, "session"))
+
+
+@pytest.mark.parametrize(
+    ("members", "options", "why"),
+    [
+        ({"handle_tik": lambda self, state: None}, {"every": 1}, "but no handle_tick"),
+        ({"handle_tick": lambda self: None}, {"every": 1}, "the parameters (self, state)"),
+        ({"handle_tick": lambda self, state: None}, {}, "is never called"),
+        ({"handle_tick": lambda self, state: None}, {"every": 1}, None),
+        ({"handle_tick": lambda self: None}, {"every": None}, None),
+        ({"handle_tick": staticmethod(lambda state: None)}, {"every": 1}, None),
+        ({"handle_tick": with_session(lambda self, state, session: None)}, {"every": 1}, None),
+        ({}, {}, None),
+    ],
+)
+def test_the_system_check_warns_of_ticks_that_cannot_run(settings, members, options, why):
+    leads = DatabaseElection("job")
+    leader = type("Job", (Leader,), members, election=leads, **options)
+    elected = supervisor.child_spec(type("Job", (GenServer,), members, **options), election=leads)
+    nested = {"id": "jobs", "start": (supervisor.start_link, ([leader],))}
+    for child in (leader, elected, nested):
+        settings.OTPY = {"CHILDREN": [child]}
+        found = [(one.id, why in one.msg) for one in checks.run_checks()]
+        assert found == ([("otpy.W002", True)] if why else [])
+
+
+def test_the_system_check_warns_of_unknown_keys_of_the_node(settings):
+    valid = {"name": "web", "cluster": "default", "port": 9100, "cookie": "secret", "discovery": []}
+    settings.OTPY = {"CHILDREN": [], "NODE": {**valid, "exit_on_orphan": True, "hots": "web1"}}
+    unknown, misspelt = checks.run_checks()
+    assert "unknown key 'exit_on_orphan'" in unknown.msg
+    assert "did you mean 'host'?" in misspelt.msg
+    assert not unknown.is_serious()
 
 
 @commits
