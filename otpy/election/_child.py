@@ -42,8 +42,8 @@ def check_election(election: object) -> None:
     if not isinstance(election, (StoreElection, Global)):
         raise BadChildSpec(
             ("invalid_election", shown(election)),
-            f'election={shown(election)}; expected an election such as Global("name") or '
-            'election.in_database("name", url)',
+            f"election={shown(election)}; expected an election such as "
+            'election.in_database("name", url) or Global("name")',
         )
 
 

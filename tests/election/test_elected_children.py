@@ -94,7 +94,7 @@ def test_the_lease_is_known_deep_in_a_tree_and_nowhere_else(sim, store):
     sim.call(A, election.resign, candidate(sim, A))
     sim.let_pass(5)
     assert [(one.token, one.valid()) for one in leases] == [(1, False), (2, True)]
-    with pytest.raises(NotRegistered, match="under no election"):
+    with pytest.raises(NotRegistered, match=r"under no election.*start_supervised"):
         sim.call(A, election.lease)
 
 
@@ -302,7 +302,7 @@ def test_a_dict_under_a_dynamic_supervisor_gets_its_extra_arguments(node):
 
 def test_combinations_that_cannot_work_are_refused(start_supervised):
     job = Global("job")
-    with pytest.raises(BadChildSpec, match="expected an election"):
+    with pytest.raises(BadChildSpec, match=r"expected an election such as election\.in_database"):
         child_spec(Doer, election="job")
     with pytest.raises(BadChildSpec, match="cannot be temporary"):
         child_spec(Doer, election=job, restart="temporary")

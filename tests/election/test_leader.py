@@ -613,7 +613,7 @@ def test_a_process_that_does_not_lead_cannot_resign(nodes):
 
 
 def test_mistakes_are_named_where_they_are_made(nodes):
-    with pytest.raises(BadArgument, match="expected an election"):
+    with pytest.raises(BadArgument, match=r"expected an election such as election\.in_database"):
         type("Job", (Leader,), {}, election="job")
 
     class Without(Leader):

@@ -176,7 +176,9 @@ def test_cli_04_without_a_node_the_exit_code_is_3(shop, tmp_path):
     told = shop.look("ls", code=3, OTPY_COOKIE="another cookie")
     assert "the cookie is refused; set OTPY_COOKIE" in told
     nowhere = {"TMPDIR": str(tmp_path)}
-    assert f"no node of this user has an entry in {tmp_path}" in shop.look("ls", code=3, **nowhere)
+    told = shop.look("ls", code=3, **nowhere)
+    assert f"no node of this user has an entry in {tmp_path}" in told
+    assert "manage.py otpy ls" in told
     gone = {"OTPY_NODE": f"b@127.0.0.1:{free_port()}", **nowhere}
     assert "no answer from b@127.0.0.1" in shop.look("ls", "--timeout", "1", code=3, **gone)
 

@@ -110,7 +110,10 @@ def _elected(terms: list[Term]) -> list[ElectedTerm]:
 
 
 def _lost(term: ElectedTerm, consequence: str) -> LeaseLost:
-    return LeaseLost(f"this leader's term in {shown(term.name)} is over, {consequence}")
+    return LeaseLost(
+        f"this leader's term in {shown(term.name)} is over, {consequence}. This is expected "
+        "after a freeze or an outage, and needs no action unless it keeps happening"
+    )
 
 
 def _is_renewed(term: ElectedTerm) -> bool:

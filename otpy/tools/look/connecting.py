@@ -163,5 +163,5 @@ def _why(refused: set[str], found: list[str], directory: Path | None) -> str:
         f"no node of this user has an entry in {places}. For a node on another machine, with "
         "another TMPDIR or --directory, or of otpy 0.5 with --discovery, give --node "
         "app@HOST:PORT. If the nodes have OTPY_CLUSTER, set it here, too. A web application is a "
-        'node only with node="web"'
+        'node only with node="web". In a Django project, use manage.py, as in `manage.py otpy ls`'
     )
