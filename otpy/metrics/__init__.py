@@ -206,11 +206,11 @@ def collector(node: Node | None = None, *, workers: bool = True) -> Collector:
     """Return a collector of otpy's metrics alone: ``REGISTRY.register(metrics.collector())``.
 
     Without ``node`` it has those of the node that the caller runs on. Outside a process, as at
-    import, it is the node that ``asgi.lifespan`` runs at the time of the scrape. ``workers`` is the
-    option of ``app``.
+    import, it is the node that the web worker runs at the time of the scrape. ``workers`` is the
+    option of ``app``, but here it covers only otpy's metrics, and not your own.
 
     If you register the collector before the node has started, the counters begin with the first
-    scrape.
+    scrape. A WSGI worker without children has no node, and so no metrics, until a view needs one.
     """
     if node is None and (me := current_or_none()) is not None:
         node = me.node

@@ -17,7 +17,8 @@ from tests.helpers.waiting import until
 
 PAGE = shop.text_of("django")
 ROWS = shop.text_of("rows").partition("\n## With Django")[2]
-BLOCKS = re.findall(r"(?s)```python.*?\n(.*?)\n(.*?)```", PAGE + ROWS)
+METRICS = re.search(r"(?s)```python\n# shop/views.py.*?```", shop.text_of("metrics"))[0]
+BLOCKS = re.findall(r"(?s)```python.*?\n(.*?)\n(.*?)```", PAGE + ROWS + METRICS)
 SHELL = "# python manage.py shell"
 # The page describes the following parts only in words.
 DATABASES = {
@@ -64,13 +65,14 @@ def paste_the_pages(folder):
     append(folder / "provider.py", files["provider.py"].replace("time.sleep(2)", ""))
     append(folder / "pytest.ini", PYTEST_INI)
     append(folder / "mysite/urls.py", READY)
-    for view, route in re.findall(r'def (\w+)\(.*# at (".+")', PAGE):
+    for view, route in re.findall(r'def (\w+)\(.*# at (".+")', PAGE + METRICS):
         append(folder / "mysite/urls.py", f"urlpatterns.append(path({route}, views.{view}))")
 
 
 @pytest.fixture
 def site(project, tmp_path, kind):
     """The reader's project, whose migrations are written but not yet applied."""
+    pytest.importorskip("prometheus_client")
     folder = tmp_path / "site"
     folder.mkdir()
     made = project(kind, folder, OTPY_HOST="127.0.0.1")
@@ -98,6 +100,7 @@ def test_the_shell_and_the_commands_reach_the_web_workers(site):
     site.start(f"-m {serve.replace('0.0.0.0:8000', f'127.0.0.1:{port}')} --timeout {WAIT:.0f}")
     until(lambda: fetch(port, "/ready") == "True", WAIT)
     assert "new" in site.run("manage.py", "shell", "-c", dict(BLOCKS)[SHELL]).splitlines()
+    until(lambda: len(set(re.findall(r'worker="(.+?)"', fetch(port, "/metrics")))) == 2, WAIT)
 
     listing, run = re.findall(r"`python (manage.py otpy cron .+?)`", PAGE)
     assert "shop.jobs:write_invoices" in site.run(*listing.split())
@@ -105,6 +108,29 @@ def test_the_shell_and_the_commands_reach_the_web_workers(site):
     site.run("manage.py", "shell", "-c", "import shop.jobs; shop.jobs.end_trial('ada')")
     site.run(*run.split())
     until(lambda: "mailing Invoice object (1)" in site.log, WAIT)
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_the_nodes_of_a_cluster_use_the_test_database(site):
+    shutil.copy(HERE / "cluster_cases.py", site.folder)
+    assert "1 passed" in site.pytest("cluster_cases.py")
+    assert site.sql("SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == []
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_ls_reports_a_crashing_tick_that_the_readiness_check_misses(site):
+    pytest.importorskip("gunicorn")
+    port = free_port()
+    # The mailer crashes, because nothing has been migrated.
+    site.start(f"-m gunicorn mysite.wsgi --bind 127.0.0.1:{port} --timeout {WAIT:.0f}")
+    until(lambda: site.log.count("Mailer.handle_tick raised") > 3, WAIT)
+    until(lambda: fetch(port, "/ready") == "True", WAIT)
+
+    def reports_the_mailer():
+        code = site.start("manage.py otpy ls").wait(WAIT)
+        return code == 1 and re.search(r"! .*Mailer", site.log)
+
+    until(reports_the_mailer, WAIT)
 
 
 @pytest.mark.parametrize("kind", ["postgres"])

@@ -63,6 +63,30 @@ def test_the_test_of_a_freeze_passes_only_with_the_fence(
     assert outcome in output, output
 
 
+ONE_TICK = """
+from sqlalchemy import select
+from sqlalchemy.orm import Session
+
+from billing import Base, Billing, Invoice, Order, engine
+from otpy.testing import eventually
+
+def test_one_tick(start_supervised):
+    Base.metadata.create_all(engine)
+    with Session(engine) as db:
+        db.add(Order())
+        db.commit()
+        start_supervised(Billing)
+        eventually(lambda: db.scalars(select(Invoice.number)).all() == [1], 120)
+"""
+
+
+def test_a_test_that_starts_the_leader_gets_a_tick(tmp_path, own_cluster):
+    save(tmp_path)
+    (tmp_path / "test_tick.py").write_text(ONE_TICK)
+    env = {**own_cluster, "DATABASE_URL": f"sqlite:///{tmp_path}/shop.db"}
+    assert "1 passed" in run_pytest(tmp_path / "test_tick.py", env=env)
+
+
 def test_the_token_stops_a_leader_at_a_greater_one(postgres_url, tmp_path, own_cluster):
     save(tmp_path)
     execute(postgres_url, re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)[0])
