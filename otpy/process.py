@@ -85,6 +85,11 @@ To catch such an import in your tests, turn the warning into an error with
 ``PYTHONWARNINGS="error:The global interpreter lock"``. If you need the library, import it only in
 the callbacks of an isolated server.
 
+To read a stack for a warning or for ``otpy inspect`` on a free-threaded build, otpy briefly pauses
+all threads. Use Python 3.14.4 or later, because such a pause can deadlock in earlier versions
+(CPython issue 144513). An audit hook must not run during the pause either. So if your program has
+called ``sys.addaudithook``, as a simulation does, async processes are shown without their stacks.
+
 On Python 3.14, a ``KeyboardInterrupt`` can leave a lock held (CPython issue 148874). Starts, calls
 and messages are protected against this, but other features, such as hordes, are not. This concerns
 you if your main thread uses them and carries on after Ctrl-C, for example at the interactive

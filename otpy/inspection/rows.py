@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from otpy import process
 from otpy.behaviours._loop import BehaviourLoop, callback_for
 from otpy.runtime._current import current
-from otpy.runtime._watch.frames import frames_now, is_frame_of_loop
+from otpy.runtime._watch.frames import frames_now, is_frame_of_loop, variable_of
 from otpy.runtime._watch.interrupt import callback_of, is_own, package_of
 from otpy.runtime._watch.sampling import IDLE, Interval
 from otpy.runtime.mailbox import Sealed, queue_length
@@ -94,7 +94,7 @@ def _in_hand(stack: Iterable[FrameType]) -> Any:
     """Return the message that a behaviour handles, from the variables of its loop, or None."""
     for frame in stack:
         if handles_message.is_on(frame):
-            return frame.f_locals.get(frame.f_code.co_varnames[1])
+            return variable_of(frame, frame.f_code.co_varnames[1])
     return None
 
 
@@ -137,7 +137,8 @@ def work(node: Node, proc: Process, kind_of: KindOf = class_of) -> dict[str, Any
         doing += f", calls {_dest(node, callee)}"
     places = [place(frame.f_code, frame.f_lineno) for frame in own[:MAX_STACK_DEPTH]]
     line = place(code[0].f_code, code[0].f_lineno) if code else None
-    for holder, seconds, _ in node.watchdog.holding() if node.watchdog is not None else ():
+    watchdog = node.watchdog
+    for holder, seconds, _ in watchdog.holding() if watchdog is not None else ():
         if holder is proc:
             found["doing_seconds"] = seconds
     return found | {"doing": doing, "line": line, "stack": places}

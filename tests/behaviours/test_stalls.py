@@ -37,6 +37,7 @@ from otpy.inspection.overview import overview
 from otpy.simulation.cluster import ClusterSimulation
 from otpy.testing import Simulation, eventually
 from otpy.tools.look.ls import warnings_of
+from tests.helpers.free_threads import skip_if_tasks_have_no_stacks
 
 NODES = A, B, C = ("a@sim", "b@sim", "c@sim")
 DAY = 86_400
@@ -306,6 +307,8 @@ class IsolatedAwaiting(Awaiting, isolated=True, stall_limit=8):
     ],
 )
 def test_every_kind_of_process_is_ended_with_its_stack_in_the_log(node, caplog, kind):
+    if kind in (Awaiting, BlockingItsLoop):
+        skip_if_tasks_have_no_stacks()
     RELEASED.clear()
     idle, pid = gen_server.start(kind, None), gen_server.start(kind, None)
     for _ in range(35):

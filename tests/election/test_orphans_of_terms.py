@@ -29,6 +29,7 @@ from otpy import (
     task,
 )
 from otpy.testing import eventually
+from tests.helpers.free_threads import skip_if_tasks_have_no_stacks
 
 pytestmark = pytest.mark.otpy_leaves_processes
 LONG = 30.0  # seconds
@@ -290,6 +291,8 @@ def test_a_borrowed_thread_is_a_problem_with_its_stack_until_it_returns(node, jo
 
 
 def test_a_coroutine_that_ignores_its_cancellation_is_a_problem(node, job):
+    skip_if_tasks_have_no_stacks()
+
     async def deaf():
         job.step()
         while not job.is_over:

@@ -1,6 +1,7 @@
 """On free-threaded Python no read raises and no ``Down`` is lost while a node changes."""
 
 import gc
+import sys
 import threading
 from functools import partial
 
@@ -9,7 +10,9 @@ import pytest
 from otpy import Down, GenServer, Ok, ets, gen_server, pg, process, registry, self_pid, task
 from otpy.inspection.answers import answer
 from otpy.runtime._watch.interrupt import frames_of
+from tests.helpers import programs
 from tests.helpers.free_threads import needs_free_threads
+from tests.runtime import changing_stacks
 
 pytestmark = [needs_free_threads, pytest.mark.otpy_leaves_processes]
 WRITERS, ROUNDS = 3, 60
@@ -82,6 +85,12 @@ def test_reading_a_stack_collects_no_garbage():
         gc.callbacks.remove(note)
         gc.enable()
     assert threading.current_thread() not in collectors
+
+
+@pytest.mark.always
+@pytest.mark.parametrize("hook", ["plain", "audited"])
+def test_reading_stacks_that_change_does_not_crash_python(hook):
+    programs.run([sys.executable, changing_stacks.__file__, hook])
 
 
 def test_no_count_is_lost(node):

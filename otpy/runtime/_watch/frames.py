@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.gil import IS_FREE_THREADED
+from otpy.runtime._watch import paused
 from otpy.runtime._watch.interrupt import all_stacks, callers_of, frames_of, frames_within
 from otpy.runtime.process_state import Process, is_task
 from otpy.runtime.scheduler import GreenProcess
@@ -31,9 +33,8 @@ def frames(proc: Process) -> Iterator[FrameType]:
         yield from frames_of(proc.thread)
     elif is_task(proc):
         yield from frames_of_task(proc.task)
-    elif isinstance(proc, GreenProcess):
-        body = proc.body
-        yield from callers_of(body.gr_frame if body is not None else None)
+    elif isinstance(proc, GreenProcess) and (body := proc.body) is not None:
+        yield from paused.stack_of_greenlet(body) if IS_FREE_THREADED else callers_of(body.gr_frame)
 
 
 def frames_now(proc: Process) -> list[FrameType]:
@@ -67,6 +68,9 @@ def frames_of_task(task: "asyncio.Task[Any] | None") -> list[FrameType]:
     """Return the frames of a task, which awaits or holds its event loop; the innermost first."""
     found: list[FrameType] = []
     coro: Any = task.get_coro() if task is not None else None
+    if IS_FREE_THREADED:
+        found = paused.stack_of_coroutine(coro)
+        return frames_within(found[-1]) if found and coro.cr_running else found
     if getattr(coro, "cr_running", False):
         return frames_within(coro.cr_frame)
     while coro is not None:
@@ -81,9 +85,14 @@ def frames_of_job(job: "Future[Any]") -> list[FrameType]:
     """Return the frames of the thread that runs a job of a ``ThreadPoolExecutor``."""
     for stack in all_stacks():
         for frame in filter(_runs_job, stack):
-            if getattr(frame.f_locals.get("self"), "future", None) is job:
+            if getattr(variable_of(frame, "self"), "future", None) is job:
                 return stack
     return []
+
+
+def variable_of(frame: FrameType, name: str) -> Any:
+    """Return the value of a local variable in a frame of any thread, or None."""
+    return paused.variable(frame, name) if IS_FREE_THREADED else frame.f_locals.get(name)
 
 
 def _runs_job(frame: FrameType) -> bool:

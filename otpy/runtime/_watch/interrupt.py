@@ -37,6 +37,7 @@ from types import CodeType, FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy._system.gil import IS_FREE_THREADED
+from otpy.runtime._watch import paused
 from otpy.runtime._watch.loop_places import BACKWARD_JUMPS, loop_places
 from otpy.runtime._watch.thread_states import call_on_thread
 from otpy.runtime.marks import begins_process, expects_exit, uninterrupted
@@ -112,7 +113,12 @@ def frames_of(thread: threading.Thread | None) -> list[FrameType]:
 
 def all_stacks() -> Iterator[list[FrameType]]:
     """Yield the frames of each thread, the innermost first."""
-    return map(callers_of, top_frames().values())
+    return stacks_from(top_frames().values())
+
+
+def stacks_from(tops: Iterable[FrameType]) -> Iterator[list[FrameType]]:
+    """Yield ``callers_of`` each frame. Free-threaded Python pauses its threads only once."""
+    return iter(paused.stacks_from(tops)) if IS_FREE_THREADED else map(callers_of, tops)
 
 
 def frames_within(outer: FrameType) -> list[FrameType]:
@@ -154,6 +160,8 @@ def callers_of(top: FrameType | None) -> list[FrameType]:
     """
     if top is None:
         return []
+    if IS_FREE_THREADED:
+        return paused.stacks_from([top])[0]
     found: list[Any] = []
     try:
         steps = accumulate(repeat("f_back"), getattr, initial=top)
