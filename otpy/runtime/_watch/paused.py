@@ -45,7 +45,8 @@ def stack_of_coroutine(coro: Any) -> list[FrameType]:
     awaited, again = tee(accumulate(repeat("cr_await"), getattr, initial=coro))
     are_coroutines = map(is_, map(type, again), repeat(CoroutineType))
     coroutines = compress(awaited, takewhile(bool, are_coroutines))
-    return _read(filter(None, map(attrgetter("cr_frame"), coroutines)))[::-1]
+    frames: Iterator[FrameType | None] = map(attrgetter("cr_frame"), coroutines)
+    return [frame for frame in reversed(_read(frames)) if frame is not None]
 
 
 def variable(frame: FrameType, name: str) -> Any:

@@ -76,8 +76,8 @@ class Sampling:
             self._until = node.clock.now() + SAMPLING_TIME
             if self.busy is None:
                 self.busy = defaultdict(float)
-                if node.watchdog is not None:
-                    node.watchdog.sampling = self
+                if (watchdog := node.watchdog) is not None:
+                    watchdog.sampling = self
                 self._read(node)
                 process.sleep(SHORTEST_INTERVAL)
             if self._interval is None or node.clock.now() - self._read_at >= SHORTEST_INTERVAL:
@@ -119,7 +119,7 @@ class Sampling:
         if isinstance(proc, PooledProcess) and not proc.has_body:
             ran = 0.0  # its last thread works for others now
         elif isinstance(proc, ThreadProcess):
-            used = None if proc.os_process is None else proc.os_process.usage()
+            used = None if (child := proc.os_process) is None else child.usage()
             clock = proc.cpu_clock  # a pooled process changes its thread, and so its clock
             ran = clock_seconds(clock) if used is None else used[1]
             if ran is not None:

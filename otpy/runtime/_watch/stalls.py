@@ -134,7 +134,7 @@ class Stalls:
         busy = self._busy()
         if self._problems.keys() != self._overdue(busy).keys():
             return True
-        return not all(proc.timing and proc.timing.is_settled for proc in busy)
+        return not all((timing := proc.timing) and timing.is_settled for proc in busy)
 
     def fire(self, now: float) -> None:
         """Make the check that is due."""
