@@ -18,6 +18,7 @@ from otpy.cron.trees import classes_in, crons_in
 from otpy.cron.urls import ledger_of
 from otpy.django._settings import read_settings
 from otpy.gen_server import GenServer
+from otpy.runtime.signatures import signature
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import suggestion
 
@@ -81,7 +82,7 @@ def _tick_mistakes(tree: Any) -> Iterator[str]:
 def _takes_state(method: Any) -> bool:
     try:
         # Do not look through decorators, because they may add or remove arguments.
-        inspect.signature(method, follow_wrapped=False).bind("self", "state")
+        signature(method, follow_wrapped=False).bind("self", "state")
     except TypeError:
         return False
     return True
