@@ -63,7 +63,9 @@ def test_the_whole_programs_of_a_docstring_run(value, own_cluster):
     examples = re.findall(r"```python\n(.*?)```", reference.text_of(value), re.DOTALL)
     assert examples
     for example in examples:
-        run_python("-c", example, env=own_cluster, preload=forking.NODE)
+        output = run_python("-c", example, env=own_cluster, preload=forking.NODE).stdout
+        if promised := re.findall(r"print\(.*\)  # (.*)", example):
+            assert output.splitlines() == promised
 
 
 @pytest.mark.parametrize("module", [presence, ra])

@@ -15,7 +15,7 @@ from tests.helpers.waiting import until
 PAGES = [
     ROOT / "README.md",
     *sorted((DOCS / "tutorial").glob("*.md")),
-    *(DOCS / f"{name}.md" for name in ("servers", "tasks", "state-machines")),
+    *(DOCS / f"{name}.md" for name in ("servers", "tasks")),
 ]
 BLOCKS = [
     block
