@@ -38,7 +38,7 @@ def usage(pid: int) -> Usage | None:
     if not LINUX:
         return usage_by_ps(pid)
     try:
-        fields = _status_fields(pid)
+        fields = status_fields(pid)
     except OSError:
         return None
     ticks = sum(map(int, fields[11:15]))  # with those of the children that it has waited for
@@ -67,22 +67,21 @@ def own_peak_memory() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1024 if LINUX else 1)
 
 
-def _status_fields(pid: int | str) -> list[bytes]:
+def status_fields(pid: int | str) -> list[bytes]:
     """Return the fields of ``/proc/PID/stat`` behind the command, which may have any character."""
     return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
 
 
-def own_children() -> list[int]:
-    """Return the children of this process, which has one thread. Linux only."""
+def children_of(parent: int) -> list[int]:
+    """Return the children of a process, including those that it has not reaped. Linux only."""
     if not LINUX:
         return []
-    me = os.getpid()
-    with suppress(FileNotFoundError):  # not every kernel has this file
-        return [int(pid) for pid in Path(f"/proc/{me}/task/{me}/children").read_bytes().split()]
+    if files := list(Path(f"/proc/{parent}/task").glob("*/children")):  # not on every kernel
+        return [int(pid) for file in files for pid in kernel_file(file).split()]
     found: list[int] = []
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         with suppress(OSError):  # it has just ended
-            if int(_status_fields(pid)[1]) == me:
+            if int(status_fields(pid)[1]) == parent:
                 found.append(int(pid))
     return found
 
@@ -132,8 +131,9 @@ def die_with_parent() -> None:
     prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
-def spare_signals() -> tuple[int, int]:
-    """Return two signals that programs hardly use."""
-    first: int | None = getattr(signal, "SIGRTMIN", None)
-    # Sockets and Go's runtime send SIGURG, so it serves only where real-time signals are missing.
-    return (first + 17, first + 18) if first else (signal.SIGURG, signal.SIGWINCH)
+def prepare_program() -> None:
+    """Run between the fork and the exec of a program, which is to inherit nothing about signals."""
+    die_with_parent()
+    for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())

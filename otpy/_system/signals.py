@@ -24,6 +24,27 @@ def existing(*names: str) -> tuple[int, ...]:
     return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
 
 
+def spare_signals() -> tuple[int, ...]:
+    """Return two signals that programs hardly use; on Windows, none."""
+    first: int | None = getattr(signal, "SIGRTMIN", None)
+    # Sockets and Go's runtime send SIGURG, so it serves only where real-time signals are missing.
+    return (first + 17, first + 18) if first else existing("SIGURG", "SIGWINCH")
+
+
+def stop_signals() -> set[int]:
+    """Return the signals that can ask isolated code to stop."""
+    of_system = existing("SIGKILL", "SIGSTOP", "SIGCONT", "SIGCHLD", "SIGPIPE")
+    of_faults = existing("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")
+    of_fork_server = (*existing("SIGVTALRM"), *spare_signals())
+    return signal.valid_signals() - {*of_system, *of_faults, *of_fork_server}
+
+
+def described(number: int) -> tuple[str, str | None]:
+    """Return the name of a signal, and the system's description of it."""
+    names = {one.value: one.name for one in signal.Signals}
+    return names.get(number, f"SIG{number}"), signal.strsignal(number)
+
+
 def interruptible_get(items: "Queue[T] | SimpleQueue[T]") -> T:
     """Wait for the next item. On Windows, Ctrl-C takes effect only between two waits."""
     while True:

@@ -130,7 +130,7 @@ class ChildSpec(DataClass, frozen=True):
       ``every=``, a ``Leader``, the server of a key in a horde, and a Pykka actor. They then handle
       the messages that arrived before the shutdown, and run ``terminate`` or Pykka's ``on_stop``.
     - A ``Task`` or a plain function ends as soon as it waits in any otpy function. If it is a
-      coroutine, it is cancelled.
+      coroutine, it is cancelled. An isolated ``Task`` can get a ``stop_signal`` instead.
 
     A supervisor answers no calls while it stops a child. So a callback fails if it calls its own
     supervisor at that moment.
@@ -288,6 +288,8 @@ def check(spec: ChildSpec) -> ChildSpec:
             ("invalid_shutdown", shutdown),
             f"shutdown={shown(shutdown)}; expected seconds, 'brutal_kill' or 'infinity'",
         )
+    if shutdown is not None:
+        _check_time_for_signal(spec)
     modules = spec.modules
     dynamic = isinstance(modules, str) and modules == "dynamic"
     if modules is not None and not dynamic and not isinstance(modules, (tuple, list)):
@@ -307,6 +309,18 @@ def check(spec: ChildSpec) -> ChildSpec:
     if isinstance(spec, ElectedSpec):
         _candidates().check_child(spec)
     return spec
+
+
+def _check_time_for_signal(spec: ChildSpec) -> None:
+    """Raise ``BadChildSpec`` if a task with a ``stop_signal`` would be killed at once."""
+    owner = getattr(spec.start[0], "__self__", None)
+    has_signal = isinstance(owner, type) and getattr(owner, "_otpy_stop_signal", None) is not None
+    if has_signal and spec.shutdown in ("brutal_kill", 0):
+        raise BadChildSpec(
+            ("bad_combination", ["stop_signal", ("shutdown", spec.shutdown)]),
+            f"shutdown={shown(spec.shutdown)} leaves no time for the stop_signal; give shutdown= "
+            "some seconds, or give the class stop_signal=None",
+        )
 
 
 def keyed(spec: Any) -> ChildSpec:

@@ -153,12 +153,14 @@ def _dest(node: Node, dest: Pid | At) -> str:
 
 
 def os_process(proc: Process) -> dict[str, Any]:
-    """Return ``os_process`` with the pid, memory and processor time, if the process has one."""
+    """Return ``os_process`` with its pid, usage and command, if the process has one."""
     child = proc.os_process if isinstance(proc, ThreadProcess) else None
     used = None if child is None else child.usage()
     if child is None or used is None:
         return {}
-    return {"os_process": {"pid": child.os_pid, "memory_bytes": used[0], "cpu_seconds": used[1]}}
+    found = {"pid": child.command_pid or child.os_pid, "memory_bytes": used[0]}
+    command = {} if child.command is None else {"command": child.command}
+    return {"os_process": {**found, "cpu_seconds": used[1], **command}}
 
 
 def restarts(node: Node, proc: Process) -> int:

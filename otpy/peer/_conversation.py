@@ -70,6 +70,10 @@ class Side:
         """Ask the other side as the current process, and return the value of its answer."""
         raise NotImplementedError
 
+    def abandon(self, talk: "Conversation") -> bool:
+        """Give up a request whose wait a stop signal has ended; return False if there was none."""
+        return False
+
     def note(self, frame: Frame) -> None:
         """Handle a note of the other side."""
         if frame.head[1] == "dropped":
@@ -170,6 +174,7 @@ class Conversation:
         self.asked = 0  # requests that this end has sent
         self.served = 0  # requests that it has received
         self._raised: BaseException | None = None  # by the latest of these
+        self._abandoned = 0  # requests whose answers must not pass for those of later requests
 
     def ask(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Frame:
         """Return the answer to a request, or raise its exception. Raises ``Gone``."""
@@ -179,9 +184,13 @@ class Conversation:
             if dropped:
                 self.wire.send((NOTE, "dropped", _take_all(dropped)))
             self.wire.send((ASK, what, trace(), *fields), value)
-        except ConnectionError:
+            frame = self.serve()
+        except ConnectionError:  # of the sends, because ``serve`` raises ``Gone`` itself
             raise Gone(unsent=True) from None
-        frame = self.serve()
+        except BaseException:
+            if self.side.abandon(self):
+                self._abandoned += 1
+            raise
         raised, self._raised = self._raised, None
         if frame.head[0] == RETURN:
             return frame
@@ -203,6 +212,8 @@ class Conversation:
                     self._answer(frame)
                 elif kind == NOTE:
                     self.side.note(frame)
+                elif self._abandoned:
+                    self._abandoned -= 1
                 else:
                     return frame
                 del frame  # its memory is not kept while this side is idle

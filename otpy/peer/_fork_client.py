@@ -144,6 +144,12 @@ class Forked:
         """Have the child killed, without waiting. This never hits a process that got its pid."""
         self.status.shut_down(socket.SHUT_WR)
 
+    def signal_now(self, number: int) -> None:
+        """Send the child a signal, which is pending there when this returns."""
+        if not self.ends_within(0.0):  # otherwise another process may have got its pid
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(self.pid, number)
+
     def signal_after(self, *alarms: tuple[float, int]) -> None:
         """Have the child get each signal after so many seconds, if it still runs then."""
         with suppress(OSError):  # it has ended, or is being killed

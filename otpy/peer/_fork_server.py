@@ -27,6 +27,7 @@ from math import inf
 from typing import Any, NoReturn
 
 from otpy._system import processes
+from otpy._system.signals import spare_signals
 from otpy.peer._fork_client import Cause
 from otpy.peer._wire import Frame, Wire
 
@@ -41,7 +42,7 @@ STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
 STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
 DUMP_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
 # With the first a child's callback gets ``ProcessExit``; the second ends the wait for its threads.
-INTERRUPT_SIGNAL, LAST_SIGNAL = processes.spare_signals()
+INTERRUPT_SIGNAL, LAST_SIGNAL = spare_signals()
 IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
 
 
@@ -335,7 +336,7 @@ class Server:
         # An orphan without a mark may be any child's, so it ends with the last of them.
         spared: set[int | None] = {*self.children, None} if self.children else set()
         while time.monotonic() < until:
-            orphans = processes.own_children() - self.children.keys()
+            orphans = processes.children_of(os.getpid()) - self.children.keys()
             strays = [pid for pid in orphans if processes.marked_by(pid) not in spared]
             if not strays:
                 return

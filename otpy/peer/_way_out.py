@@ -12,6 +12,7 @@ from typing import Any
 
 from otpy.peer import _output
 from otpy.peer._fork_server import IGNORED, LAST_SIGNAL, do_nothing
+from otpy.peer._stop_signal import StopHandler
 from otpy.runtime.logger import logger
 
 # Relies on internals of CPython: ``atexit._run_exitfuncs``, ``threading._shutdown``,
@@ -24,20 +25,22 @@ FILE = io.IOBase.__mro__[1]  # the real base of all files; a test for the abstra
 LAYERS: dict[Any, int] = {io.TextIOWrapper: 0, io.BufferedWriter: 2, io.BufferedRandom: 2}
 
 
-def leave_stops_to_parent() -> None:
-    """Outlive SIGTERM and SIGINT. The processes that this one starts get the defaults."""
+def leave_stops_to_parent(stop: StopHandler | None) -> None:
+    """Outlive SIGTERM, SIGINT and the stop signal. Processes that this one starts get defaults."""
+    numbers = IGNORED if stop is None else (*IGNORED, stop.number)
 
     def restore() -> None:
-        for number in IGNORED:
-            if signal.getsignal(number) is do_nothing:
+        for number in numbers:
+            handler = signal.getsignal(number)
+            if handler is do_nothing or (stop is not None and handler == stop.handle):
                 signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, kept.mask)
 
-    for number in IGNORED:
+    for number in numbers:
         signal.signal(number, do_nothing)  # ``exec`` would pass ``SIG_IGN`` on
     kept = threading.local()
     os.register_at_fork(  # the mask holds back a signal that comes before ``restore``
-        before=lambda: setattr(kept, "mask", signal.pthread_sigmask(signal.SIG_BLOCK, IGNORED)),
+        before=lambda: setattr(kept, "mask", signal.pthread_sigmask(signal.SIG_BLOCK, numbers)),
         after_in_parent=lambda: signal.pthread_sigmask(signal.SIG_SETMASK, kept.mask),
         after_in_child=restore,
     )

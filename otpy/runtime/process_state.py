@@ -815,8 +815,11 @@ class Process:
 
         A plain function ends in any wait. A callback goes on while it waits for an answer, and ends
         in ``sleep`` and ``receive``. It goes on there, too, if that would lose a call with
-        ``wait=True``, which cannot be sent to a successor once a callback has seen it.
+        ``wait=True``, which cannot be sent to a successor once a callback has seen it. A task with
+        a stop signal counts as a callback, because it decides by itself when its job is done.
         """
+        if (child := self.os_process) is not None and child.stop_signal is not None:
+            return not self.is_for_answer(mode)
         if self.server is None or mode == ANY:
             return True
         if self.node.stopping.caller is self:  # it waits until its node has stopped

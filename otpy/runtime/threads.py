@@ -313,6 +313,9 @@ class OsProcess(Protocol):
     """A child OS process that runs the code of a process, and ends with it."""
 
     os_pid: int
+    stop_signal: int | None  # the signal with which it is asked to stop
+    command: str | None  # the program that it runs for a ``Command``, without secrets
+    command_pid: int | None
 
     def notice(self, signal: object) -> None:
         """Kill the OS process or limit its time, if a signal to its otpy process requires that."""

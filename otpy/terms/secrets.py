@@ -14,7 +14,8 @@ library's exception as its context. An option that is nothing but a secret is ne
 """
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
 from urllib.parse import unquote
 
 HIDDEN = "***"
@@ -100,6 +101,20 @@ def redacted_value(text: str) -> str:
     if re.match(_BEGINS_AS_URL, text[:LONGEST_SECRET]):
         return redacted_address(text)
     return _hidden(text, (_KEYWORD, *_IN_PROSE))
+
+
+def redacted_words(words: Sequence[str]) -> list[str]:
+    """Return the words of a command line without secrets, such as that in ``--password x``."""
+    found: list[str] = []
+    for before, word in pairwise(["", *words]):
+        name, equals, value = word.partition("=")
+        if re.fullmatch(r"-[\w-]+", before) and is_secret_name(before):
+            found.append(HIDDEN)
+        elif equals and re.fullmatch(r"[\w.-]+", name):
+            found.append(f"{name}={HIDDEN if is_secret_name(name) else redacted_value(value)}")
+        else:
+            found.append(redacted_error(redacted_value(word), ()))
+    return found
 
 
 def redacted_address(address: str) -> str:

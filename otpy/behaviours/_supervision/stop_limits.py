@@ -135,7 +135,9 @@ def shown_process(proc: Process) -> str:
 
 
 def code_of(proc: Process) -> str:
-    """Return the class or function of a process. ``Mailer.init`` would read as where it hangs."""
+    """Return what a process runs. ``Mailer.init`` would read as the place where it hangs."""
+    if (child := proc.os_process) is not None and child.command is not None:
+        return child.command
     return str(initial_call(proc)).removesuffix(".init")
 
 

@@ -82,7 +82,7 @@ const IDLE = { waiting: "waits", standby: "stands by", stopped: "stopped", resta
 export const doing = (one) => one.doing in IDLE ? soft(IDLE[one.doing]) : h("span", {}, h("code", {}, one.doing ?? "–"), one.line && soft(` ${one.line.split(" ")[0]}`));
 
 // What the OS process of an isolated process uses.
-export const osProcess = ({ os_process: used }) => used && soft(` · ${used.pid == null ? "OS processes" : `OS process ${used.pid}`}: ${memory(used.memory_bytes)}, ${used.cpu_seconds.toFixed(1)} s CPU`);
+export const osProcess = ({ os_process: used }) => used && soft(` · ${used.command ? `${used.command} · ` : ""}${used.pid == null ? "OS processes" : `OS process ${used.pid}`}: ${memory(used.memory_bytes)}, ${used.cpu_seconds.toFixed(1)} s CPU`);
 
 const PROCESS_COLUMNS = [
   ["Process", "pid"], ["Name", "name"], ["Class", "class"], ["Busy", "busy_ratio"], ["Messages/s", "messages_per_second"],

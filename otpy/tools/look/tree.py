@@ -146,6 +146,8 @@ def os_process(item: dict[str, Any]) -> list[str]:
     if used is None:
         return []
     which = "OS processes" if used["pid"] is None else f"OS process {used['pid']}"
+    if command := used.get("command"):
+        which = f"`{clean(command)}`, {which}"
     return [f"{which}: {size(used['memory_bytes'])}, {used['cpu_seconds']:.1f} s CPU"]
 
 

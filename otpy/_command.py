@@ -1,0 +1,260 @@
+"""``Command``: a program of the operating system as a child.
+
+It stands above ``election``, from which it gets the fencing token.
+"""
+
+import hashlib
+import inspect
+import os
+import shlex
+import signal
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple, NoReturn, Required, TypedDict, Unpack
+
+from otpy import election, process
+from otpy._system.forks import require_fork
+from otpy._system.signals import described
+from otpy.behaviours import isolation
+from otpy.behaviours._callback_module import ProcessOptions
+from otpy.behaviours.child_spec import ChildSpec, check_keys, of_class
+from otpy.runtime._current import current
+from otpy.runtime.logger import logger
+from otpy.runtime.reports import Reporting, facts, note_crash, with_report
+from otpy.task._process import Task, start
+from otpy.terms.errors import BadArgument, BadChildSpec, NotRegistered, NotSimulated, ProcessExit
+from otpy.terms.pid import Pid
+from otpy.terms.plain import sendable
+from otpy.terms.reasons import Crash
+from otpy.terms.secrets import HIDDEN, redacted_words
+from otpy.terms.texts import shown, text_of, type_name
+from otpy.terms.values import UNSET, is_list, is_mapping, is_tuple
+
+LOG = logger("otpy.task")
+TOKEN_VARIABLE = "OTPY_TOKEN"
+# A program that starts a node of its own, or reports to systemd, must not pass for this node.
+NODE_VARIABLES = (
+    *("OTPY_NAME", "OTPY_PORT", "OTPY_OPS", "OTPY_NODES", "OTPY_STATE_DIR", "OTPY_BEAM"),
+    *("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"),
+    *("LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"),
+)
+SHELL_SIGNS = frozenset("|&;<>$`*\n")
+MAX_TITLE = 100  # characters of a command in its id and in reports
+DIGEST_LENGTH = 8  # hexadecimal digits that tell the ids of commands with the same title apart
+
+Word = str | os.PathLike[str]
+
+
+class CommandOptions(TypedDict, total=False):
+    """The options of ``(Command, {...})``."""
+
+    args: Required[Sequence[Word]]
+    env: Mapping[str, Word] | None
+    cwd: Word | None
+
+
+class Command(
+    Task[None],
+    isolated=True,
+    stop_signal=signal.SIGTERM,
+    restart="permanent",
+    backoff=True,
+    hide_state=True,  # the values of ``env`` may be secrets
+):
+    """A child that runs a program of the operating system, as a port does in Erlang.
+
+    ::
+
+        children = [
+            (Command, ["ffmpeg", "-i", url, "camera.ts"]),
+            (Command, {"args": ["./consumer"], "env": {"QUEUE": "mail"}, "cwd": "/srv/app"}),
+        ]
+
+    No shell is involved, so give the program and its arguments as a list. ``env`` adds to the
+    node's environment. The program must stay in the foreground, because whatever it has started is
+    killed when it exits. Import this class by name: ``from otpy import *`` leaves it out, so that
+    it does not hide the ``Command`` of a Django module.
+
+    **Restarts.** A command is "permanent", with ``backoff=True``. Exit code 0 counts as a normal
+    end, so a "transient" command is restarted only after a failure. After a failure, the exit
+    reason is a ``Crash`` whose ``type`` is "ExitCode", the name of a signal, or an error such as
+    "FileNotFoundError".
+
+    **Stopping.** The program gets SIGTERM once, and is killed if it still runs after its
+    ``shutdown`` time, 5 seconds by default. If it leaves other programs behind, as a shell script
+    without ``exec`` does, those get the signal next. A subclass can choose other options::
+
+        class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30, restart="transient"): ...
+
+    To compute the command, override the class method ``run``, and pass the list to ``super().run``.
+    That method runs in the node, and not in an OS process of its own.
+
+    **Elections.** With ``supervisor.child_spec((Command, [...]), election=...)`` the program runs
+    on one node at a time, under the rules for an isolated ``Task``. If the election has a fencing
+    token, the program finds it in the variable ``OTPY_TOKEN``. ``election.fence`` does not cover a
+    command.
+
+    **Surroundings.** The program writes to the node's standard output and error, and its input is
+    empty. It inherits no other descriptor, and no blocked or ignored signal. It does not get the
+    variables that belong to one node: ``OTPY_NAME``, ``OTPY_PORT``, ``OTPY_OPS``, ``OTPY_NODES``,
+    ``OTPY_STATE_DIR``, ``OTPY_BEAM``, and those for systemd's sockets and watchdog.
+
+    **The id** is the command as text, such as ``"sleep 60"``. If the command has an ``env``, a
+    ``cwd`` or a secret, or is very long, a digest follows the text. To refer to such a child, give
+    it an id of your own, as in ``supervisor.child_spec((Command, {...}), id="consumer")``.
+
+    Raises ``BadChildSpec`` for a wrong command, ``BadArgument`` on Windows, and ``NotSimulated`` in
+    a simulation.
+    """
+
+    def __init_subclass__(
+        cls, *, stop_signal: int | None = UNSET, **options: Unpack[ProcessOptions]
+    ) -> None:
+        for option in sorted(options.keys() & {"isolated", "max_memory", "green"}):
+            raise BadArgument(f"class {cls.__name__}: a Command takes no option {option}=")
+        super().__init_subclass__(stop_signal=stop_signal, **options)
+
+    def __init__(self, *_: object, **__: object) -> None:
+        name = type(self).__name__
+        raise BadArgument(f"{name} is not called; give a supervisor the pair ({name}, [...])")
+
+    @classmethod
+    def run(cls, arg: Any, /) -> None:
+        """Run the program, and return when it has exited with code 0."""
+        command = Invocation.of(arg)
+        env = {**_inherited_variables(), **command.env, **_token_variable()}
+        try:
+            code = isolation.commands().run(
+                command.title, command.args, env, command.cwd, cls._otpy_stop()
+            )
+        except OSError as error:
+            _fail(command, type_name(error), f"cannot be started: {text_of(error)}")
+        if code > 0:
+            _fail(command, "ExitCode", f"exited with code {code}")
+        if code < 0:
+            name, description = described(-code)
+            _fail(command, name, f"was ended by {name} ({description})")
+        LOG.info("`%s` exited with code 0", command.title)
+
+    @classmethod
+    def start_link(cls, arg: Any, /) -> Pid:
+        """Start the program, with a process that is linked to the caller and ends with it."""
+        require_fork(cls.__name__, BadArgument)
+        if current().node.simulated:
+            raise NotSimulated(f"a simulation has no OS processes, so leave out {cls.__name__}")
+        if cls._otpy_takes_command():
+            Invocation.of(arg)
+        return start("start_link", cls.run, (arg,), False, cls._otpy_limit)
+
+    @classmethod
+    def child_spec(cls, arg: Any, /) -> ChildSpec:
+        """Return the child specification for a supervisor, with the command as its id."""
+        if arg is None or not cls._otpy_takes_command():  # a ``ConsumerSupervisor`` passes None
+            return of_class(cls, arg)
+        command = Invocation.of(arg)
+        return of_class(cls, command._asdict(), id=command.id)
+
+    @classmethod
+    def _otpy_takes_command(cls) -> bool:
+        """Return False for a subclass that has its own ``run``, whose argument may be anything."""
+        return inspect.getattr_static(cls, "run") is vars(Command)["run"]
+
+
+class Invocation(NamedTuple):
+    """The checked argument of a ``Command``."""
+
+    args: list[str]
+    env: dict[str, str]
+    cwd: str | None
+
+    @classmethod
+    def of(cls, arg: Any) -> "Invocation":
+        """Check the list or the dict of a child. Raises ``BadArgument``."""
+        given: Mapping[str, Any] = arg if is_mapping(arg) else {"args": arg}
+        check_keys("Command", given, CommandOptions)
+        args, env, cwd = given.get("args"), given.get("env") or {}, given.get("cwd")
+        if isinstance(args, str) and args.strip():
+            meant = redacted_words(words_of(args))
+            _refuse(f"expected a list, because no shell splits a string; did you mean {meant}?")
+        if not ((is_list(args) or is_tuple(args)) and args):
+            _refuse('expected a program and its arguments as a list, such as ["sleep", "60"]')
+        if not is_mapping(env):
+            _refuse(f"env is a {type_name(env)}; expected a dict")
+        return cls(
+            [_text(word, f"args[{number}]") for number, word in enumerate(args)],
+            {_text(name, "a key of env"): _text(env[name], f"env[{shown(name)}]") for name in env},
+            None if cwd is None else _text(cwd, "cwd"),
+        )
+
+    @property
+    def title(self) -> str:
+        """The command as one short line, without its secrets."""
+        line = " ".join(sendable(line_of(self.args)).split())
+        return line if len(line) <= MAX_TITLE else f"{line[:MAX_TITLE]}..."
+
+    @property
+    def id(self) -> str:
+        """The title, with a digest unless the title says everything."""
+        title = self.title
+        if title == shlex.join(self.args) and not self.env and self.cwd is None:
+            return title
+        whole = ascii((self.args, sorted(self.env.items()), self.cwd))
+        return f"{title} #{hashlib.sha256(whole.encode()).hexdigest()[:DIGEST_LENGTH]}"
+
+
+def line_of(args: Sequence[str]) -> str:
+    """Return a command as you would type it in a shell, without its secrets."""
+
+    def quoted(word: str) -> str:
+        plain = word.replace(HIDDEN, "_")  # the stars of a hidden secret need no quotes
+        return word if shlex.quote(plain) == plain else shlex.quote(word)
+
+    return " ".join(map(quoted, redacted_words(args)))
+
+
+def words_of(line: str) -> list[str]:
+    """Return the list that was probably meant by a command in one string."""
+    with suppress(ValueError):  # a quote is not closed
+        words = shlex.split(line)
+        if words and SHELL_SIGNS.isdisjoint(line) and "=" not in words[0]:
+            return words
+    return ["sh", "-c", line]
+
+
+def _text(value: Any, what: str) -> str:
+    """Return a string or a path as a string. An error leaves out the value, which may be secret."""
+    if not isinstance(value, (str, bytes, os.PathLike)):
+        _refuse(f"{what} has the type {type_name(value)}; expected a str or a Path")
+    text = os.fsdecode(value)  # pyright: ignore[reportUnknownArgumentType]
+    if "\0" in text:
+        _refuse(f"{what} contains a null character")
+    return text
+
+
+def _refuse(text: str) -> NoReturn:
+    raise BadChildSpec("invalid_command", f"Command: {text}")
+
+
+def _inherited_variables() -> dict[str, str]:
+    hidden = (*NODE_VARIABLES, TOKEN_VARIABLE)
+    return {name: value for name, value in os.environ.items() if name not in hidden}
+
+
+def _token_variable() -> dict[str, str]:
+    try:
+        token = election.lease().token
+    except NotRegistered:
+        return {}
+    return {TOKEN_VARIABLE: str(token)} if isinstance(token, int) else {}
+
+
+def _fail(command: Invocation, kind: str, what: str) -> NoReturn:
+    """Report the failure of a program, and end the current process with it."""
+    me, crash = current(), Crash(kind, f"`{command.title}` {what}")
+    with Reporting(me.pid):
+        report = {"label": "command_ended", **facts(me), "command": command.title, "reason": crash}
+        LOG.error("%s", crash.message, extra=with_report(report))
+        note_crash(me, crash, None, None)
+    # A task that raises gets a second report, with a traceback that has only otpy's frames.
+    process.exit(me.pid, crash)
+    raise ProcessExit(crash)

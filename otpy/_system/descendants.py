@@ -1,0 +1,70 @@
+"""The OS processes that this one has started. Linux has ``/proc``; other systems have ``ps``."""
+
+import os
+import subprocess
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import NamedTuple
+
+from otpy._system.processes import LINUX, PS_TIMEOUT, children_of, marked_by, status_fields
+
+# The positions of some fields in ``status_fields``.
+STATE, PARENT, GROUP, THREADS = 0, 1, 2, 17
+POLL_INTERVAL = 0.01 if LINUX else 0.1  # seconds between calls of ``running`` that cost little
+
+
+class Status(NamedTuple):
+    """The parent and the process group of an OS process that has not ended."""
+
+    parent: int
+    group: int
+
+
+def running(pids: Iterable[int]) -> set[int]:
+    """Return those of the OS processes that have not ended. This reaps none of them."""
+    return set(pids) & (_by_proc(pids) if LINUX else _by_ps()).keys()
+
+
+def children() -> set[int]:
+    """Return the running children of this process."""
+    me = os.getpid()
+    found = _by_proc(children_of(me)) if LINUX else _by_ps()
+    return {pid for pid, status in found.items() if status.parent == me}
+
+
+def orphans() -> set[int]:
+    """Return the running descendants of this process whose own parents have ended.
+
+    This process must lead a process group. An orphan that has left the group is found only on
+    Linux, if this process has called ``mark_descendants`` and its parent ``adopt_orphans``.
+    """
+    me = os.getpid()
+    if LINUX:
+        adopted = _by_proc(children_of(os.getppid()))
+        found = {pid for pid, status in adopted.items() if me in (status.group, marked_by(pid))}
+    else:
+        group = {pid: status for pid, status in _by_ps().items() if status.group == me}
+        found = {pid for pid, status in group.items() if status.parent not in group}
+    return found - {me}
+
+
+def _by_proc(pids: Iterable[int]) -> dict[int, Status]:
+    found: dict[int, Status] = {}
+    for pid in pids:
+        with suppress(OSError):  # it has ended
+            fields = status_fields(pid)
+            # A process shows as a zombie as soon as its first thread has ended.
+            if fields[STATE] not in b"ZX" or int(fields[THREADS]) > 1:
+                found[pid] = Status(int(fields[PARENT]), int(fields[GROUP]))
+    return found
+
+
+def _by_ps() -> dict[int, Status]:
+    command = ["ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "state="]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as ps:
+        lines = ps.communicate(timeout=PS_TIMEOUT)[0].splitlines()
+    return {
+        int(pid): Status(int(parent), int(group))
+        for pid, parent, group, state in map(str.split, lines)
+        if int(pid) != ps.pid and not state.startswith("Z")
+    }

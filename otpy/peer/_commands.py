@@ -1,0 +1,40 @@
+"""Programs of the operating system: the current process runs one below a child OS process.
+
+The child loads no code of the user. It starts the program, passes a stop on, and reports the end.
+"""
+
+from collections.abc import Sequence
+
+from otpy.behaviours.isolation import StopSignal
+from otpy.peer._program import Program, Programs
+from otpy.peer._wire import pack
+from otpy.runtime._current import current
+from otpy.runtime.node import Node
+from otpy.runtime.threads import ThreadProcess
+from otpy.terms.errors import ProcessExit, StartError
+
+
+def prepare(node: Node) -> None:
+    """Start the node's fork server now, so that a command starts at once. Raises ``OSError``."""
+    node.own(Programs).prepare(node)
+
+
+def run(
+    title: str, args: Sequence[str], env: dict[str, str], cwd: str | None, stop: StopSignal
+) -> int:
+    """Run a program, which reports call ``title``; return its exit code, or minus its signal.
+
+    Raises ``OSError`` if the program cannot be started, and ``ProcessExit`` if it is stopped.
+    """
+    me = current()
+    assert isinstance(me, ThreadProcess)
+    try:
+        program = Program(me, None, False, ends_with_lease=True, stop=stop, command=title)
+    except StartError as error:
+        raise ProcessExit(error.reason) from None
+    program.doing = lambda: f"Command: {title}"
+    try:
+        code: int = program.request("command", (), pack((args, env, cwd))).value.open()
+    finally:
+        program.finish()
+    return code

@@ -1,0 +1,111 @@
+"""The option ``stop_signal`` in the child: its handler for code that has none of its own.
+
+The signal goes to the child alone, and not to its process group, because a program such as a Celery
+worker loses its job if its helpers get the signal too. So for code without a handler, this one
+passes the signal on from the top down: to the code's programs, and then to those that they leave
+behind.
+
+Others may send the same signal, as systemd does to all processes of a service. So the parent shuts
+a socket down before it sends its signal, and the handler ignores a signal that comes without that.
+"""
+
+import os
+import select
+import signal
+import socket
+import sys
+import time
+from collections.abc import Generator
+from contextlib import contextmanager, suppress
+
+from otpy._system import descendants
+from otpy.peer._fork_server import IGNORED, do_nothing
+from otpy.terms.errors import ProcessExit
+from otpy.terms.reasons import SHUTDOWN
+
+# Relies on internals of CPython: the pid of ``multiprocessing``'s resource tracker. If that moves,
+# the stop of code that uses it lasts until the deadline. Check with tests/peer/test_stop_signal.py.
+
+
+class Terminated(ProcessExit, SystemExit):
+    """Ends the code. Unlike a plain ``ProcessExit``, it also ends a running event loop."""
+
+
+class Interrupted(ProcessExit, KeyboardInterrupt):
+    """Ends the code after SIGINT, for which a Python program expects ``KeyboardInterrupt``."""
+
+
+def is_graceful(code: object, number: int) -> bool:
+    """Return whether an exit code is a usual answer to a stop by this signal."""
+    return code in (None, 0, -number, 128 + number)
+
+
+def handled_signal() -> str | None:
+    """Return the name of a usual stop signal for which the code has installed a handler."""
+    for number in reversed(IGNORED):
+        handler = signal.getsignal(number)
+        if callable(handler) and handler is not do_nothing:
+            return number.name
+    return None
+
+
+class StopHandler:
+    """The child's side of a stop by the signal ``number``."""
+
+    def __init__(self, number: int, notice: socket.socket) -> None:
+        self.number = number
+        self._notice = notice
+
+    @property
+    def is_asked(self) -> bool:
+        """True once the parent has begun the stop."""
+        poll = select.poll()
+        poll.register(self._notice, select.POLLIN)
+        return bool(poll.poll(0))
+
+    @contextmanager
+    def installed(self) -> Generator[None, None, None]:
+        """Handle the signal during a block. Raises ``ProcessExit`` if the signal ends the block."""
+        signal.signal(self.number, self.handle)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [self.number])
+        try:
+            self.handle()  # the signal may have come before the handler was installed
+            yield
+        except (SystemExit, KeyboardInterrupt) as error:
+            if self.is_asked and is_graceful(getattr(error, "code", None), self.number):
+                raise ProcessExit(SHUTDOWN) from None
+            raise
+        finally:
+            if signal.getsignal(self.number) == self.handle:
+                signal.signal(self.number, do_nothing)
+                if self.is_asked:  # the code has noticed the stop before the signal has come
+                    self._stop_programs()
+
+    def handle(self, *_: object) -> None:
+        """Stop the code's programs, and then the code, unless the signal is not the parent's."""
+        if self.is_asked:
+            signal.signal(self.number, do_nothing)
+            # The programs end first, because ``subprocess.run`` kills its program at an exception.
+            self._stop_programs()
+            raise (Interrupted if self.number == signal.SIGINT else Terminated)(SHUTDOWN)
+
+    def _stop_programs(self) -> None:
+        """Send the signal to each program once, and wait until all have ended."""
+        signalled = _resource_tracker()
+        awaited: set[int] = set()
+        found = descendants.children() - signalled or descendants.orphans()
+        while awaited := awaited | (found - signalled):
+            for pid in awaited - signalled:
+                with suppress(ProcessLookupError, PermissionError):
+                    os.kill(pid, self.number)
+            signalled |= awaited
+            while (running := descendants.running(awaited)) == awaited:
+                time.sleep(descendants.POLL_INTERVAL)
+            awaited, found = running, descendants.orphans()
+
+
+def _resource_tracker() -> set[int]:
+    """Return the pid of a helper of ``multiprocessing``, which ends only after this process."""
+    module = sys.modules.get("multiprocessing.resource_tracker")
+    pid = getattr(getattr(module, "_resource_tracker", None), "_pid", None)
+    return set() if pid is None else {pid}
