@@ -63,7 +63,7 @@ def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
                 case "release":
                     result = store.release(session, timeout)
                 case "withdraw":
-                    _withdraw(store, candidate, timeout)
+                    result = _withdraw(store, candidate, timeout)
                 case _:
                     result = store.holder(timeout)
         except Exception as error:  # noqa: BLE001 - the elector reports it
@@ -71,15 +71,20 @@ def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
         process.send(elector, Answer(number, result))
 
 
-def _withdraw(store: Store[Any], candidate: str, timeout: float) -> None:
-    """Give the key back if a request whose answer was lost has left it with this candidate."""
+def _withdraw(store: Store[Any], candidate: str, timeout: float) -> Holder | None:
+    """Give the key back if a request whose answer was lost has left it with this candidate.
+
+    Return the holder if that is another candidate.
+    """
     clock = current().node.clock
     until = clock.now() + timeout
     holder = store.holder(timeout)
-    if holder is not None and holder.candidate == candidate:
-        session = store.acquire(None, until - clock.now()).session
-        if session is not None:
-            store.release(session, until - clock.now())
+    if holder is None or holder.candidate != candidate:
+        return holder
+    session = store.acquire(None, until - clock.now()).session
+    if session is not None:
+        store.release(session, until - clock.now())
+    return None
 
 
 def watch(election: StoreElection, candidate: str, elector: Pid) -> None:

@@ -42,6 +42,7 @@ from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, froze
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     Acquired,
+    Delayed,
     Holder,
     Lost,
     Now,
@@ -316,7 +317,7 @@ class ConsulStore(Store[str]):
         taken = self.api.lock(session, self.candidate, until)
         if taken is None:
             self.api.end_session(session, until)
-            return Taken(self.ttl * DELAYED_RETRY)
+            return Delayed(self.ttl * DELAYED_RETRY)
         return Acquired(sent, taken.token, session)
 
     def renew(self, session: str, timeout: float) -> float | Lost:

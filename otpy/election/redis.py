@@ -28,6 +28,7 @@ from otpy._stores.redis import primary_of
 from otpy.election.store import (
     TTL,
     Acquired,
+    Delayed,
     Holder,
     Lost,
     Now,
@@ -154,7 +155,8 @@ class RedisStore(Store[int]):
         self.seen = max(self.seen, token)
         if granted:
             return Acquired(sent, token, token)
-        return Taken(left / MICROSECONDS, token=token if holder else None)
+        again = left / MICROSECONDS
+        return Taken(again, token=token) if holder else Delayed(again)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
         sent, until = self.now(), time.monotonic() + timeout

@@ -71,6 +71,11 @@ class Undecided(Taken[S]):
 
 
 @dataclass(frozen=True, slots=True)
+class Delayed(Taken[S]):
+    """Like ``Taken``, but nobody is the holder: the store waits for a term that it has lost."""
+
+
+@dataclass(frozen=True, slots=True)
 class Blocked(Taken[S]):
     """Like ``Taken``, but the candidate waits because a former leader's transaction is open."""
 

@@ -74,8 +74,9 @@ def merged_names(answers: Iterable[Answer]) -> list[dict[str, Any]]:
                 _add(holders.setdefault(key, {}), one["node"], item)
     for key, follow in followers.items():
         found = holders.setdefault(key, {})
-        if not found:  # nobody leads, as far as is known
-            found[None] = {**follow[0][1], "seen_by": []}
+        if not found:  # none of these nodes leads
+            informed = max((item for _, item in follow), key=has_leader)
+            found[None] = {**informed, "seen_by": []}
         for item in found.values():
             item["seen_by"] += [node for node, _ in follow]
     return [
@@ -118,9 +119,14 @@ def is_led(item: dict[str, Any]) -> bool:
     return bool(item.get("election")) or item["kind"] not in EXTENTS
 
 
+def has_leader(item: dict[str, Any]) -> bool:
+    """Return whether a name has a holder, be it one that only the election's store knows."""
+    return item["holder"] is not None or bool(item.get("elsewhere"))
+
+
 def has_problem(item: dict[str, Any]) -> bool:
     """Return whether a name has several holders, or none although processes want to lead."""
-    return bool(item["conflict"] or (item["holder"] is None and is_led(item)))
+    return bool(item["conflict"] or (is_led(item) and not has_leader(item)))
 
 
 def disputed(items: Iterable[dict[str, Any]]) -> list[tuple[str, list[dict[str, Any]]]]:
@@ -146,9 +152,9 @@ def unled(answers: Iterable[Answer]) -> list[str]:
         return []
     known: dict[str, bool] = {}
     for one in rows:
-        for name, has_leader in one.get("elections", {}).items():
-            known[name] = has_leader or known.get(name, False)
-    return sorted(name for name, has_leader in known.items() if not has_leader)
+        for name, is_known in one.get("elections", {}).items():
+            known[name] = is_known or known.get(name, False)
+    return sorted(name for name, is_known in known.items() if not is_known)
 
 
 def held_twice(answers: Iterable[Answer]) -> list[tuple[str, list[str]]]:

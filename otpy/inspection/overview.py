@@ -5,6 +5,7 @@ from itertools import islice
 from typing import Any
 
 from otpy.behaviours._loop import BehaviourLoop
+from otpy.inspection.merging import has_leader
 from otpy.inspection.rows import in_parts, living, process_class_text
 from otpy.runtime._watch.vitals import LONG_QUEUE, NOTICED_QUEUE
 from otpy.runtime.events import KeptEvent
@@ -56,7 +57,7 @@ def _elections(node: Node) -> dict[str, bool]:
     for kind in ("election", "lease", "raft"):
         try:
             for one in node.listings.get(kind, _nothing)(False):
-                found[one["name"]] = one["holder"] is not None or found.get(one["name"], False)
+                found[one["name"]] = has_leader(one) or found.get(one["name"], False)
         except Exception:  # noqa: BLE001 - what it lists may end meanwhile
             continue
     return found

@@ -29,6 +29,6 @@ export function names({ page }) {
 }
 
 function has(one) {
-  if (one.holder == null) return soft(one.extent ?? "nobody");
+  if (one.holder == null) return soft(one.extent ?? (one.elsewhere ? "elsewhere" : "nobody"));
   return h("div", { class: "holder" }, holder(one));
 }

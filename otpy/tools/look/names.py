@@ -52,11 +52,15 @@ def _cells(one: dict[str, Any], short: Short) -> tuple[str, ...]:
     return (
         f"! {one['name']}" if has_problem(one) else one["name"],
         one["kind"],
-        short.pid(one["holder"]) if is_led(one) else _extent(one),
+        _holder(one, short) if is_led(one) else _extent(one),
         period(one["seconds"]),
         "-" if one["token"] is None else str(one["token"]),
         " ".join(map(short.node, one["seen_by"])),
     )
+
+
+def _holder(one: dict[str, Any], short: Short) -> str:
+    return "elsewhere" if one.get("elsewhere") else short.pid(one["holder"])
 
 
 def _extent(one: dict[str, Any]) -> str:
