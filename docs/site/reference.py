@@ -42,7 +42,7 @@ from otpy.ra import Machine
 from otpy.terms.values import Duration
 from otpy.testing import plugin
 from otpy.tools import cli
-from otpy.tools.run import options
+from otpy.tools.run import lead, options
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from tests.across.released import surface
@@ -102,7 +102,7 @@ def entries(path: str) -> dict[str, Any]:
     names = ONLY_IN_AIO if path == "otpy.aio" else module.__all__
     found = {name: getattr(module, name) for name in names}
     if path == "otpy":
-        found["run"] = otpy.run  # ``__all__`` leaves it out
+        found |= {"Command": otpy.Command, "run": otpy.run}  # ``__all__`` leaves them out
     if path == "otpy.horde":
         found |= dict(inspect.getmembers(callbacks, inspect.isfunction))
     ordered = sorted(found, key=lambda name: (GROUPS.index(group_of(found[name])), name))
@@ -531,13 +531,20 @@ def commands_page() -> Iterator[str]:
     yield shared
 
 
+# These commands fork before they read their arguments, so their parsers are called directly.
+FORKING = {("run",): options.parse, ("lead",): lead.parse}
+
+
 def parsers(words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:
     """Yield the words of each command, with the parser that answers its ``--help``."""
     with (
         mock.patch.object(argparse.ArgumentParser, "print_help", autospec=True) as print_help,
         contextlib.suppress(SystemExit),
     ):
-        options.parse(["--help"], {}) if words == ("run",) else cli.main([*words, "--help"])
+        if words in FORKING:
+            FORKING[words](["--help"], {})
+        else:
+            cli.main([*words, "--help"])
     if not print_help.called:
         raise RuntimeError(f"otpy {' '.join(words)} --help printed no help")
     parser = print_help.call_args.args[0]
@@ -560,7 +567,7 @@ def command(name: str, parser: argparse.ArgumentParser) -> Iterator[str]:
     ]
     needed = [written(one) for one in actions if one.required or not one.option_strings]
     optional = ["[OPTIONS]"] if len(needed) < len(actions) else []
-    yield code(" ".join((name, *needed, *optional)), "text")
+    yield code(parser.usage or " ".join((name, *needed, *optional)), "text")
     yield help_text(parser.description or "")
     items = []
     for action in sorted(actions, key=lambda one: bool(one.option_strings)):

@@ -39,7 +39,7 @@ POLL_INTERVAL = 0.25  # seconds between two checks of the deadline
 class Unguarded(Pipe):
     """Takes the reports that a guardian would get."""
 
-    def __init__(self) -> None:
+    def __init__(self, command: str = "otpy run") -> None:
         self._notifier = Notifier(os.environ)
         self._asked = StopRequests()
         self._budget = 0.0  # seconds for a stop
@@ -47,7 +47,7 @@ class Unguarded(Pipe):
         self._code: int | None = None
         # Python's C code writes signals here, also while the main thread cannot run a handler.
         self._signals, channel = socket.socketpair()
-        super().__init__(channel, 1, self._notifier)
+        super().__init__(channel, 1, self._notifier, command)
         self._signals.settimeout(POLL_INTERVAL)
         self._channel.setblocking(False)
         threading.Thread(target=self._guard, name="otpy-guardian", daemon=True).start()

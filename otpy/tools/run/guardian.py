@@ -86,11 +86,6 @@ class Member:
         os.kill(self.pid, signal.SIGKILL)
 
 
-def say(text: str) -> None:
-    """Write a line to stderr."""
-    print(f"otpy run: {text}", file=sys.stderr, flush=True)
-
-
 def name_of(number: int) -> str:
     """Return the name of a signal; most real-time signals have none."""
     try:
@@ -102,7 +97,8 @@ def name_of(number: int) -> str:
 class Guardian:
     """The programs, and the signals that came for them."""
 
-    def __init__(self) -> None:
+    def __init__(self, command: str = "otpy run") -> None:
+        self.command = command
         self.members = [Member(1)]
         self.notifier = Notifier(os.environ)
         self.agreed: dict[str, set[int]] = {}  # the nodes that have reported a state to systemd
@@ -125,6 +121,9 @@ class Guardian:
             ignored = handler == signal.SIG_IGN and number not in (*STOPS, signal.SIGQUIT)
             if not ignored and (os.getpid() == 1 or number not in JOB_CONTROL):
                 signal.signal(number, ignore)
+
+    def _say(self, text: str) -> None:
+        print(f"{self.command}: {text}", file=sys.stderr, flush=True)
 
     def run(self) -> Pipe | int:
         """Return the exit code when all programs have ended.
@@ -170,7 +169,7 @@ class Guardian:
         for end in (outer, self.inbox, self.outbox):
             end.close()
         os.close(read)
-        pipe = Pipe(inner, member.number, self.notifier)
+        pipe = Pipe(inner, member.number, self.notifier, self.command)
         pipe.begin(me, write, {**self.handlers, signal.SIGCHLD: signal.SIG_DFL})
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         return pipe
@@ -282,7 +281,7 @@ class Guardian:
         member.channel.close()
         os.close(member.stacks)
         if member.last:
-            say(member.last)
+            self._say(member.last)
         how = f"ended with exit code {code}"
         if member.verdict is not None:
             code = member.verdict
@@ -291,7 +290,7 @@ class Guardian:
         elif code < 0:
             how, code = f"was ended by {name_of(-code)}", 128 - code
             if self.stopping or len(self.members) == 1:
-                say(f"the program {how}")
+                self._say(f"the program {how}")
         member.code = code
         if self.stopping or self.has_hung_up:
             return
@@ -302,11 +301,12 @@ class Guardian:
         recovered = member.up is not None and time.monotonic() - member.up >= RECOVERY_TIME
         member.restarts = 1 if recovered else member.restarts + 1
         if member.restarts > MAX_RESTARTS:
-            say(f"node {member.number} {how}, {member.restarts} times in a row: all nodes stop")
+            often = f"{member.restarts} times in a row"
+            self._say(f"node {member.number} {how}, {often}: all nodes stop")
             member.code = ENDED
             self._stop(signal.SIGTERM)
             return
-        say(f"node {member.number} {how} and is started again")
+        self._say(f"node {member.number} {how} and is started again")
         member.code, member.due = 0, time.monotonic() + RESTART_PAUSE
 
     def _decide(self) -> None:
@@ -339,7 +339,7 @@ class Guardian:
             if not member.pid:
                 continue
             if member.budget is None:
-                say(f"{name_of(number)}: stopped before the program was loaded")
+                self._say(f"{name_of(number)}: stopped before the program was loaded")
                 member.end(0)
                 continue
             if member.deadline == float("inf"):

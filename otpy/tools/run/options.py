@@ -53,7 +53,6 @@ LEVELS = ("debug", "info", "warning", "error", "critical")
 SYNONYMS = {"warn": "warning", "fatal": "critical"}  # as in ``logging``
 YES, NO = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
 FORMATS = ("text", "json", "raw")
-HELP = "'otpy run --help' lists the options"
 EPILOG = """\
 exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error,
 3 it did not start, 4 the stop cut work short or lost data, 5 because of --exit-on-orphan,
@@ -393,6 +392,7 @@ OPTIONS = (
 )
 PYTHONS_SWITCH_INTERVAL = 0.005  # seconds
 PORT_VARIABLE = "OTPY_PORT"
+ELECTION_VARIABLE = "OTPY_ELECTION"  # the URL for ``otpy lead``
 NODE_VARIABLE = "OTPY_NODE"  # the commands that look at a cluster read it
 # Kubernetes sets such variables for a service called "otpy": OTPY_PORT=tcp://10.0.0.1:80.
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
@@ -401,16 +401,19 @@ SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
 class Parser(BaseParser):
     """A parser whose errors are one line."""
 
+    def __init__(self, prog: str = "otpy run", **options: Any) -> None:
+        super().__init__(prog, **options)
+        self.hint = f"'{prog} --help' lists the options"
+
     def fail(self, message: str) -> NoReturn:
         """End the program with exit code 2."""
-        print(f"otpy run: {message.removeprefix('argument ')}", file=sys.stderr)
+        print(f"{self.prog}: {message.removeprefix('argument ')}", file=sys.stderr)
         sys.exit(MISUSED)
 
 
 def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
     """Return the options of a command line. Raises ``SystemExit`` for a wrong one."""
     parser = Parser(
-        prog="otpy run",
         description="Run a supervision tree until a signal stops it.",
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
@@ -422,6 +425,13 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
         help="a list of children, a Supervisor or Application class, or a function without "
         "arguments that returns one of these; or the name of an application in pyproject.toml",
     )
+    return parse_with(parser, words, environment, "MODULE:NAME", "worker:children")
+
+
+def parse_with(
+    parser: Parser, words: Sequence[str], environment: Mapping[str, str], target: str, example: str
+) -> Options:
+    """Add the options to a parser that has the argument ``target``, and parse as ``parse`` does."""
     for option in OPTIONS:
         parser.add_argument(
             option.flag,
@@ -439,10 +449,10 @@ def parse(words: Sequence[str], environment: Mapping[str, str]) -> Options:
     options = Options()
     _, unknown = parser.parse_known_args(words, options)
     if unknown:
-        parser.error(_unknown(unknown[0]))
+        parser.error(_unknown(unknown[0], target, parser.hint))
     options.target = trimmed(options.target or "")
     if not options.target:
-        parser.error(f"expected MODULE:NAME, as in worker:children; {HELP}")
+        parser.error(f"expected {target}, as in {example}; {parser.hint}")
     for option in OPTIONS:
         given: str | list[str] | None = getattr(options, option.attribute)
         text = " ".join(given) if isinstance(given, list) else given
@@ -502,17 +512,17 @@ def _written_out(word: str, after: str) -> str:
     return f"{found[0]}{equals}{value}" if flag.startswith("--") and len(found) == 1 else word
 
 
-def _unknown(word: str) -> str:
+def _unknown(word: str, target: str, hint: str) -> str:
     flag = word.partition("=")[0]
     if not flag.startswith("-"):
-        return f"{word!r} is one word too many; expected a single MODULE:NAME, and options"
+        return f"{word!r} is one word too many; expected a single {target}, and options"
     close = difflib.get_close_matches(flag, [option.flag for option in OPTIONS], 1)
-    return f"there is no option {flag}; {f'did you mean {close[0]}?' if close else HELP}"
+    return f"there is no option {flag}; {f'did you mean {close[0]}?' if close else hint}"
 
 
 def misspelt(environment: Mapping[str, str]) -> list[str]:
     """Return a warning for each variable whose name is almost that of an option's."""
-    others = (*COOKIE_VARIABLES, CLUSTER_VARIABLE, NODE_VARIABLE)
+    others = (*COOKIE_VARIABLES, CLUSTER_VARIABLE, ELECTION_VARIABLE, NODE_VARIABLE)
     known = [*(option.variable for option in OPTIONS), *others]
     names = [name.removeprefix("OTPY_") for name in known]
     found: list[str] = []

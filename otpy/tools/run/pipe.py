@@ -54,10 +54,11 @@ class Pipe:
     """The connection of a program. ``node`` is its number among ``--nodes``, from 1.
 
     ``service`` says whether systemd listens, and ``watchdog`` is the number of seconds between two
-    signs of life, if it wants any.
+    signs of life, if it wants any. The program's last line begins with ``command``.
     """
 
-    def __init__(self, channel: socket.socket, node: int, notifier: Notifier) -> None:
+    def __init__(self, channel: socket.socket, node: int, notifier: Notifier, command: str) -> None:
+        self.command = command
         self.node = node
         self.service = notifier.listens
         self.watchdog = notifier.watchdog

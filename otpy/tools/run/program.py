@@ -122,7 +122,7 @@ class Program(Host):
         try:
             if options.nodes > 1:
                 require_fork("--nodes", BadArgument)
-            target = find(tree) if isinstance(tree, str) else checked(tree, "the first argument")
+            target = self.load(tree)
             beam = None if options.beam is None else find_beam(options.beam)
             name, node_options = node_arguments(options, beam)
         except (NoTarget, BadArgument) as error:
@@ -155,6 +155,10 @@ class Program(Host):
         threading.Thread(target=self._keep, args=(target, name, node_options), daemon=True).start()
         return self._wait()
 
+    def load(self, tree: Any) -> Any:
+        """Return the tree to start, or the function that returns it."""
+        return find(tree) if isinstance(tree, str) else checked(tree, "the first argument")
+
     def _read_reports(self) -> None:
         """Let the reports of supervisors decide about the exit code, whatever else is logged."""
         HOOKS.readers["otpy.supervisor"] = self.causes
@@ -176,7 +180,7 @@ class Program(Host):
         LOG_THREAD.settle(LOG_TIMEOUT)
         if self.exits_at_once:
             self.handler.acquire()  # the stop goes on meanwhile, and must not log after this line
-        print(f"otpy run: {escaped(text)}\n", end="", file=sys.stderr, flush=True)
+        print(f"{self.pipe.command}: {escaped(text)}\n", end="", file=sys.stderr, flush=True)
         if self.exits_at_once:
             os._exit(code)
         return code
@@ -200,7 +204,9 @@ class Program(Host):
 
     def _dump(self, _number: int, _frame: Any) -> None:
         if self.node is None:
-            os.write(sys.stderr.fileno(), b"otpy run: there are no processes yet\n")
+            os.write(
+                sys.stderr.fileno(), f"{self.pipe.command}: there are no processes yet\n".encode()
+            )
         else:
             # Use another thread, because the interrupted code may hold a lock.
             threading.Thread(target=write_dump, args=(self.node,), daemon=True).start()

@@ -35,10 +35,12 @@ class Command(BaseCommand):
         of_django = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
         of_django.add_argument("--settings")
         of_django.add_argument("--pythonpath")
-        words = of_django.parse_known_args(args)[1]
+        # What follows ``--`` belongs to the program of ``otpy lead``, which may be ``manage.py``.
+        end = args.index("--") if args[:1] == ("lead",) and "--" in args else len(args)
+        words = [*of_django.parse_known_args(args[:end])[1], *args[end:]]
         settings = read_settings()
         _join_workers(settings.node)
-        _join_cluster(settings.node, runs_tree=words[:1] == ["run"])
+        _join_cluster(settings.node, runs_tree=words[:1] in (["run"], ["lead"]))
         match words:
             case []:
                 raise CommandError("expected a command of otpy, such as: run, cron list, tree")
