@@ -45,7 +45,7 @@ FORWARDED = """agent application consumer_supervisor cron dynamic_supervisor ele
 MODULES = {f"otpy.{name}" for name in FORWARDED.split()}
 # Functions that need no node, and those that cannot work in a child.
 LOCAL = ("child_spec", "enter_loop", "fence", "hms", "hours", "in_database", "init", "minutes",
-         "reply_error", "request", "seconds", "tc", "try_out")  # fmt: skip
+         "once", "reply_error", "request", "seconds", "task_options", "tc", "try_out")  # fmt: skip
 # The functions that a module may call while the child is importing it.
 AT_IMPORT = frozenset(("get_env", "fetch_env", "fetch_env_", "get_all_env"))
 INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need

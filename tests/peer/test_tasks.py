@@ -220,3 +220,21 @@ def test_a_stored_entry_of_an_isolated_job_gets_its_arguments_and_its_slot(tmp_p
 def test_a_job_that_cannot_be_isolated_is_refused_at_the_start(job, options, text):
     with pytest.raises(BadArgument, match=text):
         Cron.start_link({"crontab": [("@daily", job, {"name": "a", "isolated": True})], **options})
+
+
+DECLARATIONS = """
+from otpy import Global, election, horde
+
+@horde.task_options(timeout=30)
+def charge():
+    return "charged"
+
+children = [election.once(Global("migration"), charge)]
+"""
+
+
+def test_the_module_of_a_task_may_declare_saved_tasks_and_migrations(tmp_path, monkeypatch):
+    (tmp_path / "declarations.py").write_text(DECLARATIONS)
+    monkeypatch.syspath_prepend(tmp_path)
+    charge = importlib.import_module("declarations").charge
+    assert task.await_(task.async_(charge, isolated=True), 60) == "charged"
