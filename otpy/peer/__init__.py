@@ -60,7 +60,8 @@ The remaining rules matter less often:
 - A supervisor lets a callback finish; another exit signal interrupts it within a second. After a
   lost lease, an exceeded stall or mailbox limit, or a linked process's kill, the child has 0.5 s to
   exit. It closes what it owns and drops its state, but destructors of globals do not run.
-- The child ignores SIGTERM and SIGINT, because the parent decides when it stops.
+- The child ignores SIGTERM and SIGINT, because the parent decides when it stops. The parent sends
+  a signal only to a ``Task`` with a ``stop_signal``.
 - Links and monitors fire when the OS process has gone. On macOS, a program that the child has
   started ends with it only if it stays in the child's process group.
 """

@@ -18,7 +18,10 @@ from tests.helpers.waiting import until
 PAGE = shop.text_of("django")
 ROWS = shop.text_of("rows").partition("\n## With Django")[2]
 METRICS = re.search(r"(?s)```python\n# shop/views.py.*?```", shop.text_of("metrics"))[0]
-BLOCKS = re.findall(r"(?s)```python.*?\n(.*?)\n(.*?)```", PAGE + ROWS + METRICS)
+BLOCK = r"(?s)```python.*?\n(.*?)\n(.*?)```"
+# This section needs commands that the project has only in one test.
+COMMANDS = re.search(r"(?s)## An existing management command.*?\n## ", PAGE)[0]
+BLOCKS = re.findall(BLOCK, PAGE.replace(COMMANDS, "") + ROWS + METRICS)
 SHELL = "# python manage.py shell"
 # The page describes the following parts only in words.
 DATABASES = {
@@ -38,6 +41,32 @@ from otpy import wsgi
 from shop import views
 urlpatterns.append(path("ready", lambda request: HttpResponse(str(wsgi.tree_runs()))))
 """
+EXISTING_COMMANDS = {
+    "sendreports": """
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        print("reported", Subscription.objects.count(), flush=True)
+""",
+    "sendalerts": """
+        stopping = []
+        signal.signal(signal.SIGTERM, lambda *_: stopping.append(True))
+        with connection.cursor() as cursor, transaction.atomic():
+            cursor.execute(LOCKS)
+            print("alerts begin with", cursor.fetchone()[0], "marks", flush=True)
+        while not stopping:
+            time.sleep(0.01)
+        Subscription.objects.create(customer="the last alert")
+""",
+}
+COMMAND = """
+import signal, time
+from django.core.management.base import BaseCommand
+from django.db import connection, transaction
+from shop.models import Subscription
+
+LOCKS = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+
+class Command(BaseCommand):
+    def handle(self, **options):"""
 PYTEST_INI = f"""
 [pytest]
 DJANGO_SETTINGS_MODULE = mysite.settings
@@ -157,3 +186,34 @@ def test_another_host_mails_while_the_leader_is_frozen(site, tmp_path):
         os.kill(leader, signal.SIGCONT)
     logged(r"first-\S+ no longer leads 'mailer'")
     assert site.log.count("mailing Invoice") == 1
+
+
+@pytest.mark.parametrize("kind", ["postgres"])
+def test_existing_commands_run_in_cron_and_as_a_fenced_loop_through_a_deploy(site, tmp_path):
+    def start(host):
+        (tmp_path / host).mkdir()
+        program = site.start(f"manage.py otpy run --name {host}", home=tmp_path / host)
+        until(lambda: re.search(rf"{host}-\S+ runs ", site.log), WAIT)
+        return program
+
+    (folder := site.folder / "shop/management/commands").mkdir(parents=True)
+    for name, body in EXISTING_COMMANDS.items():
+        (folder / f"{name}.py").write_text(COMMAND + body)
+    append(site.folder / "shop/jobs.py", re.search(BLOCK, COMMANDS)[2])
+    site.run("manage.py", "migrate")
+    first = start("first")
+    until(lambda: "alerts begin with 1 marks" in site.log, WAIT)
+    start("second")
+    first.terminate()
+    assert first.wait(WAIT) == 0
+    assert site.sql("SELECT customer FROM shop_subscription") == [("the last alert",)]
+    until(lambda: site.log.count("alerts begin") == 2, WAIT)
+    site.run("manage.py", "otpy", "cron", "run", "shop.jobs:send_reports", home=tmp_path / "second")
+    until(lambda: "reported 1" in site.log, WAIT)
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_manage_py_leaves_the_words_of_a_program_alone(site):
+    lead = "manage.py otpy lead job -- echo --settings its.own -- last"
+    site.start(lead, OTPY_ELECTION=f"sqlite:///{site.folder}/elections.db")
+    until(lambda: "--settings its.own -- last" in site.log.splitlines(), WAIT)

@@ -1,5 +1,6 @@
 """The programs of ``docs/one-job.md`` do what the page says."""
 
+import os
 import re
 import runpy
 import signal
@@ -14,6 +15,8 @@ from websockets.sync.server import serve
 
 from tests.across.docs.terminal import OtpyRun, run_pytest
 from tests.helpers.paths import DOCS, ROOT
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
 
 PAGE = (DOCS / "one-job.md").read_text()
 
@@ -148,3 +151,29 @@ def test_one_node_listens_to_the_feed_and_closes_it_before_the_next(
         a.process.send_signal(signal.SIGTERM)
         b.prints("connection 2, 1 open with token")
         assert a.process.wait(60) == 0
+
+
+@pytest.fixture
+def stand_ins(tmp_path, own_cluster):
+    """An environment in which celery and ffmpeg only print their arguments, and wait."""
+    (folder := tmp_path / "bin").mkdir()
+    (folder / "otpy").write_text(f'#!/bin/sh\nexec "{PYTHON}" -m otpy "$@"\n')
+    for name in ("celery", "ffmpeg"):
+        (folder / name).write_text(f'#!/bin/sh\necho "{name} got $*"\nexec sleep 600\n')
+    for file in folder.iterdir():
+        file.chmod(0o755)
+    path = f"{folder}{os.pathsep}{os.environ['PATH']}"
+    return {**own_cluster, "PATH": path, "DATABASE_URL": "sqlite:///shop.db"}
+
+
+@pytest.mark.parametrize("page", [ROOT / "README.md", DOCS / "one-job.md"], ids=lambda x: x.name)
+def test_the_two_lines_run_a_program(page, tmp_path, stand_ins):
+    lines = re.search(r"```sh\n(export OTPY_ELECTION.*?)```", page.read_text(), re.DOTALL)[1]
+    with Terminal(["sh", "-c", lines], cwd=tmp_path, env=stand_ins, start_new_session=True) as one:
+        one.prints("leads 'beat'", "celery got -A shop beat")
+
+
+def test_the_camera_is_recorded(tmp_path, stand_ins):
+    save(tmp_path)
+    with OtpyRun(tmp_path, "cameras:children", "a", stand_ins | {"CAMERA_URL": "rtsp://door"}) as a:
+        a.prints("leads 'camera'", "ffmpeg got -i rtsp://door")
