@@ -24,6 +24,7 @@ from collections.abc import (
     Awaitable,
     Callable,
     Generator,
+    Mapping,
     MutableMapping,
 )
 from contextlib import (
@@ -36,6 +37,7 @@ from contextlib import (
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
+from traceback import walk_stack
 from typing import Any, Unpack
 
 from otpy import process
@@ -443,18 +445,28 @@ class Lifespan:
         app = asgi.Lifespan(app, children, node="web")
 
     This works like ``lifespan``, and takes the options of ``running``. Use it for a framework that
-    has no ``lifespan=``, or if your application already has a lifespan of its own.
+    has no ``lifespan=``.
 
     The wrapped application's lifespan starts after the children and stops before them, so it can
-    call them. The application and the children share the ``shutdown`` seconds. If the application
-    takes longer or raises, otpy logs that, stops the children, and then reports the failure to the
-    web server.
+    call them. If the children depend on your application's start-up instead, for example on a
+    migration, use ``running`` inside your own lifespan. The application and the children share the
+    ``shutdown`` seconds. If the application takes longer or raises, otpy logs that, stops the
+    children, and then reports the failure to the web server.
+
+    You can read, set and delete the application's public attributes through the wrapper. For
+    example, ``app.dependency_overrides = {}`` in a test reaches FastAPI. A name that the
+    application lacks stays on the wrapper. So do the names of your subclass: those that the class
+    defines, and those that its methods assign first, such as ``self.state``.
 
     If the web server runs no lifespan, the children do not start. The wrapper then logs an error at
     the first request, and repeats it at growing intervals.
 
     Raises ``BadArgument``.
     """
+
+    # For each deleted name, whether it was the application's. ``mock.patch`` and ``monkeypatch``
+    # restore a deleted attribute by setting it, and the value must return to the same object.
+    _was_of_app: Mapping[str, bool] = {}
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -464,6 +476,35 @@ class Lifespan:
         self._tree = _Tree(children, arg, **options)
         self._next_complaint = 0.0  # about a request without a lifespan; never, once there is one
         self._interval = REPEATS.first
+
+    def __getattr__(self, name: str) -> Any:
+        if self._is_of_app(name):
+            if type(self.__dict__) is dict:  # not in ``__init__``, which a copy does not run
+                self.__dict__ = _Attributes(self)
+            return getattr(self._app, name)
+        # A subclass may have a further base with ``__getattr__``. Else this raises the usual error.
+        return getattr(super(), "__getattr__", super().__getattribute__)(name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if self._is_of_app(name) and not _is_called_by_subclass(type(self)):
+            setattr(self._app, name, value)
+        else:
+            super().__setattr__(name, value)
+
+    def __delattr__(self, name: str) -> None:
+        is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
+        if is_of_app:
+            delattr(self._app, name)
+        else:
+            super().__delattr__(name)
+        self._was_of_app = {**self._was_of_app, name: is_of_app}
+
+    def _is_of_app(self, name: str) -> bool:
+        """Return whether a name is a public attribute of the application and not the wrapper's."""
+        if name.startswith("_") or any(name in vars(one) for one in (self, *type(self).__mro__)):
+            return False
+        app = getattr(self, "_app", None)  # a subclass may set attributes before ``__init__`` runs
+        return self._was_of_app.get(name, hasattr(app, name))
 
     def _complain(self) -> None:
         """Log that requests arrive without a lifespan: at the first one, then ever more rarely."""
@@ -504,6 +545,38 @@ class Lifespan:
             answer = {"type": f"lifespan.{phase}.failed", "message": text_of(error)}
         # Sent only after the tree has stopped, because the server may then end the program.
         await send(answer)
+
+
+class _Attributes(dict[str, Any]):
+    """The ``__dict__`` of a ``Lifespan``, whose ``get`` also finds the application's attributes.
+
+    pytest's ``monkeypatch.setattr`` reads an attribute, and then takes the value to restore from
+    ``__dict__.get``. Without that value, it would delete the application's attribute after a test.
+    """
+
+    def __init__(self, wrapper: Lifespan) -> None:
+        super().__init__(vars(wrapper))
+        self._wrapper = wrapper
+
+    def get(self, name: str, default: Any = None, /) -> Any:
+        if self._wrapper._is_of_app(name):
+            return getattr(self._wrapper, name, default)
+        return super().get(name, default)
+
+
+def _is_called_by_subclass(kind: type[Lifespan]) -> bool:
+    """Return whether a method of a subclass of ``Lifespan``, or of its mixins, is on the stack.
+
+    Only the caller distinguishes a subclass's ``self.state = ...``, which must not replace the
+    application's state, from a test's ``app.state = ...``, which must.
+    """
+    classes = [one for one in kind.__mro__ if one not in Lifespan.__mro__]
+    return any(
+        frame.f_code.co_qualname.startswith(f"{one.__qualname__}.")
+        and frame.f_globals.get("__name__") == one.__module__
+        for one in classes
+        for frame, _ in walk_stack(sys._getframe())
+    )
 
 
 class _Inner:

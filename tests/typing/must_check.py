@@ -173,6 +173,10 @@ process.demonitor(ref, flush=True)
 async def live(app: asgi.App, node: Node | None) -> None:
     asgi.lifespan([(Counter, 1)], strategy="one_for_one", max_restarts=1, shutdown=5)
     asgi.Lifespan(app, [(Counter, 1)], strategy="rest_for_one", node=node, on_end=print)
+    wrapper = asgi.Lifespan(app, [])
+    wrapper.dependency_overrides[print] = print
+    wrapper.dependency_overrides = {}
+    del wrapper.state
     async with asgi.running([], strategy="one_for_one", name="tree", green=True) as home:
         assert_type(home, Node)
 

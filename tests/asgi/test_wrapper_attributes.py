@@ -1,0 +1,210 @@
+"""``asgi.Lifespan`` shows the public attributes of its application, and keeps its own apart."""
+
+import copy
+import inspect
+from functools import partial
+from unittest import mock
+
+import pytest
+
+from otpy import asgi
+
+
+class App:
+    def __init__(self):
+        self.state = "the application's"
+        self._secret = "the application's"
+
+    def openapi(self):
+        return "schema"
+
+    async def __call__(self, scope, receive, send):
+        pass
+
+
+class Plain(asgi.Lifespan):
+    pass
+
+
+def nested(app, children):
+    return asgi.Lifespan(Plain(app, children), children)
+
+
+def copied(app, children):
+    return copy.copy(asgi.Lifespan(app, children))
+
+
+Namesake = type("Lifespan", (asgi.Lifespan,), {})
+
+
+@pytest.fixture
+def app():
+    return App()
+
+
+@pytest.fixture(params=[asgi.Lifespan, Plain, Namesake, nested, copied])
+def wrapper(request, app):
+    return request.param(app, [])
+
+
+def test_the_attributes_of_the_application_are_read_set_and_deleted(app, wrapper):
+    assert (wrapper.state, wrapper.openapi()) == ("the application's", "schema")
+    wrapper.state = "new"
+    assert app.state == "new"
+    del wrapper.state
+    assert not hasattr(app, "state")
+    assert not hasattr(wrapper, "state")
+
+
+@pytest.mark.parametrize("name", ["foo", "_secret"])
+def test_other_names_stay_on_the_wrapper(app, wrapper, name):
+    with pytest.raises(
+        AttributeError, match=f"'(Lifespan|Plain)' object has no attribute '{name}'"
+    ):
+        getattr(wrapper, name)
+    setattr(wrapper, name, 1)
+    assert vars(app) == vars(App())
+    setattr(app, name, 2)
+    assert getattr(wrapper, name) == 1
+    delattr(wrapper, name)
+    assert getattr(app, name) == 2
+
+
+@pytest.mark.parametrize("name", ["state", "openapi"])
+def test_a_patch_reaches_the_application_and_is_undone(app, wrapper, name):
+    before = getattr(app, name)
+    with mock.patch.object(wrapper, name, "patched"):
+        assert getattr(app, name) == "patched"
+    assert getattr(app, name) == before
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(wrapper, name, "patched")
+        assert getattr(app, name) == "patched"
+    assert getattr(app, name) == before
+
+
+def test_a_deleted_attribute_returns_to_the_application(app, wrapper):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(wrapper, "state")
+        assert not hasattr(app, "state")
+    assert app.state == "the application's"
+
+
+class SetsFirst(asgi.Lifespan):
+    def __init__(self, app, children):
+        self.state = "own"
+        super().__init__(app, children)
+
+
+class SetsLast(asgi.Lifespan):
+    def __init__(self, app, children):
+        super().__init__(app, children)
+        self.state = "own"
+
+
+def set_state(wrapper):
+    wrapper.state = "own"
+
+
+class Mixin:
+    def prepare(self):
+        set_state(self)
+        return self
+
+
+class SetsLater(asgi.Lifespan, Mixin):
+    pass
+
+
+class HasClassAttribute(asgi.Lifespan):
+    state = "own"
+
+
+class HasSlot(SetsLast):
+    __slots__ = ("state",)
+
+
+class HasProperty(asgi.Lifespan):
+    _state = "own"
+
+    @property
+    def state(self):
+        return self._state
+
+    @state.setter
+    def state(self, value):
+        self._state = value
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        SetsFirst,
+        SetsLast,
+        lambda *args: SetsLater(*args).prepare(),
+        HasClassAttribute,
+        HasSlot,
+        HasProperty,
+        lambda *args: copy.copy(HasSlot(*args)),
+    ],
+)
+def test_a_subclass_keeps_its_own_names(app, make):
+    wrapper = make(app, [])
+    assert wrapper.state == "own"
+    wrapper.state = "new"
+    assert (wrapper.state, app.state) == ("new", "the application's")
+
+
+@pytest.mark.parametrize("cls", [SetsLast, HasSlot])
+def test_a_deleted_name_of_a_subclass_returns_to_the_subclass(app, cls):
+    wrapper = cls(app, [])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(wrapper, "state")
+        assert not hasattr(wrapper, "state")
+    assert (wrapper.state, app.state) == ("own", "the application's")
+
+
+def test_a_copy_has_its_own_names_and_the_same_application(app):
+    original = asgi.Lifespan(app, [])
+    original.foo = original.state
+    duplicate = copy.copy(original)
+    duplicate.foo = duplicate.state = "new"
+    assert (original.foo, original.state) == ("the application's", "new")
+
+
+def test_a_further_base_class_still_supplies_unknown_names(app):
+    class Fallback:
+        def __getattr__(self, name):
+            return name.upper()
+
+    class Both(asgi.Lifespan, Fallback):
+        pass
+
+    assert Both(app, []).foo == "FOO"
+
+
+def test_a_server_inspects_the_wrapper_and_not_the_application(app):
+    app.__rsgi__ = app._asgi_double_callable = app.__wrapped__ = True
+    wrapper = asgi.Lifespan(app, [])
+    assert not any(map(partial(hasattr, wrapper), ["__rsgi__", "_asgi_double_callable"]))
+    assert inspect.unwrap(wrapper) is wrapper
+
+
+def test_the_overrides_of_fastapi_work_after_the_usual_reset():
+    fastapi = pytest.importorskip("fastapi")
+    client_of = pytest.importorskip("fastapi.testclient").TestClient
+    api = fastapi.FastAPI()
+
+    def database():
+        return "real"
+
+    @api.get("/")
+    def which(db=fastapi.Depends(database)):  # noqa: B008 - as FastAPI's manual writes it
+        return db
+
+    wrapper = asgi.Lifespan(api, [])
+    with client_of(wrapper) as client:
+        for fake in ("first", "second"):
+            wrapper.dependency_overrides[database] = partial(lambda value: value, fake)
+            assert client.get("/").json() == fake
+            wrapper.dependency_overrides = {}
+            assert client.get("/").json() == "real"
