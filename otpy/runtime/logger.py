@@ -20,6 +20,7 @@ from typing import Any
 from otpy._system.forks import register_at_fork
 from otpy.runtime.handlers import HandlerThread
 from otpy.runtime.marks import uninterrupted
+from otpy.terms._advice import NOT_MAIN_THREAD, OWN_MAIN_THREAD
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.secrets import redacted
 from otpy.terms.texts import is_printable, shown, shows_secret, text_of, traceback_of
@@ -82,6 +83,18 @@ class Shown:
 
     def __str__(self) -> str:
         return self._str
+
+
+def _with_advice(message: str, args: tuple[Any, ...]) -> str:
+    """Add a line with the remedy to a message that quotes Python's error about the main thread.
+
+    The logger adds the line, because the reports of processes, supervisors and cron all quote that
+    error, and because the exception and the exit reason must stay as the program sees them.
+    """
+    texts = [message, *(str(arg) for arg in args if isinstance(arg, (str, Shown)))]
+    if any(NOT_MAIN_THREAD in text for text in texts):
+        return f"{message}\n{OWN_MAIN_THREAD}"
+    return message
 
 
 @cache
@@ -177,6 +190,8 @@ class Logger:
         args = tuple(map(_logged, args))
         if not args:
             message = redacted(message)
+        if level >= logging.WARNING:
+            message = _with_advice(message, args)
         file, line, function, _ = logger.findCaller(False, STACK_LEVEL)
         where = (logger.name, level, file, line, message, args, info)
         try:

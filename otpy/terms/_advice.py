@@ -12,6 +12,13 @@ NO_THREADS = (
     "Django give them ledger="
 )
 ENDED_WITH_BLOCK = "Keep the block open, or use wsgi.Lifespan in a web worker"
+# Python's errors for ``signal.signal`` and ``loop.add_signal_handler`` contain these words.
+NOT_MAIN_THREAD = "only works in main thread"
+OWN_MAIN_THREAD = (
+    "Only a main thread can install a signal handler. A Task, a plain GenServer or a cron job has "
+    "a main thread of its own with isolated=True, but async def does not run there: call "
+    "asyncio.run from a plain function. A Leader or any other process can start such a Task"
+)
 
 # Optional callbacks that higher layers, such as hordes, look for. No base class defines them.
 OPTIONAL_CALLBACKS = ("hand_off", "handle_alarm", "load_state", "save_state")
