@@ -46,6 +46,13 @@ it blocks. If that would do harm, check ``lease.valid()`` before each step, and 
 database with ``election.fence``. otpy does interrupt a child that loops around ``time.sleep``, but
 only about 10 seconds after a lost lease, and such a loop delays every stop of your program.
 
+otpy does not stop the threads, asyncio tasks and asyncio timers that your code starts, so stop them
+yourself, for example in a ``finally`` block. If an elected child or a ``Leader`` has ended, and an
+asyncio task or timer from its term is still there about 15 seconds later, otpy logs a warning that
+names it. The same warning is not repeated at each restart. otpy cannot see the timers of uvloop,
+and it warns of threads only after a lost lease, because Python does not record which code started a
+thread.
+
 A leader that stops or crashes gives its lease back as soon as its code has finished. The other
 candidates have to wait for the lease to expire only if nobody can give it back: after ``kill -9``,
 after the loss of a host, or if the program exits without stopping its node. To avoid the last case,

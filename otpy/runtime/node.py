@@ -403,6 +403,11 @@ class Node:
                 self._loop = LoopThread(self)
             return self._loop.loop
 
+    def _event_loops(self) -> "list[asyncio.AbstractEventLoop]":
+        """Return the asyncio loops on which processes may run now, without starting one."""
+        own = None if self._loop is None else self._loop.loop
+        return [loop for loop in (self.outer_loop, own) if loop is not None]
+
     # Processes.
 
     @property

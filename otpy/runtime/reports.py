@@ -6,7 +6,8 @@ links and monitors fire after it.
 """
 
 import logging
-from types import MethodType
+from functools import partial
+from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
 
 from otpy.runtime._current import is_cancelled
@@ -120,6 +121,17 @@ def function_name(fn: Any) -> str:
         return f"{getattr(fn, '__module__', '?')}.{name}"
     except BaseException:  # noqa: BLE001 - a callable may be an object with user code
         return shown(fn)
+
+
+def code_name(fn: Any) -> str:
+    """Like ``function_name``, but name a ``partial`` by its function, and an object by its class.
+
+    The result shows no arguments or addresses, so it is the same for all runs of that code.
+    """
+    while type(fn) is partial:
+        fn = fn.func
+    has_name = issubclass(type(fn), (type, FunctionType, MethodType, BuiltinFunctionType))
+    return function_name(fn if has_name else type(fn))
 
 
 def arguments(args: Any) -> str:

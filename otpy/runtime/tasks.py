@@ -8,9 +8,9 @@ import sys
 import threading
 import weakref
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, cast
 
 import greenlet
 
@@ -20,7 +20,7 @@ from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
-from otpy.runtime.reports import outcome, reason_of
+from otpy.runtime.reports import code_name, outcome, reason_of
 from otpy.runtime.scheduler import (
     FOREVER,
     MAX_DISPATCH_MESSAGES,
@@ -46,7 +46,12 @@ if TYPE_CHECKING:
 #
 # Relies on internals of CPython: an event loop's ``_scheduled``, and that ``gc.get_referents``
 # finds the context of a task or timer. If these change, a stop ends a worker whose call an asyncio
-# task would have answered. Check with tests/behaviours/test_idle_workers.py.
+# task would have answered, and nothing warns of a scheduler that outlives its term. Check with
+# tests/behaviours/test_idle_workers.py and tests/election/test_leftovers.py.
+#
+# Relies on internals of CPython: a timer's ``_callback``. Without that attribute, the warning about
+# a timer that outlives its term lacks the timer's name, and also comes for the timers of connection
+# pools. Check with tests/election/test_leftovers.py.
 #
 # Relies on internals of CPython: a task's ``_exception``. Without that attribute, the process of a
 # failed task silently ends as if the task had succeeded. Check with tests/aio/test_aio_ends.py.
@@ -54,6 +59,7 @@ if TYPE_CHECKING:
 LOG = logger("otpy.process")
 P = ParamSpec("P")
 T = TypeVar("T")
+Work: TypeAlias = "asyncio.Task[Any] | asyncio.TimerHandle"
 AWAITABLE = (asyncio.Future, asyncio.TaskGroup)
 CLEAN_UP = 1.0  # seconds for which a loop that stops waits for the tasks that it has cancelled
 ARM_DELAY = 0.05  # seconds for which the wait of a temporary process needs no timer of its own
@@ -255,12 +261,10 @@ class TaskProcess(LockedProcess):
 
     def has_work_on_loop(self) -> bool:
         """Return whether an asyncio task or timer that its code has created is still there."""
-        tasks = asyncio.all_tasks(self.loop) - {self.task}
-        scheduled = list(getattr(self.loop, "_scheduled", ()))
-        timers = [one for one in scheduled if one is not self._alarm and not one.cancelled()]
-        parts = gc.get_referents(*tasks, *timers)  # Python 3.11 lacks ``get_context``
-        contexts = (one for one in parts if type(one) is contextvars.Context)
-        return any(context.get(TASK_PROCESS) is self for context in contexts)
+        return any(
+            context.get(TASK_PROCESS) is self and work is not self.task and work is not self._alarm
+            for work, context in work_on_loop(self.loop)
+        )
 
     def on_loop(self, do: Callable[..., Any], *args: Any) -> None:
         """Call ``do(*args)`` on the event loop, from any thread."""
@@ -476,6 +480,23 @@ class TaskProcess(LockedProcess):
             if deadline is not None and not self.mailbox and now() >= deadline:
                 self.timing, self.is_busy = None, True
                 await await_step(server.handle, TIMED_OUT)
+
+
+def work_on_loop(loop: asyncio.AbstractEventLoop) -> Iterator[tuple[Work, contextvars.Context]]:
+    """Yield the unfinished tasks and the pending timers of an event loop, with their contexts."""
+    scheduled = list(getattr(loop, "_scheduled", ()))  # uvloop does not show its timers
+    timers = [one for one in scheduled if not one.cancelled()]
+    for work in (*asyncio.all_tasks(loop), *timers):
+        for part in gc.get_referents(work):  # Python 3.11 lacks ``get_context``
+            if type(part) is contextvars.Context:
+                yield work, part
+
+
+def name_of_work(work: Work) -> str:
+    """Return the text for a task or timer in the log. It is the same for all runs of that code."""
+    if isinstance(work, asyncio.Task):
+        return f"the task {getattr(work.get_coro(), '__qualname__', '?')}"
+    return f"the timer {code_name(getattr(work, '_callback', work))}"
 
 
 def awaited_jobs(task: "asyncio.Task[Any]") -> "list[concurrent.futures.Future[Any]]":

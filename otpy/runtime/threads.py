@@ -27,7 +27,7 @@ from otpy.runtime.process_state import (
     System,
     TracedCall,
 )
-from otpy.runtime.reports import outcome
+from otpy.runtime.reports import class_of, code_name, outcome
 from otpy.runtime.scheduler import TIMED_OUT
 from otpy.terms.values import type_of
 
@@ -65,7 +65,7 @@ NO_THREAD_RETRY = 0.05  # seconds until the next attempt if the system gave no t
 class LockedProcess(Process):
     """A process whose state any thread may touch while it holds the lock."""
 
-    __slots__ = ("body_over", "lock", "owned", "send_lock", "sending")
+    __slots__ = ("began_with", "body_over", "lock", "owned", "send_lock", "sending")
     direct = True  # True if an answer may bypass ``submit``
 
     def __init__(self, node: "Node", pid: Any, fn: Callable[..., Any] | None, args: Any) -> None:
@@ -75,6 +75,12 @@ class LockedProcess(Process):
         self.send_lock: Any = RLock()
         # Code that handles every kind of process uses the two locks under these names.
         self.owned, self.sending = self.lock, self.send_lock
+        self.began_with: str | None = None  # its function or class, once it has ended in a term
+
+    def forget_body(self) -> None:
+        if self.term is not None:
+            self.began_with = code_name(class_of(self))  # for the warning of ``leftovers.py``
+        super().forget_body()
 
     def abandon(self) -> None:
         if self.waiting:

@@ -6,6 +6,7 @@ import pytest
 
 from otpy import Global, Ok, Reply, gen_server, start_node
 from otpy.election import Leader, Memory, MemoryServer, Pg
+from otpy.election.memory import CHANGED
 
 
 @pytest.fixture
@@ -25,6 +26,15 @@ MAKERS = {
 
 
 STORES = ["etcd", "consul", "postgres", "kubernetes", "redis", "mariadb"]
+
+
+def lose(store):
+    """Give the lease to a candidate of another program."""
+    with store.server._lock:
+        key = store.server.keys[store.name]
+        store.server.keys[store.name] = type(key)("another", key.token + 1, key.until + 3600)
+    for watcher in list(store.server._watching):
+        watcher.node.delivery.put_message(watcher.pid, CHANGED)
 
 
 def url_of(kind, servers, folder):

@@ -29,6 +29,7 @@ from otpy import (
     task,
 )
 from otpy.testing import eventually
+from tests.election.fixtures import lose
 from tests.helpers.free_threads import skip_if_tasks_have_no_stacks
 
 pytestmark = pytest.mark.otpy_leaves_processes
@@ -96,15 +97,6 @@ def job(node):
 
 def problems(node):
     return [one for one in node.problems.current() if one["kind"] == "orphan_running"]
-
-
-def lose(store):
-    """Give the lease to a candidate of another program."""
-    with store.server._lock:
-        key = store.server.keys[store.name]
-        store.server.keys[store.name] = type(key)("another", key.token + 1, key.until + 3600)
-    for watcher in list(store.server._watching):
-        watcher.node.delivery.put_message(watcher.pid, election.memory.CHANGED)
 
 
 def elect_and_lose(job, child):

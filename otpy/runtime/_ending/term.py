@@ -17,18 +17,18 @@ implement a timeout that must not fire any more.
 
 import threading
 from collections.abc import Callable
-from functools import partial
 from logging import WARNING
 from math import inf
 from typing import Any
 from weakref import WeakSet
 
 from otpy.runtime._current import THREAD
+from otpy.runtime._ending.leftovers import Leftovers
 from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._watch.stalls import note_task
 from otpy.runtime.logger import logger
-from otpy.runtime.process_state import Leave, Process, behaviour_of, is_task
+from otpy.runtime.process_state import Leave, Process, behaviour_of
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
@@ -40,10 +40,6 @@ LOG = logger("otpy.process")
 HAND_OVER_TIME = 5.0  # seconds in which a holder that has lost its term may clean up by itself
 KILL_TIME = 0.2  # the last seconds of ``orphan_grace``, in which killed members end
 PAUSES = Doubling(0.001, 0.05)  # seconds between two checks of the members that end
-# The name prefixes of threads that may outlive a term without a warning: otpy's own threads, and
-# threads that only wait for jobs from other code.
-HARMLESS = ("otpy", "ThreadActor", "asyncio_", "ThreadPoolExecutor", "AnyIO", "Dummy")
-MAX_NAMED = 5  # leftover threads and tasks that one warning lists at most
 
 
 class Term:
@@ -67,6 +63,7 @@ class Term:
         "was_lost",
     )
     is_elected = False  # True for the term of a ``Leader``, or of a child with ``election=``
+    is_leadership = False  # the same, but False for the term of ``election.once``
 
     def __init__(self, holder: Process, name: Any, is_leased: bool = False) -> None:
         self.holder = holder
@@ -183,33 +180,20 @@ class Term:
         """Mark the term as over; return whether anything is left for ``end``."""
         if not self.is_over:
             self.was_lost = self.is_lost()
-            if self.was_lost and self.earlier_threads is not None:
-                new = [one for one in threading.enumerate() if one not in self.earlier_threads]
-                warn = partial(self._warn_of_background, new, [self.holder, *self.members.copy()])
-                seconds = HAND_OVER_TIME + 2 * self.holder.node.orphan_grace  # for the clean-up
-                self.holder.node.timers.call_later(seconds, warn)
+            self._watch_leftovers()
         self.is_over = True
         return bool(self.members or self.elsewhere or self.running())
 
-    def _warn_of_background(self, new: list[threading.Thread], procs: list[Process]) -> None:
-        """Warn about threads and asyncio tasks that started in the term and outlive its lease.
-
-        Such a thread may be a background scheduler that now duplicates the successor's work. This
-        is only a warning, because the thread may be harmless, as a connection pool's is, and
-        because Python does not record which code started a thread.
-        """
-        threads = [one for one in new if not one.name.startswith(HARMLESS)]
-        left = [f"the thread {one.name!r}" for one in threads if one.is_alive()]
-        if any(is_task(proc) and not proc.alive and proc.has_work_on_loop() for proc in procs):
-            left.append("a task or timer of asyncio")
-        if left:
-            LOG.warning(
-                "The term of %s is lost, but otpy cannot stop what has begun during it: %s. If "
-                "that does the job, it now works beside the successor. Stop it in a finally block, "
-                "or use a task with isolated=True",
-                shown(self.name),
-                ", ".join(left[-MAX_NAMED:]),
-            )
+    def _watch_leftovers(self) -> None:
+        """Have a warning logged later if threads, asyncio tasks or timers outlive the term."""
+        node = self.holder.node
+        if self.was_lost and self.earlier_threads is not None:
+            threads = [one for one in threading.enumerate() if one not in self.earlier_threads]
+        elif self.is_leadership and not node.simulated:
+            threads = []
+        else:
+            return
+        Leftovers(self, threads, grace=HAND_OVER_TIME + 2 * node.orphan_grace).watch()
 
     def stopper_of(self, dead: Process) -> From | None:
         """Return the call that stopped the holder, if its answer can wait until the members end."""

@@ -1,0 +1,126 @@
+"""The warning about work that has begun in a term and outlives it, such as a library's scheduler.
+
+| the leftover | is reported after |
+|---|---|
+| an asyncio task or timer of a process that has ended | each term of a leader, and a lost lease |
+| a thread | a lost lease only, because Python does not record which code has started a thread |
+
+Nothing is cancelled, because a leftover may be harmless, as the worker of a connection pool is.
+
+A term keeps no list of its ended processes. Each task and timer has a copy of its starter's
+context, and that context leads to the process and its terms.
+"""
+
+import threading
+from contextlib import suppress
+from contextvars import Context
+from typing import TYPE_CHECKING
+
+from otpy.runtime._current import TASK_PROCESS
+from otpy.runtime._ending.origins import ORIGIN, Origin, terms_of
+from otpy.runtime._ending.phases import runs_code
+from otpy.runtime._mistakes import warn_once
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import Process
+from otpy.runtime.threads import LockedProcess
+from otpy.terms.texts import shown
+
+if TYPE_CHECKING:
+    from otpy.runtime._ending.term import Term
+
+LOG = logger("otpy.process")
+POLL_INTERVAL = 0.5  # seconds between two checks whether the members of a term have ended
+MAX_NAMED = 5  # threads, and processes with leftovers, that one warning lists at most
+# The name prefixes of threads that may outlive a term without a warning: otpy's own threads, and
+# threads that only wait for jobs from other code.
+HARMLESS_THREADS = ("otpy", "ThreadActor", "asyncio_", "ThreadPoolExecutor", "AnyIO", "Dummy")
+# The name prefixes of timers that only tidy up connections. A shared pool sets such a timer in the
+# context of a connection's user, and TLS sets one until the peer has confirmed a close.
+HARMLESS_TIMERS = ("asyncpg.", "aiohttp.helpers.", "asyncio.sslproto.")
+WARNING = (
+    "The term of %s is {}, but otpy cannot stop what has begun during it: %s. %sIf that does the "
+    "job, it now works beside the successor. Keep the function waiting and stop that work in a "
+    "finally block (in a server, trap exits and stop it in terminate), give its jobs to Cron or a "
+    "Leader, or keep the function waiting in a task with isolated=True"
+)
+
+
+class Leftovers:
+    """The search for the leftovers of one term, which has just ended."""
+
+    def __init__(self, term: "Term", threads: list[threading.Thread], grace: float) -> None:
+        self._term = term
+        self._node = term.holder.node
+        self._threads = [one for one in threads if not one.name.startswith(HARMLESS_THREADS)]
+        self._grace = grace  # seconds in which leftovers may end by themselves
+        self._loops = self._node._event_loops()  # those that are yet to be searched
+        self._found: dict[str, str] = {}  # one leftover for each function or class that has any
+
+    def watch(self) -> None:
+        """Begin the grace period as soon as the members have ended, however long they take."""
+        if not (self._threads or self._loops):
+            return
+        if self._term.members:
+            self._node.timers.call_later(POLL_INTERVAL, self.watch)
+        else:
+            self._node.timers.call_later(self._grace, self._search_next_loop)
+
+    def _search_next_loop(self) -> None:
+        """Have the next event loop searched on its own thread, or warn if no loop is left."""
+        while self._loops:
+            loop = self._loops.pop()
+            if loop.is_running():
+                with suppress(RuntimeError):  # the loop has just been closed
+                    loop.call_soon_threadsafe(self._search_this_loop, context=Context())
+                    return
+        self._warn()
+
+    def _search_this_loop(self) -> None:
+        import asyncio  # a program without coroutines never gets here, and saves this import
+
+        from otpy.runtime.tasks import name_of_work, work_on_loop
+
+        left = {
+            (_code_name(starter), name_of_work(work))
+            for work, context in work_on_loop(asyncio.get_running_loop())
+            if (starter := self._ended_starter(context)) is not None
+        }
+        # The order puts a task before the timer of its ``sleep``, and keeps the warning the same.
+        for code, name in sorted(left):
+            if not name.removeprefix("the timer ").startswith(HARMLESS_TIMERS):
+                self._found.setdefault(code, name)
+        self._search_next_loop()
+
+    def _ended_starter(self, context: Context) -> Process | None:
+        """Return the process that a context comes from, if it has worked in the term and ended."""
+        term, origin = self._term, context.get(ORIGIN)
+        if origin is None and (task := context.get(TASK_PROCESS)) is not None:
+            origin = Origin(task)  # a node without elections does not set ``ORIGIN``
+        if origin is None:
+            return None
+        proc = origin.proc
+        if proc.alive or runs_code(proc):
+            return None  # ``old_terms.py`` reports a dead process whose own code still runs
+        if proc is term.holder and term.is_elected and origin.held is not term:
+            return None  # a ``Leader`` has started the work in ``init``, or as a follower
+        return proc if term in terms_of(*origin) else None
+
+    def _warn(self) -> None:
+        left = [f"the thread {one.name!r}" for one in self._threads if one.is_alive()]
+        if self._found:
+            left.append("a task or timer of asyncio")
+        if not left:
+            return
+        starters = [f"{code} has left {name} behind. " for code, name in self._found.items()]
+        parts = shown(self._term.name), ", ".join(left[-MAX_NAMED:]), "".join(starters[:MAX_NAMED])
+        if self._term.was_lost and self._term.is_leased:
+            LOG.warning(WARNING.format("lost"), *parts)
+        else:  # only once, because a child that returns has one short term after another
+            outcome = "lost" if self._term.was_lost else "over"
+            warn_once(self._node, WARNING.format(outcome) % parts, LOG)
+
+
+def _code_name(dead: Process) -> str:
+    """Return the name of the function or class that a process has run."""
+    name = dead.began_with if isinstance(dead, LockedProcess) else None
+    return name or "A process"

@@ -1,0 +1,441 @@
+"""A scheduler that outlives its term gets a warning, and correct programs get none."""
+
+import asyncio
+import gc
+import itertools
+import threading
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+
+import pytest
+
+from otpy import (
+    GenServer,
+    Global,
+    Leader,
+    Ok,
+    Pg,
+    Supervisor,
+    Task,
+    aio,
+    asgi,
+    election,
+    gen_server,
+    process,
+    supervisor,
+    task,
+)
+from otpy.runtime._current import current
+from otpy.runtime._ending import leftovers, term
+from otpy.testing import aio as testing_aio
+from otpy.testing import eventually
+from tests.election.fixtures import lose
+
+pytestmark = pytest.mark.otpy_leaves_processes
+LONG = 3600.0  # seconds
+
+
+class Scene:
+    """Elects children, and lets the test decide when the grace period for leftovers is over."""
+
+    def __init__(self, node, caplog):
+        self.node = node
+        self.caplog = caplog
+        self.store = election.Memory("job", ttl=LONG)
+        self.started = threading.Event()
+        self.kept = []  # what a library would keep in a global variable
+        self.pool = ThreadPoolExecutor(thread_name_prefix="pool-of-connections")
+        self.waiting = []  # the searches that wait for the end of their grace period
+        self.finished = []
+
+    def elect(self, child, chosen=None, **options):
+        spec = supervisor.child_spec(child, election=chosen or self.store, **options)
+        return supervisor.start_link([spec])
+
+    def stop(self, tree):
+        assert self.started.wait(30)
+        supervisor.stop(tree)
+
+    def start_scheduler(self):
+        self.kept.append(asyncio.ensure_future(tick_forever()))
+        self.started.set()
+
+    def warnings(self, terms=1):
+        """End the grace periods of that many terms, and return the warnings."""
+        for _ in range(terms):
+            eventually(lambda: self.waiting)
+            self.waiting.pop(0)()
+            eventually(lambda: self.finished)
+            self.finished.clear()
+        leftovers.LOG.warning("end of the search")
+        eventually(lambda: "end of the search" in self.caplog.text)
+        return [text for text in self.caplog.messages if "cannot stop" in text]
+
+
+@pytest.fixture
+def scene(node, caplog, monkeypatch):
+    made = Scene(node, caplog)
+    call_later, warn = node.timers.call_later, leftovers.Leftovers._warn
+
+    def hold_back(seconds, action):
+        if getattr(action, "__name__", "") == "_search_next_loop":
+            made.waiting.append(action)
+        else:
+            call_later(seconds, action)
+
+    monkeypatch.setattr(node.timers, "call_later", hold_back)
+    monkeypatch.setattr(leftovers, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(leftovers.Leftovers, "_warn", lambda self: made.finished.append(warn(self)))
+    yield made
+    made.pool.shutdown()
+    for work in made.kept:
+        with suppress(RuntimeError):  # the test had a loop of its own
+            work.get_loop().call_soon_threadsafe(work.cancel)
+
+
+async def tick_forever():
+    while True:
+        await asyncio.sleep(LONG)
+
+
+async def forever():
+    await asyncio.Event().wait()
+
+
+# Correct programs.
+
+
+async def cancels_in_finally(scene):
+    scene.start_scheduler()
+    try:
+        await forever()
+    finally:
+        scene.kept[0].cancel()
+
+
+async def has_a_task_group(scene):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(tick_forever())
+        scene.started.set()
+
+
+async def has_timeouts(scene):
+    scene.started.set()
+    async with asyncio.timeout(LONG):
+        await asyncio.wait_for(tick_forever(), LONG)
+
+
+async def cancels_its_timer(scene):
+    asyncio.get_running_loop().call_later(LONG, print).cancel()
+    scene.started.set()
+    await forever()
+
+
+async def uses_otpy(scene):
+    class Silent(GenServer):
+        async def handle_call(self, request, from_, state):
+            scene.started.set()
+            await forever()
+
+    server = await aio.gen_server.start(Silent, None)  # without a link, so it outlives the term
+    task.async_(aio.sleep, LONG)
+    await asyncio.gather(aio.call(server, "hello", LONG), aio.sleep(LONG))
+
+
+async def starts_a_lasting_process(scene):
+    async def lasting():
+        scene.start_scheduler()
+
+    task.start(lasting)
+    await forever()
+
+
+async def starts_threads(scene):
+    await asyncio.wrap_future(scene.pool.submit(int))
+    await asyncio.to_thread(int)
+    scene.started.set()
+    await forever()
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        cancels_in_finally,
+        has_a_task_group,
+        has_timeouts,
+        cancels_its_timer,
+        uses_otpy,
+        starts_a_lasting_process,
+        starts_threads,
+    ],
+)
+def test_a_correct_program_gets_no_warning(scene, program):
+    scene.stop(scene.elect((Task, partial(program, scene))))
+    assert scene.warnings() == []
+
+
+def test_a_task_may_end_within_the_grace_period(scene):
+    async def fire_and_forget():
+        scene.kept.append(asyncio.ensure_future(may_end.wait()))
+        scene.started.set()
+        await forever()
+
+    may_end = asyncio.Event()
+    scene.stop(scene.elect((Task, fire_and_forget)))
+    eventually(lambda: scene.waiting)
+    scene.node.loop.call_soon_threadsafe(may_end.set)
+    eventually(scene.kept[0].done)
+    assert scene.warnings() == []
+
+
+def test_the_work_of_the_next_term_is_no_leftover(scene):
+    terms = itertools.count()
+
+    async def start():
+        scene.start_scheduler()
+
+    async def job():
+        if next(terms):
+            task.start_link(start)
+            await forever()
+
+    scene.elect((Task, job), backoff=(0.01, 0.01))
+    assert scene.started.wait(30)
+    eventually(lambda: not any(proc.fn and proc.fn.__wrapped__ is start for proc in tasks(scene)))
+    assert scene.warnings() == []
+
+
+def tasks(scene):
+    return [proc for proc in list(scene.node.procs.values()) if proc.is_task]
+
+
+def test_a_server_may_stop_its_scheduler_in_terminate(scene):
+    class Jobs(GenServer):
+        async def init(self, arg):
+            process.flag(trap_exit=True)
+            scene.start_scheduler()
+            return Ok(None)
+
+        async def terminate(self, reason, state):
+            scene.kept[0].cancel()
+
+    scene.stop(scene.elect(Jobs))
+    assert scene.warnings() == []
+
+
+def test_a_task_from_the_init_of_a_leader_belongs_to_no_term(scene):
+    class Jobs(Leader, election=scene.store):
+        async def init(self, arg):
+            scene.kept.append(asyncio.ensure_future(tick_forever()))
+            return Ok(None)
+
+        async def elected(self, state, lease):
+            scene.started.set()
+
+    scene.stop(supervisor.start_link([Jobs]))
+    assert scene.warnings() == []
+
+
+def test_a_follower_may_have_tasks(scene):
+    class Jobs(Leader, election=scene.store):
+        async def elected(self, state, lease):
+            lose(scene.store)
+
+        async def surrendered(self, state):
+            scene.start_scheduler()
+
+    gen_server.start(Jobs, None)
+    assert scene.started.wait(30)
+    assert scene.warnings() == []
+
+
+def test_once_may_start_something_lasting(scene):
+    async def connect():
+        scene.start_scheduler()
+
+    supervisor.start_link([election.once(scene.store, connect)])
+    eventually(lambda: not scene.store.server.keys)
+    assert scene.waiting == []
+
+
+@pytest.mark.parametrize("database", ["postgres"])
+def test_the_timers_of_a_shared_pool_are_no_leftovers(scene, database_servers, database):
+    asyncpg = pytest.importorskip("asyncpg")
+    url = database_servers(database).url()
+
+    async def connect():
+        return await asyncpg.create_pool(url, min_size=1)
+
+    async def query():
+        await pool.fetchval("SELECT 1")
+        scene.started.set()
+        await forever()
+
+    pool = process.await_coroutine(connect())
+    try:
+        scene.stop(scene.elect((Task, query)))
+        assert scene.warnings() == []
+    finally:
+        process.await_coroutine(pool.close())
+
+
+# Schedulers that are left behind.
+
+
+async def returns(scene):
+    scene.start_scheduler()
+
+
+async def crashes(scene):
+    scene.start_scheduler()
+    raise ValueError("after the start")
+
+
+async def resigns(scene):
+    scene.start_scheduler()
+    election.resign()
+    await forever()
+
+
+async def waits(scene):
+    scene.start_scheduler()
+    await forever()
+
+
+def expected(code, left="the task tick_forever", outcome="over"):
+    return (
+        f"The term of 'job' is {outcome}, but otpy cannot stop what has begun during it: a task or "
+        f"timer of asyncio. {code.__module__}.{code.__qualname__} has left {left} behind. If"
+    )
+
+
+@pytest.mark.parametrize("program", [returns, crashes, resigns, waits])
+@pytest.mark.parametrize("kind", ["store", "global", "pg"])
+def test_a_scheduler_is_reported_however_the_term_ends(scene, program, kind):
+    chosen = {"store": scene.store, "global": Global("job"), "pg": Pg("job")}[kind]
+    tree = scene.elect((Task, partial(program, scene)), chosen)
+    if program is waits:
+        scene.stop(tree)
+    [text] = scene.warnings()
+    assert text.startswith(expected(program))
+
+
+def test_a_lost_term_is_called_lost(scene):
+    scene.elect((Task, partial(waits, scene)))
+    assert scene.started.wait(30)
+    lose(scene.store)
+    [text] = scene.warnings()
+    assert text.startswith(expected(waits, outcome="lost"))
+
+
+def test_each_kind_of_child_is_named(scene):
+    def returns_a_coroutine():
+        return returns(scene)
+
+    def awaits_a_coroutine():
+        process.await_coroutine(returns(scene))
+
+    class Server(GenServer):
+        async def init(self, arg):
+            scene.start_scheduler()
+            return Ok(None)
+
+    class Tree(Supervisor):
+        def init(self, arg):
+            children = [(Task, returns_a_coroutine), Server]
+            children.append(supervisor.child_spec((Task, awaits_a_coroutine), id="second"))
+            return supervisor.init(children)
+
+    tree = scene.elect(Tree)
+    eventually(lambda: len(scene.kept) == 3)
+    scene.stop(tree)
+    [text] = scene.warnings()
+    for code in (returns_a_coroutine, awaits_a_coroutine, Server):
+        assert f"{code.__qualname__} has left the task tick_forever behind." in text
+
+
+def test_a_leader_that_ends_has_left_the_tasks_of_its_term(scene):
+    class Jobs(Leader, election=scene.store):
+        async def elected(self, state, lease):
+            scene.start_scheduler()
+
+    scene.stop(supervisor.start_link([Jobs]))
+    [text] = scene.warnings()
+    assert text.startswith(expected(Jobs))
+
+
+def test_a_timer_is_named(scene):
+    async def schedule():
+        asyncio.get_running_loop().call_later(LONG, partial(print, object()))
+
+    scene.elect((Task, schedule))
+    [text] = scene.warnings()
+    assert text.startswith(expected(schedule, "the timer builtins.print"))
+
+
+def test_a_scheduler_that_is_a_process_of_its_own_is_found(scene):
+    async def poll():
+        async with aio.attached():
+            await aio.receive()
+
+    async def schedule():
+        scene.kept.append(asyncio.ensure_future(poll()))
+
+    scene.elect((Task, schedule))
+    [text] = scene.warnings()
+    assert text.startswith(expected(schedule, f"the task {poll.__qualname__}"))
+
+
+def test_the_grace_period_begins_when_a_slow_child_has_ended(scene):
+    async def slow():
+        try:
+            await waits(scene)
+        finally:
+            early.extend(scene.waiting)
+
+    early = []
+    scene.stop(scene.elect((Task, slow)))
+    assert len(scene.warnings()) == 1
+    assert early == []
+
+
+def test_many_restarts_cause_one_warning(scene):
+    scene.elect((Task, partial(returns, scene)), backoff=(0.01, 0.01))
+    assert len(scene.warnings(terms=5)) == 1
+    assert not any(work.done() for work in list(scene.kept))
+
+
+def test_a_long_term_keeps_none_of_its_ended_tasks(scene):
+    async def short():
+        ended.append(weakref.ref(current()))
+
+    def job():
+        task.await_(task.async_(short))
+        process.receive()
+
+    def is_freed():
+        gc.collect()
+        return ended and ended[0]() is None
+
+    ended = []
+    scene.elect((Task, job))
+    eventually(is_freed)
+
+
+def test_a_scheduler_on_the_loop_of_a_web_server_is_reported(node, caplog, monkeypatch):
+    async def start_scheduler():
+        kept.append(asyncio.ensure_future(tick_forever()))
+
+    async def serve():
+        leads = election.Memory("job", ttl=LONG)
+        spec = supervisor.child_spec((Task, start_scheduler), election=leads)
+        async with asgi.running([spec], node=node):
+            await testing_aio.eventually(lambda: expected(start_scheduler) in caplog.text)
+
+    kept = []
+    monkeypatch.setattr(term, "HAND_OVER_TIME", 0.0)
+    node.orphan_grace = 0.05
+    process.await_coroutine(asyncio.sleep(0))  # so that the node has a loop of its own, too
+    asyncio.run(serve())
