@@ -6,7 +6,7 @@ import itertools
 import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import pytest
@@ -24,12 +24,12 @@ from otpy import (
     election,
     gen_server,
     process,
+    start_node,
     supervisor,
     task,
 )
 from otpy.runtime._current import current
-from otpy.runtime._ending import leftovers, term
-from otpy.testing import aio as testing_aio
+from otpy.runtime._ending import leftovers
 from otpy.testing import eventually
 from tests.election.fixtures import lose
 
@@ -48,6 +48,7 @@ class Scene:
         self.kept = []  # what a library would keep in a global variable
         self.pool = ThreadPoolExecutor(thread_name_prefix="pool-of-connections")
         self.waiting = []  # the searches that wait for the end of their grace period
+        self.grace = None  # the seconds that the latest search would have waited
         self.finished = []
 
     def elect(self, child, chosen=None, **options):
@@ -76,17 +77,23 @@ class Scene:
 
 @pytest.fixture
 def scene(node, caplog, monkeypatch):
+    with scene_on(node, caplog, monkeypatch) as made:
+        yield made
+
+
+@contextmanager
+def scene_on(node, caplog, monkeypatch):
     made = Scene(node, caplog)
     call_later, warn = node.timers.call_later, leftovers.Leftovers._warn
 
     def hold_back(seconds, action):
         if getattr(action, "__name__", "") == "_search_next_loop":
+            made.grace = seconds
             made.waiting.append(action)
         else:
-            call_later(seconds, action)
+            call_later(0.01 if seconds == leftovers.POLL_INTERVAL else seconds, action)
 
     monkeypatch.setattr(node.timers, "call_later", hold_back)
-    monkeypatch.setattr(leftovers, "POLL_INTERVAL", 0.01)
     monkeypatch.setattr(leftovers.Leftovers, "_warn", lambda self: made.finished.append(warn(self)))
     yield made
     made.pool.shutdown()
@@ -185,15 +192,17 @@ def test_a_task_may_end_within_the_grace_period(scene):
     may_end = asyncio.Event()
     scene.stop(scene.elect((Task, fire_and_forget)))
     eventually(lambda: scene.waiting)
+    assert scene.grace > scene.node.orphan_grace
     scene.node.loop.call_soon_threadsafe(may_end.set)
     eventually(scene.kept[0].done)
     assert scene.warnings() == []
 
 
 def test_the_work_of_the_next_term_is_no_leftover(scene):
-    terms = itertools.count()
+    terms, starters = itertools.count(), []
 
     async def start():
+        starters.append(current())
         scene.start_scheduler()
 
     async def job():
@@ -203,12 +212,8 @@ def test_the_work_of_the_next_term_is_no_leftover(scene):
 
     scene.elect((Task, job), backoff=(0.01, 0.01))
     assert scene.started.wait(30)
-    eventually(lambda: not any(proc.fn and proc.fn.__wrapped__ is start for proc in tasks(scene)))
+    eventually(lambda: starters[0].body_over)
     assert scene.warnings() == []
-
-
-def tasks(scene):
-    return [proc for proc in list(scene.node.procs.values()) if proc.is_task]
 
 
 def test_a_server_may_stop_its_scheduler_in_terminate(scene):
@@ -249,6 +254,22 @@ def test_a_follower_may_have_tasks(scene):
     gen_server.start(Jobs, None)
     assert scene.started.wait(30)
     assert scene.warnings() == []
+
+
+def test_code_that_ignores_its_cancellation_is_an_orphan_and_no_leftover(scene):
+    async def deaf():
+        scene.kept.append(asyncio.current_task())
+        scene.started.set()
+        while not is_over.is_set():
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(LONG)
+
+    is_over = threading.Event()
+    scene.node.orphan_grace = 0.05
+    scene.stop(scene.elect((Task, deaf), shutdown=0.01))
+    found = scene.warnings()
+    is_over.set()
+    assert found == []
 
 
 def test_once_may_start_something_lasting(scene):
@@ -393,7 +414,7 @@ def test_the_grace_period_begins_when_a_slow_child_has_ended(scene):
         try:
             await waits(scene)
         finally:
-            early.extend(scene.waiting)
+            early.extend(scene.waiting)  # the term is already closed, but this member still runs
 
     early = []
     scene.stop(scene.elect((Task, slow)))
@@ -424,18 +445,31 @@ def test_a_long_term_keeps_none_of_its_ended_tasks(scene):
     eventually(is_freed)
 
 
-def test_a_scheduler_on_the_loop_of_a_web_server_is_reported(node, caplog, monkeypatch):
-    async def start_scheduler():
-        kept.append(asyncio.ensure_future(tick_forever()))
-
+def test_a_scheduler_on_the_loop_of_a_web_server_is_reported(scene):
     async def serve():
-        leads = election.Memory("job", ttl=LONG)
-        spec = supervisor.child_spec((Task, start_scheduler), election=leads)
-        async with asgi.running([spec], node=node):
-            await testing_aio.eventually(lambda: expected(start_scheduler) in caplog.text)
+        spec = supervisor.child_spec((Task, partial(returns, scene)), election=scene.store)
+        async with asgi.running([spec], node=scene.node):
+            return await aio.blocking(scene.warnings)
 
-    kept = []
-    monkeypatch.setattr(term, "HAND_OVER_TIME", 0.0)
-    node.orphan_grace = 0.05
     process.await_coroutine(asyncio.sleep(0))  # so that the node has a loop of its own, too
-    asyncio.run(serve())
+    [text] = asyncio.run(serve())
+    assert text.startswith(expected(returns))
+
+
+def test_a_name_with_a_quorum_has_the_warning_without_any_election(tmp_path, caplog, monkeypatch):
+    class Jobs(GenServer, name=Global("job", quorum=["a@127.0.0.1"])):
+        async def init(self, scene):
+            scene.start_scheduler()
+            return Ok(None)
+
+    options = {"cookie": "of this test", "directory": str(tmp_path), "lease_time": 1.0}
+    with (
+        start_node("a@127.0.0.1", **options) as node,
+        node.attached(),
+        scene_on(node, caplog, monkeypatch) as scene,
+    ):
+        supervisor.start_link([(Jobs, scene)])
+        assert scene.started.wait(30)
+        process.exit(gen_server.whereis(Global("job")), ("lease_lost", "job"))
+        [text] = scene.warnings()
+    assert text.startswith(expected(Jobs, outcome="lost"))
