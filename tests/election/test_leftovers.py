@@ -7,6 +7,7 @@ import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from contextvars import Context
 from functools import partial
 
 import pytest
@@ -135,7 +136,9 @@ async def has_timeouts(scene):
 
 
 async def cancels_its_timer(scene):
-    asyncio.get_running_loop().call_later(LONG, print).cancel()
+    loop = asyncio.get_running_loop()
+    loop.call_later(LONG / 2, print, context=Context())  # the loop keeps the timers behind this one
+    loop.call_later(LONG, print).cancel()
     scene.started.set()
     await forever()
 
