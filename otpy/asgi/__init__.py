@@ -547,6 +547,8 @@ class Lifespan:
         await send(answer)
 
 
+# Relies on internals of pytest: ``monkeypatch.setattr`` reads ``__dict__.get``. If that changes,
+# undoing a patch may delete the attribute. Check with tests/asgi/test_wrapper_attributes.py.
 class _Attributes(dict[str, Any]):
     """The ``__dict__`` of a ``Lifespan``, whose ``get`` also finds the application's attributes.
 
