@@ -73,10 +73,10 @@ def check_keys(member, store, sample):
         member.ask("stored_parcels:read_keys", store)
 
 
-def succeed_leader(member, kind, where, end_term):
+def succeed_leader(member, kind, where, end_term, leader="a@127.0.0.1"):
     """Check that the stored leader holds its election; end its term, and return the next token."""
     election = (kind, "warmer", where)
-    assert member.ask("mixed_shop:leader", *election) == "a@127.0.0.1"
+    assert member.ask("mixed_shop:leader", *election) == leader
     end_term()
     member.ask("mixed_shop:stand", *election)
     return member.ask("mixed_shop:elected", "warmer")

@@ -23,6 +23,7 @@ from otpy.distribution._machines.dialing import Entry
 from otpy.distribution._unlisted import UnlistedNodes
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
+from otpy.election._fence.mark import Mark
 from otpy.testing import eventually
 from tests.across.released import mixed_keys
 from tests.across.released.members import Start, ask_all
@@ -34,7 +35,7 @@ from tests.across.released.samples import (
     succeed_leader,
 )
 from tests.helpers.paths import FORMATS
-from tests.helpers.releases import FIFTH, FOURTH, SIXTH
+from tests.helpers.releases import FIFTH, FOURTH, SEVENTH, SIXTH
 
 LEASES = FORMATS / "otpy-lease-1"
 VALUES: dict[str, Any] = json.loads((LEASES / "values.json").read_text())
@@ -264,6 +265,56 @@ def test_djangos_stored_election_keeps_its_leader_and_its_token(reader, sample, 
         )
         end_term = partial(database.execute, "UPDATE otpy_elections SET until = 0")
         assert succeed_leader(reader, "django", str(file), end_term) > token
+
+
+@each_sample("elections.db", since=SEVENTH)
+@pytest.mark.parametrize(
+    ("kind", "leader"), [("sqlite", "a@127.0.0.1"), ("sqlite with schema", "tenant@127.0.0.1")]
+)
+def test_a_stored_election_in_sqlite_keeps_its_leader_and_its_token(
+    reader, sample, tmp_path, kind, leader
+) -> None:
+    file = copied(sample, tmp_path / "shop.db")
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        # Tokens follow the clock, so a successor would exceed the original without reading it.
+        database.execute("UPDATE otpy_elections SET until = until * 2, token = token * 2")
+        query = "SELECT token FROM otpy_elections WHERE candidate LIKE ?"
+        ((token,),) = database.execute(query, [f"{leader}/%"])
+        end_term = partial(database.execute, "UPDATE otpy_elections SET until = 0")
+        assert succeed_leader(reader, kind, str(file), end_term, leader) > token
+
+
+@each_sample("renewal", since=SEVENTH)
+def test_a_stored_renewal_beside_sqlite_prolongs_the_term_in_the_row(
+    reader, sample, tmp_path
+) -> None:
+    file = copied(sample, tmp_path / "sample") / "shop.db"
+    (renewal,) = file.parent.glob("shop.db-*")
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        ((token, until),) = database.execute("SELECT token, until FROM otpy_elections")
+        database.execute("UPDATE otpy_elections SET until = 1")
+    prefix, _, renewed = renewal.read_text().rpartition(" ")
+    assert int(renewed) > until
+    renewal.write_text(f"{prefix} {int(renewed) * 2}")
+    end_term = partial(renewal.write_text, f"{prefix} 2")
+    assert succeed_leader(reader, "sqlite", str(file), end_term) > token
+    assert not renewal.exists()
+
+
+@each_sample("values-elections", since=SEVENTH)
+def test_stored_elections_are_read_whole_and_find_their_leader(reader, sample, tmp_path) -> None:
+    file = copied(sample.with_name("elections.db"), tmp_path / "shop.db")
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        database.execute("UPDATE otpy_elections SET until = until * 2")
+    leader = reader.ask("stored_elections:read_values", str(sample), f"sqlite:///{file}")
+    assert leader == "tenant@127.0.0.1"
+
+
+@each_sample("fence.json", since=SEVENTH)
+def test_the_fence_has_the_lock_that_a_release_has_taken(sample) -> None:
+    stored = json.loads(sample.read_text())
+    mark = Mark(stored["election"], "anybody", 1, "shop", "public", stored["table_oid"])
+    assert mark.lock == stored["lock"]
 
 
 @each_sample("keys.db")

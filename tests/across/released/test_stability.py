@@ -69,11 +69,13 @@ SAMPLES = {
     "elections in etcd, Consul and Kubernetes | none | 0.2": "otpy-elections.json */elections.json",
     "elections in PostgreSQL | none | 0.2": "otpy-postgres-1.sql",
     "elections in PostgreSQL | 1 | 0.3": "otpy-elections-1.sql */postgres.sql",
-    "elections in SQLite, including Django's | none | 0.3": "*/django.db",
+    "elections in SQLite, including Django's | none | 0.3": "*/django.db */elections.db",
+    "the names of elections with `schema=` in SQLite | none | 0.7": "*/elections.db",
+    "the elections of `election.in_database` as values | none | 0.7": "*/values-elections",
     "the renewals of an election beside a locked SQLite file | `otpy extension 1` | 0.7": (
-        "otpy-extension-1.db-*"
+        "otpy-extension-1.db-* */renewal"
     ),
-    "the number of the lock of `election.fence` | none | 0.7": "otpy-fence-lock.json",
+    "the number of the lock of `election.fence` | none | 0.7": "otpy-fence-lock.json */fence.json",
     "the number of the lock of `election.once` | none | 0.5": "*/once.json",
     "the versions that `save_state` gets | none | 0.3": "*/keys.db",
 }

@@ -3,7 +3,7 @@
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
 release do the writing, with the programs whose names begin with ``stored_``.
 
-It needs otpy 0.6 or later. Its earlier forms wrote the samples of 0.3 to 0.5, and those of 0.2,
+It needs otpy 0.7 or later. Its earlier forms wrote the samples of 0.3 to 0.6, and those of 0.2,
 which are directly in ``tests/formats``.
 """
 
@@ -59,9 +59,9 @@ def fill_keys(member: Member, store: str) -> None:
     subprocess.run([sys.executable, "stored_script.py", store], cwd=HERE, check=True)
 
 
-def elect(member: Member, kind: str, where: str) -> None:
+def elect(member: Member, kind: str, where: str) -> int:
     member.ask("mixed_shop:stand", kind, NAME, where)
-    member.ask("mixed_shop:elected", NAME)
+    return member.ask("mixed_shop:elected", NAME)
 
 
 def fill_store(temporary: Path, kind: str, url: str) -> None:
@@ -190,6 +190,46 @@ def django_election(target: Path, temporary: Path) -> None:
         database.execute("VACUUM INTO ?", [str(target)])
 
 
+def sqlite_elections(target: Path, temporary: Path) -> None:
+    """The SQLite database of ``election.in_database``, with and without a schema, after a kill."""
+    for short, kind in (("a", "sqlite"), ("tenant", "sqlite with schema")):
+        member = start(temporary, short)
+        elect(member, kind, str(temporary / "shop.db"))
+        member.kill()
+    with closing(sqlite3.connect(temporary / "shop.db")) as database:
+        database.execute("VACUUM INTO ?", [str(target)])
+
+
+def sqlite_renewal(target: Path, temporary: Path) -> None:
+    """An SQLite database, and the file in which its leader has renewed while it was locked."""
+    member = start(temporary)
+    token = elect(member, "sqlite", str(temporary / "shop.db"))
+    with closing(sqlite3.connect(temporary / "shop.db", isolation_level=None)) as database:
+        database.execute("BEGIN IMMEDIATE")
+        (renewal,) = eventually(lambda: [*temporary.glob(f"shop.db-*-{token}")], 30.0)
+        member.kill()
+        database.execute("ROLLBACK")
+        target.mkdir()
+        database.execute("VACUUM INTO ?", [str(target / "shop.db")])
+    shutil.copy(renewal, target)
+
+
+def election_values(target: Path, temporary: Path) -> None:
+    """The elections of ``election.in_database``, as Raft or a durable server would store them."""
+    member = start(temporary)
+    member.ask("stored_elections:write_values", str(target))
+    member.stop()
+
+
+def lock_of_fence(target: Path, temporary: Path) -> None:
+    """The lock that PostgreSQL has granted to a fenced transaction."""
+    member = start(temporary)
+    with closing(postgres.Server()) as server:
+        lock = member.ask("stored_elections:lock_of_fence", server.url())
+        member.kill()
+    target.write_text(json.dumps(lock, indent=2) + "\n")
+
+
 def election_records(target: Path, temporary: Path) -> None:
     """What a leader has in etcd, Consul and Kubernetes, as their APIs return it."""
     readers = {
@@ -298,7 +338,9 @@ WRITERS = {
     "cron": default_ledger,
     "directories": other_directories,
     "django.db": django_election,
+    "elections.db": sqlite_elections,
     "elections.json": election_records,
+    "fence.json": lock_of_fence,
     "keys.db": saved_keys,
     "leases": leases,
     "mysql.sql": mysql_tables,
@@ -310,9 +352,11 @@ WRITERS = {
     "raft-epoch.zip": raft_epoch,
     "raft.zip": raft_member,
     "redis.json": redis_keys,
+    "renewal": sqlite_renewal,
     "store.db": stored_keys,
     "values": values,
     "values-attributes": values_with_attributes,
+    "values-elections": election_values,
 }
 
 if __name__ == "__main__":
