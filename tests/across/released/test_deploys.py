@@ -3,7 +3,7 @@
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
 node may meet a value that it cannot read. The shop includes ``mixed_auctions``, from 0.5 on also
-``mixed_orders``, and from 0.6 on ``mixed_shelves``.
+``mixed_orders``, from 0.6 on ``mixed_shelves``, and from 0.7 on ``mixed_billing``.
 """
 
 import re
@@ -14,7 +14,7 @@ from itertools import pairwise
 import pytest
 
 from tests.across.released.members import Member, Start, Version, ask_all, clusters_in
-from tests.helpers.releases import FIFTH, SIXTH, each_compatible_release, releases_since
+from tests.helpers.releases import FIFTH, SEVENTH, SIXTH, each_compatible_release, releases_since
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -45,6 +45,7 @@ class Deploy:
         self.start = start
         self.has_orders = release in releases_since(FIFTH)
         self.has_shelves = release in releases_since(SIXTH)
+        self.has_billing = release in releases_since(SEVENTH)
         self.node_options = {"imports": "mixed_auctions", **node_options}
         if self.has_orders:
             self.node_options["imports"] = "mixed_shelves" if self.has_shelves else "mixed_orders"
@@ -80,6 +81,8 @@ class Deploy:
             self.lives[short] = f"{short}{len(self.all_lives)}"
             self.all_lives.append(self.lives[short])
             member.ask("mixed_shop:start_requests", self.lives[short])
+        if self.has_billing:
+            self.start_billing(new, first)
         if member.name in self.with_raft:  # each version gets to lead the other
             member.ask("mixed_shop:lead_raft")
         member.ask("mixed_shop:add_reminders", self.names)
@@ -87,6 +90,22 @@ class Deploy:
         member.ask("mixed_shop:await_slots")
         self.check()
         member.ask("mixed_auctions:back_up_bank", self.with_raft)
+
+    def billing_url(self, member: Member) -> str:
+        return self.node_options.get("cluster", f"sqlite:///{member.folder}/bills.db")
+
+    def start_billing(self, new: dict[str, Member], first: bool) -> None:
+        """Start the new candidates, and let the last one take over from whoever leads."""
+        *_, (last, successor) = new.items()
+        url = self.billing_url(successor)
+        if first:
+            successor.ask("mixed_billing:create_table", url)
+        for short, member in new.items():
+            member.ask("mixed_billing:start_billing", url, self.lives[short])
+        others = [member for member in self.running.values() if member is not successor]
+        ask_all(others, "mixed_billing:stop_billing")
+        successor.ask("mixed_billing:await_bill", url, self.lives[last])
+        ask_all(others, "mixed_billing:resume_billing")
 
     def stop_requests(self, short: str) -> None:
         member = self.running[short]
@@ -151,6 +170,8 @@ class Deploy:
                 member.ask("mixed_shelves:check_shelves", folder, answered["goods"])
             members[0].ask("mixed_shelves:delete_shelves", folder)
             ask_all(members, "mixed_shelves:await_deletions")
+        if self.has_billing:
+            members[0].ask("mixed_billing:check_bills", self.billing_url(members[0]))
         for member in self.running.values():
             member.ask("mixed_keys:check_answers", answered["keys"])
             member.ask("mixed_auctions:check_lots", answered["bids"])
@@ -176,7 +197,9 @@ def test_a_rolling_upgrade_with_a_roll_back_loses_nothing(
     )
     options = {}
     if release in releases_since(SIXTH):  # the other tests of this file use the local directory
-        options = {"cluster": servers("postgres").url(), "cluster_name": f"{release} {stages}"}
+        postgres, database = servers("postgres"), f"{release}_{stages.replace(' ', '_')}"
+        postgres.sql(f'CREATE DATABASE "{database}"')
+        options = {"cluster": postgres.url(database=database), "cluster_name": "shop"}
     deploy = Deploy(start_members(), release, "abc", with_raft="abc", **options)
     deploy.join(**first)
     for stage in later:
