@@ -82,7 +82,8 @@ def release(tmp_path_factory):
     return home_of(SIXTH, tmp_path_factory)
 
 
-@pytest.mark.parametrize("upgraded", ["old", "new", pytest.param("shell", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("upgraded", ["old", "new", "shell"])
 def test_it_is_enough_that_one_of_the_three_nodes_is_newer_than_06(db, release, tmp_path, upgraded):
     def start(name):
         env = os.environ | ({} if name == upgraded else {"PYTHONPATH": str(release)})

@@ -17,6 +17,7 @@ from tests.helpers.releases import (
     FIRST,
     RELEASES,
     SECOND,
+    SEVENTH,
     SIXTH,
     THIRD,
     releases_since,
@@ -78,9 +79,12 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
     tests = [*LEFT_OUT.get(release, [OWN_TESTS])]
     if release not in releases_since(SIXTH):
         tests += CRASH_WORDING
-    left_out = [f"--deselect=tests/conformance/{test}" for test in tests]
+    folder = "tests/conformance"
+    if release in releases_since(SEVENTH):
+        folder = "tests/across/conformance"
+    left_out = [f"--deselect={folder}/{test}" for test in tests]
     names = os.environ.get("OTPY_RELEASED_FILES", "").split() or [""]
-    files = [f"tests/conformance/{name}" for name in names]
+    files = [f"{folder}/{name}" for name in names]
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-n", "2", *files, *left_out],
         cwd=released,

@@ -1,14 +1,15 @@
-"""A program gains the fence in a rolling deploy from 0.6, and loses it on the way back."""
+"""The fence works between releases since 0.7. Beside 0.6, a program gains and loses it."""
 
 import os
 import signal
+from contextlib import contextmanager
 from itertools import groupby
 
 import pytest
 
 from otpy.testing import eventually
 from tests.across.released.members import ask_all
-from tests.helpers.releases import SIXTH
+from tests.helpers.releases import SEVENTH, SIXTH, each_release_since
 from tests.helpers.stopping import stop
 from tests.helpers.waiting import until
 
@@ -33,7 +34,7 @@ class Hosts:
         members = [*self.running.values()]
         ask_all(members, "sees", [one.name for one in members])
         has_fence = member.ask("mixed_fence:start", self.server.url(), host, ttl)
-        assert has_fence == (version == "current")
+        assert has_fence == (version != SIXTH)
         return member
 
     def leave(self, host):
@@ -71,7 +72,42 @@ def hosts(postgres, start_members):
         member.kill()
 
 
-def test_invoices_are_numbered_through_a_deploy_and_back(hosts):
+def hold_transaction(hosts, version, moment):
+    """Start a leader that stops inside a transaction; return it, and the marked connections."""
+    leader = hosts.join("a", version, ttl=2)
+    hosts.await_invoice("a")
+    leader.ask("mixed_fence:hold", moment)
+    return leader, hosts.server.sql(MARKS)
+
+
+@contextmanager
+def frozen_node(member):
+    """Freeze a leader during the block, and then let it go on with its transaction."""
+    pid = member.ask("os:getpid")
+    stop(pid)
+    yield
+    member.tell("mixed_fence:let_go")
+    os.kill(pid, signal.SIGCONT)
+    member.answer()
+
+
+@each_release_since(SEVENTH)
+@pytest.mark.parametrize("frozen", ["the released node", "the current node"])
+def test_a_successor_of_the_other_version_ends_the_transaction_of_a_frozen_leader(
+    hosts, postgres, release, frozen
+):
+    versions = [release, "current"] if frozen == "the released node" else ["current", release]
+    former, (marked,) = hold_transaction(hosts, versions[0], "before the commit")
+    hosts.join("b", versions[1])
+    with frozen_node(former):
+        hosts.await_invoice("b")
+        assert marked not in postgres.sql(MARKS)
+    eventually(lambda: "LeaseLost" in former.complaints())
+    assert hosts.writers() == ["a", "b"]
+
+
+@pytest.mark.long
+def test_invoices_are_numbered_through_a_deploy_from_06_and_back(hosts):
     hosts.join("a", SIXTH)
     hosts.await_invoice("a")
     for leader, successor, version in [
@@ -87,23 +123,16 @@ def test_invoices_are_numbered_through_a_deploy_and_back(hosts):
     assert hosts.writers() == ["a", "b", "c", "d"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before the write", "before the commit"])
 def test_a_successor_of_06_ends_no_transaction_but_the_former_leader_is_refused(
     hosts, postgres, moment
 ):
-    former = hosts.join("a", "current", ttl=2)
-    hosts.await_invoice("a")
-    former.ask("mixed_fence:hold", moment)
-    (marked,) = postgres.sql(MARKS)
+    former, (marked,) = hold_transaction(hosts, "current", moment)
     hosts.join("b", SIXTH)
-    pid = former.ask("os:getpid")
-    stop(pid)
-    hosts.await_invoice("b")
-    assert postgres.sql(MARKS) == [marked]
-
-    former.tell("mixed_fence:let_go")
-    os.kill(pid, signal.SIGCONT)
-    former.answer()
+    with frozen_node(former):
+        hosts.await_invoice("b")
+        assert postgres.sql(MARKS) == [marked]
     eventually(lambda: "is over, so the fence refuses" in former.complaints())
     assert "LeaseLost" in former.complaints()
     until(lambda: not postgres.sql(MARKS))

@@ -20,7 +20,7 @@ from otpy.testing import plugin
 from tests.across.released.signatures import Parameters, read
 from tests.across.released.surface import public_modules
 from tests.helpers.paths import ROOT
-from tests.helpers.releases import RELEASES, SIXTH, unpack_for_tests
+from tests.helpers.releases import RELEASES, SIXTH, each_release_since, unpack_for_tests
 
 HERE = Path(__file__).parent
 CALLABLE = ("def", "async def", "classmethod", "staticmethod", "class")
@@ -112,16 +112,17 @@ def test_the_surface_has_each_module_of_the_reference() -> None:
     assert documented.keys() - public_modules().keys() == set()
 
 
-def test_the_surface_of_06_has_each_member_that_its_reference_listed(tmp_path) -> None:
+@each_release_since(SIXTH)
+def test_the_surface_has_each_member_that_the_released_reference_listed(release, tmp_path) -> None:
     """So the members that have left the reference since then keep their signatures too."""
-    recorded, promised = SURFACES[SIXTH], set()
-    for page in unpack_for_tests(tmp_path, "docs/reference", commit=SIXTH).rglob("otpy*.md"):
+    recorded, promised = SURFACES[release], set()
+    for page in unpack_for_tests(tmp_path, "docs/reference", commit=release).rglob("otpy*.md"):
         for cls, member in re.findall(r"(?m)^### `(\w+)\.(\w+)`$", page.read_text("utf-8")):
             path = f"{page.stem}.{cls}"
             if recorded[path].startswith("is "):
                 path = recorded[path].removeprefix("is ")
             promised.add(f"{path}.{member}")
-    assert "otpy.Node.make" in promised
+    assert ("otpy.Node.make" if release == SIXTH else "otpy.Node.stop") in promised
     assert promised - recorded.keys() == set()
 
 
