@@ -37,7 +37,7 @@ After a resignation, a crash or a graceful stop, the successor waits until the c
 processes has stopped, but not forever. In a graceful stop, the leader first gets its ``shutdown``
 time. Once the leader has ended, the remaining code gets 5 seconds (the node's option
 ``orphan_grace``). Then the successor starts even if the old code still runs, so give long jobs more
-time.
+time. Only for the OS process of isolated code does the successor wait until it has ended.
 
 When a leader loses its term involuntarily, as in a split, the successor cannot wait for it. The old
 leader gets no more ticks, and a ``Leader`` runs ``surrendered`` as soon as its current callback has

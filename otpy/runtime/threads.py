@@ -323,6 +323,11 @@ class OsProcess(Protocol):
     command: str | None  # the program that it runs for a ``Command``, without secrets
     command_pid: int | None
 
+    @property
+    def time_to_leave(self) -> float:
+        """The seconds until an OS process that leaves has surely ended; 0 if it does not leave."""
+        ...
+
     def notice(self, signal: object) -> None:
         """Kill the OS process or limit its time, if a signal to its otpy process requires that."""
 

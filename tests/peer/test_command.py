@@ -15,12 +15,14 @@ from otpy import (
     ConsumerSupervisor,
     Crash,
     Global,
+    Leader,
     NotSimulated,
     PartitionSupervisor,
     StartError,
     consumer_supervisor,
     dynamic_supervisor,
     election,
+    gen_server,
     gen_stage,
     horde,
     process,
@@ -31,11 +33,13 @@ from otpy.peer import _commands
 from otpy.testing import Simulation, eventually
 from tests.helpers import programs
 from tests.helpers.os_processes import runs
+from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON
 from tests.peer.stoppers import CLEANS_UP, IGNORES, Journal
 
 pytestmark = pytest.mark.usefixtures("forks")
 SECRET = "hunter2"
+SLOW_CLEAN_UP = CLEANS_UP.replace("echo clean", "sleep 1; echo clean")
 
 
 class Once(Command, restart="temporary"):
@@ -385,6 +389,7 @@ def test_a_prepared_node_starts_no_further_fork_server():
         (["a\0"], "args[0] contains a null character"),
         ({"args": ["a"], "env": {"X": [SECRET]}}, "env['X'] has the type list"),
         ({"args": ["a"], "env": [f"X={SECRET}"]}, "expected a dict"),
+        ({"args": ["a"], "env": {f"X={SECRET}": ""}}, "not the name of a variable"),
         ({"args": ["a"], "cdw": "/"}, "got the option 'cdw'"),
     ],
 )
@@ -411,3 +416,39 @@ def test_other_slips_name_their_remedy():
 def test_a_simulation_refuses_a_command():
     with pytest.raises(NotSimulated, match="leave out Command"):
         Simulation(seed=1).run(lambda: Command.start_link(["true"]))
+
+
+# Ends without a supervisor.
+
+
+def test_a_successor_waits_for_the_program_of_a_leader_that_resigns(journal):
+    class Job(Leader, election=election.Memory("job", election.MemoryServer(), ttl=60)):
+        def elected(self, state, lease):
+            Command.start_link(["sh", "-c", SLOW_CLEAN_UP, journal])
+
+        def handle_cast(self, request, state):
+            election.resign()
+
+    with otpy.Node("resigns@nohost", orphan_grace=0.1) as node, node.attached():
+        first = gen_server.start(Job, None)
+        eventually(journal.pids)
+        gen_server.start(Job, None)
+        gen_server.cast(first, "resign")
+        eventually(lambda: len(journal.pids()) == 2)
+        assert journal.events() == ["ready", "signal", "clean", "ready"]
+
+
+SCRIPT = """
+import sys
+from otpy import Command, supervisor
+from otpy.testing import eventually
+from tests.peer.stoppers import Journal
+
+supervisor.start_link([(Command, ["sh", "-c", *sys.argv[1:]])])
+eventually(Journal(sys.argv[2]).pids, 60)
+"""
+
+
+def test_the_end_of_a_script_stops_its_program_in_order(journal):
+    programs.run([PYTHON, "-c", SCRIPT, SLOW_CLEAN_UP, journal.path], cwd=ROOT)
+    assert journal.events() == ["ready", "signal", "clean"]

@@ -272,6 +272,10 @@ def check_holder(proc: Process | None) -> None:
             term.check()
 
 
+def _has_leaving_os_process(proc: Process) -> bool:
+    return (child := proc.os_process) is not None and child.time_to_leave > 0
+
+
 def _joined_by(proc: Process) -> Term | None:
     """Return the term of which a process is a member."""
     return next((term for term in outwards(proc.term) if term.holder is not proc), None)
@@ -333,8 +337,10 @@ class _EndOfMembers:
         if now >= self.deadline - min(KILL_TIME, node.orphan_grace / 2):
             term.kill()
         left = [*term.members.copy(), *term.running()]
-        # A holder that its supervisor shuts down lingers for its ``shutdown`` time, too.
-        if left and (now < self.deadline or holder.ending.work is not None):
+        # A holder that its supervisor shuts down lingers for its ``shutdown`` time, too. And unlike
+        # a thread, an OS process is worth waiting for, because it is killed when its time is up.
+        has_time = now < self.deadline or holder.ending.work is not None
+        if left and (has_time or any(map(_has_leaving_os_process, left))):
             node.timers.call_later(self.pause, self.step)
             self.pause = PAUSES.after(self.pause)
             return
