@@ -6,6 +6,7 @@ It stands above ``election``, from which it gets the fencing token.
 import hashlib
 import inspect
 import os
+import re
 import shlex
 import signal
 from collections.abc import Mapping, Sequence
@@ -172,17 +173,15 @@ class Invocation(NamedTuple):
         """Check the list or the dict of a child. Raises ``BadArgument``."""
         given: Mapping[str, Any] = arg if is_mapping(arg) else {"args": arg}
         check_keys("Command", given, CommandOptions)
-        args, env, cwd = given.get("args"), given.get("env") or {}, given.get("cwd")
+        args, cwd = given.get("args"), given.get("cwd")
         if isinstance(args, str) and args.strip():
             meant = redacted_words(words_of(args))
             _refuse(f"expected a list, because no shell splits a string; did you mean {meant}?")
         if not ((is_list(args) or is_tuple(args)) and args):
             _refuse('expected a program and its arguments as a list, such as ["sleep", "60"]')
-        if not is_mapping(env):
-            _refuse(f"env is a {type_name(env)}; expected a dict")
         return cls(
             [_text(word, f"args[{number}]") for number, word in enumerate(args)],
-            {_text(name, "a key of env"): _text(env[name], f"env[{shown(name)}]") for name in env},
+            {} if given.get("env") is None else _variables(given["env"]),
             None if cwd is None else _text(cwd, "cwd"),
         )
 
@@ -219,6 +218,14 @@ def words_of(line: str) -> list[str]:
         if words and SHELL_SIGNS.isdisjoint(line) and "=" not in words[0]:
             return words
     return ["sh", "-c", line]
+
+
+def _variables(env: Any) -> dict[str, str]:
+    if not is_mapping(env):
+        _refuse(f"env has the type {type_name(env)}; expected a dict")
+    if not all(isinstance(name, str) and re.fullmatch(r"[^=\0]+", name) for name in env):
+        _refuse("a key of env is not the name of a variable")
+    return {name: _text(value, f"env[{shown(name)}]") for name, value in env.items()}
 
 
 def _text(value: Any, what: str) -> str:

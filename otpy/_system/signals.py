@@ -36,7 +36,7 @@ def stop_signals() -> set[int]:
     of_system = existing("SIGKILL", "SIGSTOP", "SIGCONT", "SIGCHLD", "SIGPIPE")
     of_faults = existing("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")
     of_fork_server = (*existing("SIGVTALRM"), *spare_signals())
-    return signal.valid_signals() - {*of_system, *of_faults, *of_fork_server}
+    return set(map(int, signal.valid_signals())) - {*of_system, *of_faults, *of_fork_server}
 
 
 def described(number: int) -> tuple[str, str | None]:

@@ -15,9 +15,9 @@ import pytest
 from otpy.testing import eventually
 from otpy.tools.run.guardian import FAULTS, FORWARDED, QUIET_TIME, Guardian, StopRequests
 from otpy.tools.run.stacks import places
+from tests.tools.running import UNSHARE
 
 UP = " runs shop:"  # the line of the log when a tree is up
-UNSHARE = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")
 
 
 def children_of(pid):

@@ -21,10 +21,8 @@ from tests.helpers.stopping import stop
 from tests.helpers.terminal import Terminal
 from tests.helpers.waiting import until
 from tests.peer.stoppers import CLEANS_UP, IGNORES, Journal
-from tests.tools.running import RUN, home_in
-from tests.tools.test_guardian import UNSHARE
+from tests.tools.running import LEAD, RUN, UNSHARE, home_in
 
-PRELOAD = (*RUN, "otpy.tools.run.lead")
 OTPY = [PYTHON, "-m", "otpy"]
 UP = " as process "  # in the line of the log when a copy is ready
 
@@ -41,7 +39,7 @@ class Hosts:
         return home_in(home, **{"OTPY_ELECTION": self.url, **variables})
 
     def lead(self, host, *words, prefix=(), variables=None, **options):
-        options = {"preload": None if prefix else PRELOAD, **options}
+        options = {"preload": None if prefix else LEAD, **options}
         env = self.environment(host, **variables or {})
         terminal = Terminal([*prefix, *OTPY, "lead", *words], env=env, cwd=self.folder, **options)
         return self.stack.enter_context(terminal)

@@ -1,11 +1,13 @@
 """What a user writes, and both type checkers must accept; the inferred types are asserted."""
 
+import signal
 from dataclasses import dataclass
 from typing import Any, Literal, assert_type
 
 from otpy import (
     IGNORE,
     CallResult,
+    Command,
     Done,
     Down,
     DynamicSupervisor,
@@ -24,6 +26,7 @@ from otpy import (
     Request,
     Stop,
     Supervisor,
+    Task,
     Timeout,
     aio,
     asgi,
@@ -268,3 +271,13 @@ class Pool(DynamicSupervisor):
     @classmethod
     def start_link(cls, arg: int, /) -> Pid:
         return dynamic_supervisor.start_link(cls, arg)
+
+
+class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30): ...
+
+
+class Alerts(Task[None], isolated=True, stop_signal=signal.SIGTERM): ...
+
+
+supervisor.child_spec((Command, ["sleep", "60"]), id="sleeper")
+supervisor.child_spec((Recorder, {"args": ["ffmpeg"], "env": {"TZ": "UTC"}}))

@@ -20,10 +20,12 @@ from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import BadArgument, StartError
-from otpy.tools.run.options import ELECTION_VARIABLE, Options, Parser, for_node, parse_with
+from otpy.tools.run.options import Options, Parser, for_node, parse_with
 from otpy.tools.run.pipe import Pipe
 from otpy.tools.run.program import Program
 
+ELECTION_VARIABLE = "OTPY_ELECTION"
+MAX_NODE_NAME = 60  # characters of the election's name that the node's name begins with
 EXAMPLE = "otpy lead beat -- celery -A shop beat"
 URLS = "the URL of a PostgreSQL, MySQL, SQLite or Redis database that all copies share"
 URL_FLAGS = ("--election", "--database", "--url")  # flags that a user may expect
@@ -73,7 +75,7 @@ def lead_command(words: list[str], pipe: Pipe) -> int:
     """Run the program of the command line on one of several copies; return the exit code."""
     options, args = parse(words, os.environ)
     name = options.target
-    options.target = re.sub(r"[^\w-]", "_", name)  # the node is named after it
+    options.target = re.sub(r"[^\w-]", "_", name)[:MAX_NODE_NAME]  # the node is named after it
     return LeadProgram(for_node(options, pipe.node), pipe, name, args).run(None)
 
 

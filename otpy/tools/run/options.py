@@ -392,7 +392,6 @@ OPTIONS = (
 )
 PYTHONS_SWITCH_INTERVAL = 0.005  # seconds
 PORT_VARIABLE = "OTPY_PORT"
-ELECTION_VARIABLE = "OTPY_ELECTION"  # the URL for ``otpy lead``
 NODE_VARIABLE = "OTPY_NODE"  # the commands that look at a cluster read it
 # Kubernetes sets such variables for a service called "otpy": OTPY_PORT=tcp://10.0.0.1:80.
 SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
@@ -522,7 +521,7 @@ def _unknown(word: str, target: str, hint: str) -> str:
 
 def misspelt(environment: Mapping[str, str]) -> list[str]:
     """Return a warning for each variable whose name is almost that of an option's."""
-    others = (*COOKIE_VARIABLES, CLUSTER_VARIABLE, ELECTION_VARIABLE, NODE_VARIABLE)
+    others = (*COOKIE_VARIABLES, CLUSTER_VARIABLE, NODE_VARIABLE)
     known = [*(option.variable for option in OPTIONS), *others]
     names = [name.removeprefix("OTPY_") for name in known]
     found: list[str] = []

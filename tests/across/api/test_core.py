@@ -27,6 +27,7 @@ def members(layers):
 ABOVE_CORE = members(LAYERS[: LAYERS.index(TOP_OF_CORE)])
 SUBJECTS = members(LAYERS[LAYERS.index("aio") + 1 : LAYERS.index(TOP_OF_CORE)])
 USES = {
+    "_command": {"_stores", "election"},
     "consumer_supervisor": {"gen_stage"},
     "cron": {"_stores", "election", "ra"},
     "election": {"_stores"},

@@ -63,7 +63,8 @@ from otpy.testing import suites
 OTPY = """
 AddressInUse Agent AlreadyRegistered AlreadyStarted Application ApplicationError ApplicationSpec At
 BadArgument BadChildSpec BadFlags Busy CallExit CallResult CallTimeout ChildError ChildSpec
-ClusterNotReady ClusterReady Consul Crash Creation Cron Dns Done Down DynamicSupervisor Etcd Exit
+ClusterNotReady ClusterReady Command Consul Crash Creation Cron Dns Done Down DynamicSupervisor Etcd
+Exit
 Exited From GenServer GenStatem Global Gossip GroupJoin GroupLeave IGNORE Ignored InitResult KILL
 KILLED KubernetesLease Leader LeaderChanged Lease LocalDirectory NOCONNECTION NOPROC NORMAL NameFree
 NameTaken Next NoProcess NoReply Node NodeDown NodeError NodeForked NodeNameTaken NodeStopped NodeUp
@@ -717,6 +718,7 @@ def test_a_star_import_gives_every_name_of_otpy() -> None:
     exec("from otpy import *", given)
     assert {*given} - {"__builtins__"} == {*OTPY.split()} - {
         "__version__",
+        "Command",
         "run",
         "sys",
     }  # a program keeps what it has under these names

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.devtools.benchmarks.one_copy import FAULTS, Series, measure, otpy_on, port_of
-from tests.tools.test_lead import PRELOAD
+from tests.tools.running import LEAD
 
 pytestmark = pytest.mark.linux
 CASES = [
@@ -24,7 +24,7 @@ def test_the_successor_begins_after_the_end_of_the_program(database_servers, sto
         pytest.importorskip("celery")
         kinds.add("redis")
     ports = {kind: port_of(database_servers(kind)) for kind in kinds}
-    (outcome,) = measure(Series(otpy_on(store, PRELOAD), program, fault), ports)
+    (outcome,) = measure(Series(otpy_on(store, LEAD), program, fault), ports)
     assert outcome.takeover is not None
     assert not outcome.overlaps
     if fault == "deploy" and program != "celery beat":

@@ -346,8 +346,8 @@ def command_line(*words: str) -> Iterator[str]:
 
 def help_of(*words: str) -> str:
     """The help text of a command."""
-    if words == ("run",):  # it forks before it reads its arguments
-        return run("-m", "otpy.tools.cli", "run", "--help")
+    if words in (("run",), ("lead",)):  # they fork before they read their arguments
+        return run("-m", "otpy.tools.cli", *words, "--help")
     with redirect_stdout(io.StringIO()) as output, suppress(SystemExit):
         cli.main([*words, "--help"])
     return output.getvalue()

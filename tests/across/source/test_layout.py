@@ -15,7 +15,7 @@ ELSEWHERE = {
     "system": "across/platforms",
 }
 # These files contain programs under test that start children of their own.
-START_CHILDREN = {"peer/leavers.py", "peer/servers.py"}
+START_CHILDREN = {"peer/leavers.py", "peer/servers.py", "peer/stoppers.py"}
 
 
 def packages_in(folder):

@@ -115,6 +115,7 @@ def test_each_flag_belongs_to_its_command(page):
     text = page.read_text().replace("\\\n", " ")
     wrong = []
     for command in re.findall(r"\botpy ([a-z]+(?: [^`|&;#\n]*)?)", text):
+        command = command.partition(" -- ")[0]  # the rest belongs to the program of ``otpy lead``
         words = tuple(command.split())
         known = flags().get(words[:2]) or flags().get(words[:1])
         if known is not None:
