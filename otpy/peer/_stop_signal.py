@@ -54,6 +54,7 @@ class StopHandler:
 
     def __init__(self, number: int, notice: socket.socket) -> None:
         self.number = number
+        self.command_pid: int | None = None  # the program of a ``Command``, which needs no search
         self._notice = notice
 
     @property
@@ -91,6 +92,11 @@ class StopHandler:
 
     def _stop_programs(self) -> None:
         """Send the signal to each program once, and wait until all have ended."""
+        if self.command_pid is not None:
+            with suppress(ChildProcessError, PermissionError):  # it has ended, or changed its user
+                if os.waitpid(self.command_pid, os.WNOHANG) == (0, 0):
+                    os.kill(self.command_pid, self.number)
+                    os.waitpid(self.command_pid, 0)
         signalled = _resource_tracker()
         awaited: set[int] = set()
         found = descendants.children() - signalled or descendants.orphans()

@@ -21,7 +21,7 @@ from tests.helpers.stopping import stop
 from tests.helpers.terminal import Terminal
 from tests.helpers.waiting import until
 from tests.peer.stoppers import CLEANS_UP, IGNORES, Journal
-from tests.tools.running import LEAD, RUN, UNSHARE, home_in
+from tests.tools.running import COOKIE, LEAD, RUN, UNSHARE
 
 OTPY = [PYTHON, "-m", "otpy"]
 UP = " as process "  # in the line of the log when a copy is ready
@@ -36,7 +36,8 @@ class Hosts:
 
     def environment(self, host, **variables):
         (home := self.folder / host).mkdir(exist_ok=True)
-        return home_in(home, **{"OTPY_ELECTION": self.url, **variables})
+        usual = {"OTPY_ELECTION": self.url, "OTPY_COOKIE": COOKIE, "XDG_RUNTIME_DIR": ""}
+        return programs.own_home(home, **usual | variables)
 
     def lead(self, host, *words, prefix=(), variables=None, **options):
         options = {"preload": None if prefix else LEAD, **options}
