@@ -11,7 +11,7 @@ import shlex
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, NoReturn, Required, TypedDict, Unpack
+from typing import Any, ClassVar, NamedTuple, NoReturn, Required, TypedDict, Unpack
 
 from otpy import election, process
 from otpy._system.forks import require_fork
@@ -39,6 +39,7 @@ NODE_VARIABLES = (
     *("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"),
     *("LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"),
 )
+IN_BACKGROUND = ", and what it has left in the background was killed; keep it in the foreground"
 SHELL_SIGNS = frozenset("|&;<>$`*\n")
 MAX_TITLE = 100  # characters of a command in its id and in reports
 DIGEST_LENGTH = 8  # hexadecimal digits that tell the ids of commands with the same title apart
@@ -83,7 +84,8 @@ class Command(
 
     **Stopping.** The program gets SIGTERM once, and is killed if it still runs after its
     ``shutdown`` time, 5 seconds by default. If it leaves other programs behind, as a shell script
-    without ``exec`` does, those get the signal next. A subclass can choose other options::
+    without ``exec`` does, those get the signal next. A program that has no handler for the signal
+    dies of it at once, even in the middle of a job. A subclass can choose other options::
 
         class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30, restart="transient"): ...
 
@@ -108,6 +110,8 @@ class Command(
     a simulation.
     """
 
+    _otpy_may_finish: ClassVar[bool] = True  # False if exit code 0 is a failure too
+
     def __init_subclass__(
         cls, *, stop_signal: int | None = UNSET, **options: Unpack[ProcessOptions]
     ) -> None:
@@ -125,17 +129,21 @@ class Command(
         command = Invocation.of(arg)
         env = {**_inherited_variables(), **command.env, **_token_variable()}
         try:
-            code = isolation.commands().run(
+            code, has_left_programs = isolation.commands().run(
                 command.title, command.args, env, command.cwd, cls._otpy_stop()
             )
         except OSError as error:
-            _fail(command, type_name(error), f"cannot be started: {text_of(error)}")
+            hint = "; give each argument its own item" if " " in command.args[0] else ""
+            _fail(command, type_name(error), f"cannot be started: {text_of(error)}{hint}")
         if code > 0:
             _fail(command, "ExitCode", f"exited with code {code}")
         if code < 0:
             name, description = described(-code)
             _fail(command, name, f"was ended by {name} ({description})")
-        LOG.info("`%s` exited with code 0", command.title)
+        finished = f"exited with code 0{IN_BACKGROUND if has_left_programs else ''}"
+        if not cls._otpy_may_finish:
+            _fail(command, "ExitCode", finished)
+        LOG.info("`%s` %s", command.title, finished)
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:

@@ -4,6 +4,7 @@ The child loads no code of the user. It starts the program, passes a stop on, an
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from otpy.behaviours.isolation import StopSignal
 from otpy.peer._program import Program, Programs
@@ -14,6 +15,13 @@ from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
 
 
+class Exit(NamedTuple):
+    """The end of a program. ``code`` is minus the number of the signal that killed it."""
+
+    code: int
+    has_left_programs: bool
+
+
 def prepare(node: Node) -> None:
     """Start the node's fork server now, so that a command starts at once. Raises ``OSError``."""
     node.own(Programs).prepare(node)
@@ -21,8 +29,8 @@ def prepare(node: Node) -> None:
 
 def run(
     title: str, args: Sequence[str], env: dict[str, str], cwd: str | None, stop: StopSignal
-) -> int:
-    """Run a program, which reports call ``title``; return its exit code, or minus its signal.
+) -> Exit:
+    """Run a program, which reports call ``title``, and return how it has ended.
 
     Raises ``OSError`` if the program cannot be started, and ``ProcessExit`` if it is stopped.
     """
@@ -34,7 +42,6 @@ def run(
         raise ProcessExit(error.reason) from None
     program.doing = lambda: f"Command: {title}"
     try:
-        code: int = program.request("command", (), pack((args, env, cwd))).value.open()
+        return Exit(*program.request("command", (), pack((args, env, cwd))).value.open())
     finally:
         program.finish()
-    return code

@@ -14,6 +14,7 @@ import select
 import signal
 import socket
 import sys
+import threading
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
@@ -25,6 +26,8 @@ from otpy.terms.reasons import SHUTDOWN
 
 # Relies on internals of CPython: the pid of ``multiprocessing``'s resource tracker. If that moves,
 # the stop of code that uses it lasts until the deadline. Check with tests/peer/test_stop_signal.py.
+
+REPEAT_DELAY = 0.02  # seconds after which the main thread has probably left a destructor
 
 
 class Terminated(ProcessExit, SystemExit):
@@ -54,8 +57,9 @@ class StopHandler:
 
     def __init__(self, number: int, notice: socket.socket) -> None:
         self.number = number
-        self.command_pid: int | None = None  # the program of a ``Command``, which needs no search
+        self._command_pid: int | None = None
         self._notice = notice
+        self._unraisablehook, sys.unraisablehook = sys.unraisablehook, self._repeat_if_swallowed
 
     @property
     def is_asked(self) -> bool:
@@ -64,9 +68,17 @@ class StopHandler:
         poll.register(self._notice, select.POLLIN)
         return bool(poll.poll(0))
 
+    @property
+    def _is_installed(self) -> bool:
+        return signal.getsignal(self.number) == self.handle
+
     @contextmanager
-    def installed(self) -> Generator[None, None, None]:
-        """Handle the signal during a block. Raises ``ProcessExit`` if the signal ends the block."""
+    def installed(self, command_pid: int | None) -> Generator[None, None, None]:
+        """Handle the signal during a block. Raises ``ProcessExit`` if the signal ends the block.
+
+        ``command_pid`` is the program of a ``Command``, which thus needs no search.
+        """
+        self._command_pid = command_pid
         signal.signal(self.number, self.handle)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [self.number])
         try:
@@ -77,26 +89,35 @@ class StopHandler:
                 raise ProcessExit(SHUTDOWN) from None
             raise
         finally:
-            if signal.getsignal(self.number) == self.handle:
+            if self._is_installed:
                 signal.signal(self.number, do_nothing)
                 if self.is_asked:  # the code has noticed the stop before the signal has come
                     self._stop_programs()
 
     def handle(self, *_: object) -> None:
         """Stop the code's programs, and then the code, unless the signal is not the parent's."""
-        if self.is_asked:
+        # A handler of the code may call its predecessor, which must not cut the job short.
+        if self.is_asked and self._is_installed:
             signal.signal(self.number, do_nothing)
             # The programs end first, because ``subprocess.run`` kills its program at an exception.
             self._stop_programs()
             raise (Interrupted if self.number == signal.SIGINT else Terminated)(SHUTDOWN)
 
+    def _repeat_if_swallowed(self, unraisable: "sys.UnraisableHookArgs") -> None:
+        """Send the signal again if it has met a destructor or a fork's hook, which cannot raise."""
+        if not isinstance(unraisable.exc_value, (Terminated, Interrupted)):
+            self._unraisablehook(unraisable)
+            return
+        signal.signal(self.number, self.handle)
+        threading.Timer(REPEAT_DELAY, os.kill, (os.getpid(), self.number)).start()
+
     def _stop_programs(self) -> None:
         """Send the signal to each program once, and wait until all have ended."""
-        if self.command_pid is not None:
+        if self._command_pid is not None:
             with suppress(ChildProcessError, PermissionError):  # it has ended, or changed its user
-                if os.waitpid(self.command_pid, os.WNOHANG) == (0, 0):
-                    os.kill(self.command_pid, self.number)
-                    os.waitpid(self.command_pid, 0)
+                if os.waitpid(self._command_pid, os.WNOHANG) == (0, 0):
+                    os.kill(self._command_pid, self.number)
+                    os.waitpid(self._command_pid, 0)
         signalled = _resource_tracker()
         awaited: set[int] = set()
         found = descendants.children() - signalled or descendants.orphans()

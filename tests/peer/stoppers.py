@@ -94,6 +94,18 @@ def finishes_its_job(journal, number=signal.SIGTERM):
     journal.write("clean")
 
 
+def calls_the_previous_handler(journal):
+    def handle(*args):
+        journal.write("signal")
+        if callable(previous):
+            previous(*args)
+
+    previous = signal.signal(signal.SIGTERM, handle)
+    journal.ready()
+    journal.await_allowance()
+    journal.write("clean")
+
+
 def finishes_in_asyncio(journal):
     async def main():
         stop = asyncio.Event()
@@ -179,6 +191,19 @@ def keeps_its_loop_busy(journal):
 
     try:
         asyncio.run(main())
+    finally:
+        journal.write("finally")
+
+
+def sleeps_in_a_destructor(journal):
+    class Slow:
+        def __del__(self):
+            journal.ready()
+            time.sleep(600)
+
+    try:
+        Slow()
+        time.sleep(600)
     finally:
         journal.write("finally")
 

@@ -93,10 +93,23 @@ def test_a_script_without_exec_is_stopped_quietly_from_the_top_down(journal, cap
     assert [one for one in caplog.records if one.levelno >= logging.WARNING] == []
 
 
-def test_what_a_program_leaves_behind_at_its_own_exit_is_killed(journal):
+def test_what_a_program_leaves_behind_at_its_own_exit_is_killed(journal, caplog):
+    caplog.set_level(logging.INFO)
+    assert exit_reason(["true"]) == "normal"
+    assert "foreground" not in caplog.text
     script = 'sh -c "$0" "$1" & until [ -s "$1" ]; do sleep 0.01; done'
     assert exit_reason(["sh", "-c", script, IGNORES, journal]) == "normal"
     eventually(lambda: not runs(*journal.pids()))
+    assert "keep it in the foreground" in caplog.text
+
+
+def test_a_stop_at_any_moment_of_the_start_reaches_the_program(caplog):
+    """The delays move the stop through the fork of the child and of its program."""
+    for milliseconds in range(60):
+        top = supervisor.start_link([(Command, ["sleep", "600"])])
+        process.sleep(milliseconds / 2000)
+        supervisor.stop(top)
+    assert [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING] == []
 
 
 def test_a_subclass_has_its_own_signal_and_limit(journal, caplog):
@@ -402,6 +415,7 @@ def test_a_wrong_command_is_refused_at_once(arg, text):
 
 
 def test_other_slips_name_their_remedy():
+    assert exit_reason(["sleep 60"]).message.endswith("give each argument its own item")
     with pytest.raises(BadArgument, match=r"the pair \(Command, \[...\]\)"):
         Command(["sleep", "60"])
     with pytest.raises(BadArgument, match="takes no option max_memory="):

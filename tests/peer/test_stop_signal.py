@@ -79,8 +79,9 @@ class Tree:
         (Interrupted, [stoppers.finishes_its_job, signal.SIGINT]),
         (Nudged, [stoppers.finishes_its_job, signal.SIGUSR1]),
         (Terminated, [stoppers.finishes_in_asyncio]),
+        (Terminated, [stoppers.calls_the_previous_handler]),
     ],
-    ids=["SIGTERM", "SIGINT", "SIGUSR1", "asyncio"],
+    ids=["SIGTERM", "SIGINT", "SIGUSR1", "asyncio", "chained"],
 )
 def test_code_with_a_handler_gets_the_signal_once_and_finishes(journal, warnings, kind, call):
     tree = Tree(kind, call[0], journal, *call[1:])
@@ -161,8 +162,9 @@ def test_a_failure_in_the_stop_is_reported(journal, warnings):
         [stoppers.awaits],
         [stoppers.keeps_its_loop_busy],
         [stoppers.shares_a_lock],
+        [stoppers.sleeps_in_a_destructor],
     ],
-    ids=["time.sleep", "process.sleep", "coroutine", "asyncio.run", "multiprocessing"],
+    ids=["time.sleep", "process.sleep", "coroutine", "asyncio.run", "multiprocessing", "__del__"],
 )
 def test_code_without_a_handler_ends_at_once(journal, call):
     tree = Tree(Terminated, call[0], journal, *call[1:])

@@ -141,7 +141,7 @@ def test_a_program_that_keeps_ending_is_a_problem_until_it_recovers(hosts, code)
     copy.prints("has failed 3 times in a row", f"exited with code {code}")
     status, text = probe(port, "/problemz")
     assert (status, text.partition(",")[0]) == (503, "warning: child_failing of job of Supervisor")
-    assert "times in a row" in hosts.look("a", "ls", code=1)
+    assert f"exited with code {code}" in hosts.look("a", "ls", code=1)
     assert probe(port, "/readyz")[0] == 200
     (hosts.folder / "mended").touch()
     until(lambda: probe(port, "/problemz")[0] == 200)

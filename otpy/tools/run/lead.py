@@ -49,6 +49,12 @@ The signals, exit codes and other variables are those of otpy run.
 """
 
 
+class Service(Command):
+    """A program that is meant to run for ever, so that any exit is reported as a failure."""
+
+    _otpy_may_finish = False
+
+
 class LeadProgram(Program):
     """A run of one elected command."""
 
@@ -132,7 +138,7 @@ def _children(chosen: StoreElection, args: list[str]) -> list[ChildSpec]:
     # A follower is ready only once this has returned, so that its takeover takes no second.
     isolation.commands().prepare(current().node)
     child = supervisor.child_spec(
-        (Command, args),
+        (Service, args),
         id=chosen.name,  # the probes show it to anybody, so it must not contain the arguments
         election=chosen,
         shutdown="infinity",  # the deadline of the stop is the only limit
