@@ -260,6 +260,8 @@ def details(series: Series, outcomes: list[Outcome]) -> str:
     if series.fault == "deploy" and series.program != "celery beat":
         parts.append(f"{sum(one.is_job_lost for one in outcomes)} jobs lost")
     tool = series.tool
+    if overlapping := [number for number, one in enumerate(outcomes, 1) if one.overlaps]:
+        parts.append(f"overlaps in the trials {overlapping}")
     return f"{tool.title} on {tool.store}, {series.program}, {series.fault}: {', '.join(parts)}"
 
 
