@@ -72,9 +72,9 @@ class LeadProgram(Program):
         return lambda: _children(chosen, self.args)
 
     def leave(self, node: Node) -> None:
-        """Also keep a program that ends now from starting again, since it may have our signal."""
+        """Also prevent a restart of the program, which may have got the same signal as otpy."""
         super().leave(node)
-        node.own(Claims).leaders.clear()  # otherwise its restart would be exempt
+        node.own(Claims).leaders.clear()  # a tree that leaves may still restart a known leader
 
 
 def lead_command(words: list[str], pipe: Pipe) -> int:
@@ -135,7 +135,7 @@ def _shell_mistake(args: list[str]) -> str | None:
 
 
 def _children(chosen: StoreElection, args: list[str]) -> list[ChildSpec]:
-    # A follower is ready only once this has returned, so that its takeover takes no second.
+    # Start the fork server on followers too, because it would delay a takeover by about a second.
     isolation.commands().prepare(current().node)
     child = supervisor.child_spec(
         (Service, args),
