@@ -12,7 +12,7 @@ COOKIE = "the cookie of this test only"
 LIBRARY = str(Path(otpy.__file__).parents[1])
 RUN = (*NODE, "otpy.tools.run.command", "otpy.tools.run.guardian")
 PRELOAD = (*RUN, "multiprocessing", "otpy.election")  # MODULE imports these two
-LEAD = (*RUN, "otpy.tools.run.lead")
+LEAD = (*RUN, "otpy.tools.run._lead")
 UNSHARE = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")  # as in a container
 MODULE = '''
 from otpy import application
