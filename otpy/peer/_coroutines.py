@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from otpy.peer._child import Child
 
 CANCEL_INTERVAL = 0.05  # seconds after which a wait in the parent notices a cancellation
+SIGNAL_INTERVAL = 0.1  # seconds after which a signal is handled that another thread has taken
 NOT_AWAITED = ("task.async_", "task.completed")
 
 
@@ -64,7 +65,9 @@ class Coroutines:
         done = Wakeup()
         future = asyncio.run_coroutine_threadsafe(run(), self._loop)
         future.add_done_callback(lambda _: done.wake())
-        done.wait()  # without the GIL, ``result`` would spin before it sleeps
+        is_main = threading.current_thread() is threading.main_thread()
+        while not future.done():  # without the GIL, ``result`` would spin before it sleeps
+            done.wait(SIGNAL_INTERVAL if is_main else -1)
         result, error = future.result()
         if error is not None:
             raise error

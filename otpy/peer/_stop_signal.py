@@ -20,7 +20,7 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
 from otpy._system import descendants
-from otpy.peer._fork_server import IGNORED, do_nothing
+from otpy.peer._fork_server import IGNORED, INTERRUPT_SIGNAL, do_nothing
 from otpy.terms.errors import ProcessExit
 from otpy.terms.reasons import SHUTDOWN
 
@@ -28,6 +28,7 @@ from otpy.terms.reasons import SHUTDOWN
 # the stop of code that uses it lasts until the deadline. Check with tests/peer/test_stop_signal.py.
 
 REPEAT_DELAY = 0.02  # seconds after which the main thread has probably left a destructor
+WAKE_INTERVAL = 0.1  # seconds after which a main thread is woken that has missed the signal
 
 
 class Terminated(ProcessExit, SystemExit):
@@ -60,13 +61,18 @@ class StopHandler:
         self._command_pid: int | None = None
         self._notice = notice
         self._unraisablehook, sys.unraisablehook = sys.unraisablehook, self._repeat_if_swallowed
+        with suppress(RuntimeError):  # a child that cannot start threads refuses to run code
+            threading.Thread(target=self._wake_main_thread, name="otpy-stop", daemon=True).start()
 
     @property
     def is_asked(self) -> bool:
         """True once the parent has begun the stop."""
+        return self._has_notice(wait=False)
+
+    def _has_notice(self, wait: bool) -> bool:
         poll = select.poll()
         poll.register(self._notice, select.POLLIN)
-        return bool(poll.poll(0))
+        return bool(poll.poll(None if wait else 0))
 
     @property
     def _is_installed(self) -> bool:
@@ -102,6 +108,21 @@ class StopHandler:
             # The programs end first, because ``subprocess.run`` kills its program at an exception.
             self._stop_programs()
             raise (Interrupted if self.number == signal.SIGINT else Terminated)(SHUTDOWN)
+
+    def _wake_main_thread(self) -> None:
+        """After the notice, interrupt the main thread for as long as ``handle`` is installed.
+
+        Python runs a handler only in the main thread, once its system call has returned. That call
+        goes on if another thread takes the signal, or if it begins just after the signal. This
+        sends a signal without an effect, so that the code still gets its stop signal only once.
+        """
+        main = threading.main_thread().ident
+        assert main is not None
+        self._has_notice(wait=True)
+        while True:
+            time.sleep(WAKE_INTERVAL)
+            if self._is_installed:
+                signal.pthread_kill(main, INTERRUPT_SIGNAL)
 
     def _repeat_if_swallowed(self, unraisable: "sys.UnraisableHookArgs") -> None:
         """Send the signal again if it has met a destructor or a fork's hook, which cannot raise."""

@@ -94,6 +94,17 @@ def finishes_its_job(journal, number=signal.SIGTERM):
     journal.write("clean")
 
 
+def finishes_in_a_coroutine(journal):
+    """Like a coroutine function whose module installs a handler when it is imported."""
+
+    async def main():
+        journal.ready()
+        await asyncio.to_thread(journal.await_allowance)
+
+    signal.signal(signal.SIGTERM, lambda *_: journal.write("signal"))
+    return main()
+
+
 def calls_the_previous_handler(journal):
     def handle(*args):
         journal.write("signal")

@@ -22,6 +22,7 @@ from otpy import (
     supervisor,
     task,
 )
+from otpy._system.processes import status_fields
 from otpy._system.signals import spare_signals
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
@@ -226,6 +227,28 @@ def test_without_a_handler_the_programs_get_the_signal_and_are_awaited(
     assert tree.exit_reason() == "shutdown"
     assert [one for one in journal.events() if one != "finally"] == ["ready", "signal", "clean"]
     assert warnings() == []
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize(
+    "function", [stoppers.runs_program, stoppers.awaits_program, stoppers.finishes_in_a_coroutine]
+)
+def test_a_signal_that_another_thread_takes_is_not_lost(journal, monkeypatch, function):
+    def signal_a_thread(forked, number):
+        eventually(lambda: status_fields(forked.pid)[0] == b"S")
+        threads = {int(name) for name in os.listdir(f"/proc/{forked.pid}/task")}
+        os.kill(min(threads - {forked.pid}), number)  # Linux prefers the thread with this id
+
+    monkeypatch.setattr("otpy.peer._fork_client.Forked.signal_now", signal_a_thread)
+    has_handler = function is stoppers.finishes_in_a_coroutine
+    args = [] if has_handler else [["sh", "-c", CLEANS_UP, str(journal.path)]]
+    tree = Tree(Terminated, function, journal, *args)
+    eventually(journal.pids)
+    tree.stop()
+    eventually(lambda: "signal" in journal.lines())
+    journal.allow_end()
+    assert tree.exit_reason() == "shutdown"
+    assert journal.events().count("signal") == 1
 
 
 def test_the_helpers_of_a_program_do_not_get_the_signal(journal):
