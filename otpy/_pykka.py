@@ -21,13 +21,19 @@ from pykka.messages import _ActorStop
 
 from otpy import gen_server, process
 from otpy.behaviours._callback_module import CodeChangeRefused
+from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
+from otpy.runtime._default import default_or_none
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime.actor_refs import actor_ref as actor_ref
-from otpy.runtime.actor_refs import send_to, watch
+from otpy.runtime.actor_refs.actors import StartingRef, SupervisedRef
+from otpy.runtime.actor_refs.futures import fail
+from otpy.runtime.actor_refs.sending import send_to, watch
 from otpy.runtime.delivery import answer_call
+from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.reports import reason_of
@@ -41,6 +47,14 @@ from otpy.terms.texts import shown
 # private methods of an actor's loop. If these change, processes on threads or supervised actors do
 # not run. Check with tests/pykka_/test_pykka_child.py and tests/pykka_/test_actor_ref.py.
 
+LOG = logger("otpy.supervisor")
+NAME_IN_KWARGS = (
+    "pykka_child({cls}, name=...) passes the name to the **{kwargs} of __init__, so the process "
+    "has no name, and actor_ref will not find it. To name the process, supervise a subclass of "
+    "{cls} whose __init__ takes neither name nor **{kwargs}. If the name is meant for the actor, "
+    "make it an explicit parameter of __init__"
+)
+
 
 def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: Any) -> ChildSpec:
     """Return the child specification of a Pykka actor, ``actor_class(*args, **kwargs)``.
@@ -48,7 +62,9 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
     Its ``id`` is the class; ``supervisor.child_spec(spec, id=..., restart=...)`` changes it.
 
     With ``name=`` the actor's process has that name, and ``actor_ref(name)`` finds it after each
-    restart. If the actor's ``__init__`` itself takes a ``name``, it gets the argument instead.
+    restart. If the actor's ``__init__`` itself takes ``name`` or ``**kwargs``, it gets the argument
+    instead, and the process has no name. For ``**kwargs``, otpy logs a warning. To name such an
+    actor, supervise a subclass whose ``__init__`` takes neither.
 
     All code of the actor, from ``__init__`` to ``on_stop``, runs as the supervised process, so
     ``self_pid()``, links and monitors are the actor's. Messages are handled in order of arrival:
@@ -70,18 +86,27 @@ def pykka_child(actor_class: type[pykka.ThreadingActor], *args: Any, **kwargs: A
         raise BadArgument(
             f"pykka_child({shown(actor_class)}): expected a class of pykka.ThreadingActor"
         )
-    name = None if _takes_name(actor_class) else kwargs.pop("name", None)
+    name = kwargs.pop("name") if "name" in kwargs and not _takes_name(actor_class) else None
     start = (start_link, (actor_class, args, kwargs, name))
     return ChildSpec(id=actor_class, start=start, modules=(actor_class,))
 
 
 def _takes_name(actor_class: type[pykka.ThreadingActor]) -> bool:
+    """Return whether the actor's ``__init__`` accepts ``name=``. Warn if it may do so by chance."""
     if actor_class.__init__ is pykka.ThreadingActor.__init__:
         return False  # it accepts any arguments, and uses none
     parameters = signature(actor_class).parameters
-    return "name" in parameters or any(
-        parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values()
-    )
+    if "name" in parameters:
+        return True
+    rest = next((one.name for one in parameters.values() if one.kind is one.VAR_KEYWORD), None)
+    if rest is None:
+        return False
+    text = NAME_IN_KWARGS.format(cls=actor_class.__qualname__, kwargs=rest)
+    if (node := default_or_none()) is None:
+        LOG.warning("%s", text)
+    else:
+        warn_once(node, text, LOG)
+    return True
 
 
 def start_link(
@@ -112,18 +137,15 @@ class Inbox:
         self._lock = threading.Lock()
         self._asked: dict[int, Envelope[Any]] = {}  # envelopes whose futures wait for an answer
         self._over = False
+        self.is_used = False
+        self._is_watched = False
         self.next: Envelope[Any] | None = None
 
     def put(self, envelope: Envelope[Any], /) -> None:
         """Send the actor a message, as the current process if there is one."""
-        if envelope.reply_to is not None:
-            with self._lock:
-                over = self._over
-                if not over:
-                    self._asked[id(envelope)] = envelope
-            if over:
-                _fail(envelope)
-                return
+        self.is_used = True
+        if not self._expect(envelope):
+            return
         proc = self._proc
         if proc.limit is None:
             send_to(proc, envelope)
@@ -133,14 +155,36 @@ class Inbox:
             proc.limit.on_lost = self._lost
             send_to(proc, envelope)
 
+    def put_first(self, envelopes: list[Envelope[Any]]) -> None:
+        """Put messages in front of those that wait. Only the actor's own process may call this."""
+        self._proc.put_first([one for one in envelopes if self._expect(one)])
+
+    def _expect(self, envelope: Envelope[Any]) -> bool:
+        """Note that a future waits for its answer. Return False if it has failed instead."""
+        if envelope.reply_to is None:
+            return True
+        with self._lock:
+            over, was_watched, self._is_watched = self._over, self._is_watched, True
+            if not over:
+                self._asked[id(envelope)] = envelope
+        if over:
+            _fail(envelope)
+        elif not was_watched:  # the actor has not begun, and never may
+            watch(self._proc.node, self._proc.pid, self.close)
+        return not over
+
+    def watch(self, then: Callable[[], None]) -> None:
+        """Call ``then`` when the process has ended. That function must close the inbox."""
+        self._is_watched = True
+        watch(self._proc.node, self._proc.pid, then)
+
     def _lost(self, item: Any) -> None:
         """Fail the future of an envelope that the limit of the mailbox has refused or dropped."""
         with self._lock:
             envelope = self._asked.pop(id(item), None)
         if envelope is not None and envelope.reply_to is not None and self._proc.limit is not None:
             called = ("pykka", "ask", (self._proc.pid, envelope.message))
-            error = CallExit((MAILBOX_FULL, self._proc.limit.size), called)
-            envelope.reply_to.set_exception((CallExit, error, None))
+            fail(envelope.reply_to, CallExit((MAILBOX_FULL, self._proc.limit.size), called))
 
     def get(self) -> Envelope[Any]:
         """Return the envelope to handle. Raises ``Handled`` on the second call."""
@@ -174,9 +218,8 @@ def _fail(envelope: Envelope[Any]) -> None:
         return
     if isinstance(envelope.message, _ActorStop):
         future.set(None)
-        return
-    error = pykka.ActorDeadError("the actor stopped before it answered")
-    future.set_exception((type(error), error, None))
+    else:
+        fail(future, pykka.ActorDeadError("the actor stopped before it answered"))
 
 
 class ActorRecord:
@@ -186,7 +229,7 @@ class ActorRecord:
         self.proc = proc
         self.actor = actor
         self.leaves = False  # whether ``ProcessExit`` in its code ends the actor
-        self.inbox = Inbox(proc)
+        self.inbox: Inbox = proc.actor_ref.actor_inbox
         self._reason: Any = None
         self._receive: Callable[[Any], Any] = actor._handle_receive
         self._failed: Callable[..., None] = actor._handle_failure
@@ -199,15 +242,28 @@ class ActorRecord:
     def begin(self) -> None:
         """Do what ``ActorClass.start`` does, but without a thread and with hooks in the loop."""
         actor: Any = self.actor
-        early = actor.actor_inbox
-        actor.actor_inbox = actor.actor_ref.actor_inbox = self.inbox
-        while not early.empty():
-            self.inbox.put(early.get())  # what ``__init__`` has sent to its own reference
+        ref, queue = actor.actor_ref, actor.actor_inbox
+        if type(ref) is pykka.ActorRef:
+            ref.__class__ = SupervisedRef
+        actor.actor_inbox = ref.actor_inbox = self.inbox
+        self._take_over(queue)
         actor._handle_receive = self._handle_receive
         actor._handle_failure = self._handle_failure
-        self.proc.actor_ref = actor.actor_ref
-        pykka.ActorRegistry.register(actor.actor_ref)
-        watch(self.proc.node, self.proc.pid, self.over)
+        self.proc.actor_ref.follow(ref)
+        self.proc.actor_ref = ref
+        pykka.ActorRegistry.register(ref)
+        self.inbox.watch(self.over)
+
+    def _take_over(self, queue: Any) -> None:
+        """Move what ``__init__`` has sent to its own reference. As in Pykka, that comes first."""
+        envelopes: list[Envelope[Any]] = []
+        while not queue.empty():
+            envelopes.append(queue.get())
+        if self.inbox.is_used:
+            self.inbox.put_first(envelopes)
+        else:  # keep them in order with what ``__init__`` has sent to its own pid
+            for envelope in envelopes:
+                self.inbox.put(envelope)
 
     def over(self) -> None:
         """Unregister the actor, which has ended, stop its loop and close its inbox."""
@@ -314,9 +370,20 @@ class ToFuture(Answer):
             future.set_exception(value)
 
 
+class ActorLoop(Loop):
+    """The loop of an actor's process, which has a reference before anybody can find its name."""
+
+    __slots__ = ()
+
+    def attach(self, proc: Process) -> None:
+        super().attach(proc)
+        proc.actor_ref = StartingRef(proc, self.arg[0], Inbox(proc))
+
+
 class ActorServer(GenServer[pykka.ThreadingActor]):
     """The process that runs a Pykka actor; ``sys`` shows the actor as its state."""
 
+    _otpy_loop = ActorLoop
     _otpy_runs_user_code = True
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
     attended: ActorRecord

@@ -29,7 +29,7 @@ from otpy.behaviours._calls import (
     timed_out,
     unsent,
 )
-from otpy.behaviours._methods import refusal, request
+from otpy.behaviours._methods import Methods, refusal, request
 from otpy.behaviours._requests import (
     KINDS,
     PendingResponse,
@@ -205,6 +205,11 @@ class GenServer(CallbackModule, Generic[S]):
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
         return CALLBACKS if cls._otpy_every is None else (*CALLBACKS, "handle_tick")
+
+    @classmethod
+    def _otpy_proxied_methods(cls, callback: str) -> Methods:
+        """Return the methods that a Pykka proxy reaches: none if the class has its own callback."""
+        return cls._otpy_methods if getattr(cls, callback) is getattr(GenServer, callback) else {}
 
     def init(self, arg: Any, /) -> InitResult[S]:
         """Set the server up, and return its first state as ``Ok(state)``.

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from otpy.behaviours import _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._loop import NOW, BehaviourLoop, Continued
-from otpy.behaviours._methods import MethodCall, call_method, cast_method
+from otpy.behaviours._methods import MethodCall, Methods, call_method, cast_method
 from otpy.behaviours._singleton.holders import allowance_of
 from otpy.behaviours._ticker import Ticker, stall_time, warn_of_missing_interval
 from otpy.behaviours.results import (
@@ -94,6 +94,10 @@ class Loop(BehaviourLoop):
     def checks_read_only(self) -> bool:
         """True if a method with ``read_only=True`` fails when it changes the state."""
         return self.proc.node.checks_read_only
+
+    def proxied_methods(self, callback: str) -> Methods:
+        methods: Methods = self.module._otpy_proxied_methods(callback)
+        return methods
 
     def get_state(self) -> Any:
         return self.state

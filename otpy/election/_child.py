@@ -22,7 +22,7 @@ from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
-from otpy.runtime.process_state import From
+from otpy.runtime.process_state import From, behaviour_of
 from otpy.runtime.traces import TRACING
 from otpy.terms.errors import BadChildSpec
 from otpy.terms.messages import Exit
@@ -90,6 +90,10 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
             return shown(spec.id)
         name = class_name(spec.code[0])
         return name if spec.id is spec.code[0] else f"{shown(spec.id)} ({name})"
+
+    def proxied_methods(self, callback: str) -> Any:
+        pid = None if self.state is None else self.state.pid
+        return behaviour_of(pid and self.proc.node.procs.get(pid)).proxied_methods(callback)
 
     def must_surrender(self, item: Any) -> bool:
         """Return True only for the elector's ``LostTerm``, so that messages stay in order.

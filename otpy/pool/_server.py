@@ -20,6 +20,7 @@ from otpy import gen_server, process
 from otpy.behaviours import isolation
 from otpy.behaviours._internal_server import InternalServer, as_request, refuse
 from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours._methods import Methods
 from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours._start import begin_start
 from otpy.behaviours._supervision.children import KEPT_ENDS, ChildCount, child_info
@@ -35,7 +36,7 @@ from otpy.runtime.delivery import answer_call, may_await
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import Sealed, queue_length
 from otpy.runtime.problems import Problem
-from otpy.runtime.process_state import CallRequest, From
+from otpy.runtime.process_state import CallRequest, From, Process
 from otpy.runtime.reports import called, reason_of
 from otpy.runtime.source_lines import OTPY
 from otpy.runtime.threads import LockedProcess, ThreadProcess, put_from
@@ -97,13 +98,27 @@ class Worker:
         self.timer: tuple[Ref, Ref] | None = None  # the timer, and the reference in its message
 
 
+class PoolLoop(ForwardingLoop):
+    """The loop of a pool, whose request methods are those of its workers."""
+
+    __slots__ = ("worker_class",)
+
+    def attach(self, proc: Process) -> None:
+        super().attach(proc)
+        self.worker_class = self.arg.module
+
+    def proxied_methods(self, callback: str) -> Methods:
+        methods: Methods = self.worker_class._otpy_proxied_methods(callback)
+        return methods
+
+
 class Pool(InternalServer[Dispatcher], green=False):
     """The server of a pool."""
 
     title = "Pool"
     log = LOG
     supervises = True
-    _otpy_loop = ForwardingLoop
+    _otpy_loop = PoolLoop
     _otpy_needs_reserve = True
 
     def init(self, arg: Options, /) -> Any:

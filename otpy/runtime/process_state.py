@@ -11,7 +11,7 @@ process's code still runs.
 """
 
 from collections import deque
-from collections.abc import Callable, Container, Coroutine, Reversible
+from collections.abc import Callable, Container, Coroutine, Mapping, Reversible
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol, TypeGuard
 
@@ -247,6 +247,10 @@ class BehaviourLoop(Protocol):
     def allowance(self) -> "Allowance | None":
         """Return the time that the present callback may take."""
         return None
+
+    def proxied_methods(self, callback: str) -> Mapping[str, Any]:
+        """Return the request methods that get the calls of a Pykka proxy instead of a callback."""
+        return {}
 
     def holds_reply(self, from_: From, value: Any) -> bool:
         """Intercept another process's reply for this server; return True if the loop sends it."""

@@ -452,3 +452,60 @@ def test_an_actor_that_takes_a_name_itself_gets_it(node: Node) -> None:
     assert gen_server.call(named, "name") == "given"
     assert gen_server.whereis("given") is None
     assert process.actor_ref("plain").ask("x") == "x"
+
+
+class Configurable(Plain):
+    def __init__(self, **options: Any) -> None:
+        super().__init__()
+        self.options = options
+
+
+def test_a_name_that_goes_into_kwargs_gets_one_warning(start_supervised, caplog) -> None:
+    pykka_child(Configurable, colour="red")
+    pykka_child(Named, name="given")
+    pykka_child(Plain, name="plain")
+    assert caplog.text == ""
+    pid = start_supervised(pykka_child(Configurable, name="x"))
+    pykka_child(Configurable, name="y")
+    assert process.actor_ref(pid).proxy().options.get() == {"name": "x"}
+    assert process.whereis("x") is None
+    (warning,) = caplog.records
+    assert warning.levelname == "WARNING"
+    assert "subclass of Configurable whose __init__ takes neither name nor **options" in caplog.text
+
+
+def test_the_advice_for_kwargs_names_the_process(start_supervised, caplog) -> None:
+    class Red(Configurable):
+        def __init__(self, colour: str) -> None:
+            super().__init__(colour=colour)
+
+    start_supervised(pykka_child(Red, colour="red", name="x"))
+    assert process.actor_ref("x").proxy().options.get() == {"colour": "red"}
+    assert caplog.text == ""
+
+
+def test_what_init_sends_to_its_pid_and_to_its_reference_stays_in_order(start_supervised) -> None:
+    class Sends(pykka.ThreadingActor):
+        def __init__(self, test: Pid) -> None:
+            super().__init__()
+            self.on_receive = lambda message: process.send(test, message)
+            process.send(self_pid(), 1)
+            self.actor_ref.tell(2)
+
+    start_supervised(pykka_child(Sends, self_pid()))
+    assert [process.receive(timeout=WAIT) for _ in range(2)] == [1, 2]
+
+
+def test_a_metaclass_and_new_still_create_the_actor(start_supervised) -> None:
+    class Doubling(type(Counter)):
+        def __call__(cls, start: int) -> Any:
+            return super().__call__(2 * start)
+
+    class Doubled(Counter, metaclass=Doubling):
+        def __new__(cls, start: int) -> Any:
+            made = super().__new__(cls)
+            made.first = start
+            return made
+
+    proxy = process.actor_ref(start_supervised(pykka_child(Doubled, 2))).proxy()
+    assert (proxy.first.get(), proxy.count.get()) == (4, 4)
