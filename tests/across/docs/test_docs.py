@@ -8,6 +8,7 @@ import sys
 import urllib.error
 import urllib.request
 from pathlib import Path
+from subprocess import STDOUT
 from typing import Any
 
 import pytest
@@ -164,3 +165,14 @@ def answer_of(address: str) -> tuple[int, str]:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
+
+
+@pytest.mark.parametrize("text", blocks("pykka"))
+def test_the_pykka_program_runs_until_it_is_stopped(text: str, own_cluster: dict[str, str]) -> None:
+    folder = Path(own_cluster["HOME"])
+    (folder / "player.py").write_text(text)
+    with Terminal([PYTHON, "player.py"], env=own_cluster, cwd=folder, stderr=STDOUT) as program:
+        program.prints("runs player")
+        program.ctrl_c()
+        program.ends()
+        assert "ERROR" not in program.text

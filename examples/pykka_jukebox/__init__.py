@@ -1,0 +1,1 @@
+"""A Pykka program whose actors run under a supervisor."""
