@@ -251,7 +251,7 @@ class ActorRecord:
         actor._handle_failure = self._handle_failure
         self.proc.actor_ref.follow(ref)
         self.proc.actor_ref = ref
-        pykka.ActorRegistry.register(ref)
+        pykka.ActorRegistry.register(actor.actor_ref)
         self.inbox.watch(self.over)
 
     def _take_over(self, queue: Any) -> None:

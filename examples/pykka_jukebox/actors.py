@@ -53,7 +53,7 @@ class Remote(pykka.ThreadingActor):
     def on_stop(self) -> None:
         self._listener.close()
 
-    def on_failure(self, *_: Any) -> None:
+    def on_failure(self, exception_type: Any, exception_value: Any, traceback: Any) -> None:
         # Pykka skips on_stop after a failure, and the restarted actor needs the port.
         self.on_stop()
 

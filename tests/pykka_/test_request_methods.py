@@ -15,6 +15,7 @@ from otpy import (
     Reply,
     election,
     gen_server,
+    gen_statem,
     pool,
     process,
     pykka_child,
@@ -164,3 +165,15 @@ def test_a_class_with_handle_info_gets_every_defer_there(start_supervised):
     proxy.greet.defer("Bob")
     assert proxy.greeted().get(timeout=WAIT) == []
     assert process.receive(timeout=0) == ProxyCall(("greet",), ("Bob",), {})
+
+
+def test_a_state_machine_gets_the_calls_of_a_proxy_as_they_are(start_supervised):
+    class Door(gen_statem.GenStatem, callback_mode="state_functions"):
+        def init(self, arg):
+            return gen_statem.Ok("closed", None)
+
+        def closed(self, event, content, data):
+            return gen_statem.KeepState(data, gen_statem.Reply(event.from_, content))
+
+    proxy = process.actor_ref(start_supervised(Door)).proxy()
+    assert proxy.knock(2).get(timeout=WAIT) == ProxyCall(("knock",), (2,), {})

@@ -99,7 +99,7 @@ class NamedRef(FollowingRef):
     def _holder(self) -> "Process | None":
         if not self._is_fixed and (self._latest is None or self._home().state != "running"):
             caller = sender() or THREAD.implicit
-            for node in (self._node, caller and caller.node, default_or_none()):
+            for node in (self._node, caller.node if caller else None, default_or_none()):
                 if node is not None and self.name in node.names.table:
                     self._node = node
                     break

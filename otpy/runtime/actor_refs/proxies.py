@@ -7,10 +7,12 @@ which are values. It does that when it is made, and again whenever it meets an u
 from collections.abc import Generator
 from functools import reduce
 from types import FunctionType, MethodType
-from typing import Any
+from typing import Any, cast
 
 import pykka
 from pykka.messages import ProxyGetAttr, ProxySetAttr
+
+from otpy.runtime.actor_refs.futures import AwaitableFuture
 
 # Relies on internals of Pykka: a proxy keeps its actor in ``_actor``, and inspects it with ``dir``,
 # ``__class__`` and ``__dict__``. If that changes, proxies from names find no attributes. Check with
@@ -39,13 +41,14 @@ class ActorView:
         cls, fixed = self._ref.actor_class, (FunctionType, MethodType, property)
         return [name for name in dir(cls) if isinstance(getattr(cls, name, None), fixed)]
 
-    @property
-    def __class__(self) -> Any:  # type: ignore[override]
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:  # pyright: ignore[reportIncompatibleMethodOverride]
         return self._ref.actor_class if self._shown is None else self._shown.__class__
 
     @property
     def __dict__(self) -> dict[str, Any]:  # type: ignore[override]
-        return {} if self._shown is None else vars(self._shown)
+        shown: object = self._shown
+        return {} if shown is None else vars(shown)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.__class__ if self._shown is None else self._shown, name)
@@ -89,7 +92,8 @@ class EarlyAttribute:
     def __init__(self, proxy: FollowingProxy, path: tuple[str, ...]) -> None:
         self._proxy, self._path = proxy, path
         # The read is sent at once, as Pykka does, so that it keeps its place among the messages.
-        self._value = proxy.actor_ref.ask(ProxyGetAttr(path), block=False)
+        read = proxy.actor_ref.ask(ProxyGetAttr(path), block=False)
+        self._value = cast(AwaitableFuture, read)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         method = pykka.CallableProxy(actor_ref=self._proxy.actor_ref, attr_path=self._path)
