@@ -21,7 +21,6 @@ from pykka.messages import _ActorStop
 
 from otpy import gen_server, process
 from otpy.behaviours._callback_module import CodeChangeRefused
-from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.gen_server import GenServer
@@ -370,23 +369,15 @@ class ToFuture(Answer):
             future.set_exception(value)
 
 
-class ActorLoop(Loop):
-    """The loop of an actor's process, which has a reference before anybody can find its name."""
-
-    __slots__ = ()
-
-    def attach(self, proc: Process) -> None:
-        super().attach(proc)
-        proc.actor_ref = StartingRef(proc, self.arg[0], Inbox(proc))
-
-
 class ActorServer(GenServer[pykka.ThreadingActor]):
     """The process that runs a Pykka actor; ``sys`` shows the actor as its state."""
 
-    _otpy_loop = ActorLoop
     _otpy_runs_user_code = True
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
     attended: ActorRecord
+
+    def _otpy_attach(self, proc: Process, arg: Any) -> None:
+        proc.actor_ref = StartingRef(proc, arg[0], Inbox(proc))
 
     def init(self, arg: Any) -> Any:
         actor_class, args, kwargs = arg

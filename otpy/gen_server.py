@@ -207,9 +207,13 @@ class GenServer(CallbackModule, Generic[S]):
         return CALLBACKS if cls._otpy_every is None else (*CALLBACKS, "handle_tick")
 
     @classmethod
-    def _otpy_proxied_methods(cls, callback: str) -> Methods:
-        """Return the methods that a Pykka proxy reaches: none if the class has its own callback."""
+    def _otpy_methods_instead_of(cls, callback: str) -> Methods:
+        """Return the request methods, unless the class has its own version of a callback."""
         return cls._otpy_methods if getattr(cls, callback) is getattr(GenServer, callback) else {}
+
+    def _otpy_proxied_methods(self, callback: str) -> Methods:
+        """Return the request methods that get the calls of a Pykka proxy instead of a callback."""
+        return self._otpy_methods_instead_of(callback)
 
     def init(self, arg: Any, /) -> InitResult[S]:
         """Set the server up, and return its first state as ``Ok(state)``.

@@ -14,6 +14,7 @@ from otpy.behaviours.isolation import Isolation
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.limits import LimitOptions, Overflow, limit_options
 from otpy.runtime.logger import logger
+from otpy.runtime.process_state import Process
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
 from otpy.terms.names import Global, Via
@@ -302,6 +303,9 @@ class CallbackModule(ChildClass):
     def _otpy_callbacks(cls) -> Iterable[str]:
         """Return the names of the callbacks that may be coroutine functions."""
         raise NotImplementedError
+
+    def _otpy_attach(self, proc: Process, arg: Any) -> None:
+        """Prepare for a process that is about to start, before anybody can find its name."""
 
     def _otpy_succeeded_by(self, module: type[Any]) -> "CallbackModule":
         """Return an object of the class that takes over; the process may have no state yet.

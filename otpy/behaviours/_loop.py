@@ -446,6 +446,7 @@ class BehaviourLoop:
         """Belong to a process that is about to start."""
         self.proc = proc
         proc.take_call(self.starter)
+        self.module._otpy_attach(proc, self.arg)
 
     def begin(self) -> Any:
         """Register the name, run ``init`` and answer the starter."""

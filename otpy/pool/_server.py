@@ -98,32 +98,25 @@ class Worker:
         self.timer: tuple[Ref, Ref] | None = None  # the timer, and the reference in its message
 
 
-class PoolLoop(ForwardingLoop):
-    """The loop of a pool, whose request methods are those of its workers."""
-
-    __slots__ = ("worker_class",)
-
-    def attach(self, proc: Process) -> None:
-        super().attach(proc)
-        self.worker_class = self.arg.module
-
-    def proxied_methods(self, callback: str) -> Methods:
-        methods: Methods = self.worker_class._otpy_proxied_methods(callback)
-        return methods
-
-
 class Pool(InternalServer[Dispatcher], green=False):
     """The server of a pool."""
 
     title = "Pool"
     log = LOG
     supervises = True
-    _otpy_loop = PoolLoop
+    _otpy_loop = ForwardingLoop
     _otpy_needs_reserve = True
+
+    def _otpy_attach(self, proc: Process, arg: Options) -> None:
+        self.options = arg  # a proxy may use the pool's name before ``init`` has begun
+
+    def _otpy_proxied_methods(self, callback: str) -> Methods:
+        methods: Methods = self.options.module._otpy_methods_instead_of(callback)
+        return methods
 
     def init(self, arg: Options, /) -> Any:
         process.flag(trap_exit=True)
-        self.me, self.options = current(), arg
+        self.me = current()
         self.cancelled = self.me.cancelled = set[Ref]()
         module, node = arg.module, self.me.node
         chosen = module._otpy_child_options

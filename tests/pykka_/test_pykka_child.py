@@ -9,6 +9,7 @@ from pykka.messages import ProxyCall
 
 from otpy import (
     BadArgument,
+    BadChildSpec,
     CallExit,
     Crash,
     Down,
@@ -201,6 +202,11 @@ def test_an_actor_whose_init_raises_does_not_start(node: Node) -> None:
 def test_only_a_threading_actor_can_be_a_child() -> None:
     with pytest.raises(BadArgument, match="expected a class of pykka"):
         pykka_child(dict)  # type: ignore[arg-type]
+
+
+def test_an_actor_without_pykka_child_is_refused_with_the_remedy(node: Node) -> None:
+    with pytest.raises(BadChildSpec, match=r"for a Pykka actor give pykka_child\(Greeter, "):
+        supervisor.start_link([(Greeter, self_pid())])
 
 
 def test_sys_shows_the_actor_and_does_not_take_it_away(node: Node) -> None:

@@ -101,6 +101,8 @@ def test_mistakes_and_expected_exceptions_leave_the_server_running(proxy, caplog
     assert proxy.greeted().get(timeout=WAIT) == ["Ann"]
     eventually(lambda: "greet has failed: ValueError" in caplog.text)
     assert "A deferred call is dropped" in caplog.text
+    assert caplog.text.count("which is not a request") == 1
+    assert ".wave, which is not a request" in caplog.text
 
 
 def test_any_other_exception_crashes_the_server_and_the_proxy_survives(start_supervised):
@@ -117,6 +119,7 @@ def test_pykka_s_constructor_makes_a_proxy_of_the_request_methods(start_supervis
     for address in (pid, "greeter"):
         proxy = pykka.ActorProxy(actor_ref=process.actor_ref(address))
         assert proxy.greet("Ann").get(timeout=WAIT) == "Hello, Ann!"
+        assert proxy.actor_ref.actor_class.__name__ == "Named"
 
 
 def test_a_proxy_outlives_the_rewrite_of_its_actor(node):
@@ -143,7 +146,7 @@ def test_a_combined_future_of_a_server_can_be_awaited(start_supervised):
     assert awaited(lambda: proxy.hold(released).map(str), released) == "True"
 
 
-def test_a_class_with_handle_call_gets_every_call_there(start_supervised):
+def test_a_class_with_handle_call_gets_every_call_there(start_supervised, caplog):
     class Own(Greeter):
         def handle_call(self, request, from_, greeted):
             return Reply((request, list(greeted)))
@@ -151,6 +154,8 @@ def test_a_class_with_handle_call_gets_every_call_there(start_supervised):
     proxy = process.actor_ref(start_supervised(type("Inherits", (Own,), {}))).proxy()
     proxy.greet.defer("Bob")
     assert proxy.greet("Ann").get(timeout=WAIT) == (ProxyCall(("greet",), ("Ann",), {}), ["Bob"])
+    proxy.wave().get(timeout=WAIT)
+    assert caplog.text == ""
 
 
 def test_a_class_with_handle_info_gets_every_defer_there(start_supervised):

@@ -225,6 +225,8 @@ def test_a_name_that_nobody_has_had_is_a_dead_actor(node):
     assert (ref.is_alive(), ref.actor_stopped.is_set(), ref.stop()) == (False, True, False)
     with pytest.raises(pykka.ActorDeadError):
         _ = ref.actor_class
+    with pytest.raises(pykka.ActorDeadError, match="before its actor runs, but not a proxy"):
+        ref.proxy()
 
 
 def test_callers_get_only_answers_or_actor_dead_error_through_many_restarts(library):

@@ -44,7 +44,8 @@ def actor_ref(pid: Pid | str | type, *, node: "Node | None" = None) -> "pykka.Ac
     gets every call there as Pykka's ``ProxyCall``, and one with its own ``handle_info`` gets every
     ``defer`` there. A proxy cannot read or set attributes. The caller gets ``CallExit`` if the
     server crashes, and ``WouldBlockLoop`` if it waits for the reply in a coroutine without
-    ``await``. Other processes have no proxy. Only Pykka actors are in ``pykka.ActorRegistry``.
+    ``await``. Its ``actor_class`` is its own class, but it is not in ``pykka.ActorRegistry``.
+    A process that is not a server has no proxy.
 
     The process is looked for on ``node``, which defaults to the current process's node, else to the
     default node. Outside a process, as at the top level of a module, you can make a reference from

@@ -5,11 +5,10 @@ import weakref
 from typing import TYPE_CHECKING, Any
 
 import pykka
-from pykka._envelope import Envelope
 
 from otpy.runtime._current import THREAD
 from otpy.runtime._default import default_node, default_or_none
-from otpy.runtime.actor_refs.futures import AwaitableFuture, fail
+from otpy.runtime.actor_refs.futures import AwaitableFuture
 from otpy.runtime.actor_refs.processes import AwaitableRef, Inbox, ProcessRef, Stopped, ref_of
 from otpy.runtime.actor_refs.proxies import ActorView, FollowingProxy
 from otpy.runtime.actor_refs.sending import sender
@@ -19,9 +18,15 @@ if TYPE_CHECKING:
     from otpy.runtime.node import Node
     from otpy.runtime.process_state import Process
 
-# Relies on internals of Pykka: ``Envelope``, and the attribute in which a proxy looks for the actor
-# of a reference (``_actor_weakref``, or ``_actor`` in older versions). If these change, references
-# from names make no proxies. Check with tests/pykka_/test_contract.py.
+# Relies on internals of Pykka: the attribute in which a proxy looks for the actor of a reference
+# (``_actor_weakref``, or ``_actor`` before 4.5). If that changes, references from names make no
+# proxies. Check with tests/pykka_/test_contract.py.
+
+NEVER_FOUND = (
+    "This reference has never found a process with that name. Unless the actor is restarting, "
+    "check the name, and that the actor starts before those that use it. You can make a reference "
+    "before its actor runs, but not a proxy."
+)
 
 
 class SupervisedRef(AwaitableRef):
@@ -30,12 +35,7 @@ class SupervisedRef(AwaitableRef):
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
         if block:
             return super().ask(message, timeout=timeout)
-        future = AwaitableFuture()
-        if self.is_alive():
-            self.actor_inbox.put(Envelope(message, reply_to=future))
-        else:
-            fail(future, pykka.ActorDeadError(f"{self} not found"))
-        return future
+        return self._ask(message, AwaitableFuture())
 
 
 class FollowingRef(SupervisedRef):
@@ -87,7 +87,7 @@ class NamedRef(FollowingRef):
         self._node = node
         self._latest: tuple[Pid, type[Any]] | None = None  # the name's last process, and its class
         # The name's actors, the latest first. During a restart, a proxy still needs an earlier one.
-        self._actors: list[weakref.ref[Any]] = []
+        self._actors: list[tuple[type[Any], weakref.ref[Any]]] = []
         if node is not None or default_or_none() is not None or THREAD.implicit is not None:
             self._look_up()  # this must not start a default node, which ``otpy.run`` would replace
 
@@ -114,8 +114,9 @@ class NamedRef(FollowingRef):
         ref, earlier = ref_of(proc), self._actors
         self._latest = proc.pid, ref.actor_class
         actor = _actor_of(ref)
-        if actor is not None and not (earlier and earlier[0]() is actor):
-            self._actors = [weakref.ref(actor), *(one for one in earlier if one() is not None)]
+        if actor is not None and not (earlier and earlier[0][1]() is actor):
+            kept = [(cls, one) for cls, one in earlier if one() is not None]
+            self._actors = [(ref.actor_class, weakref.ref(actor)), *kept]
         return ref
 
     def _now(self) -> "pykka.ActorRef[Any]":
@@ -129,12 +130,15 @@ class NamedRef(FollowingRef):
         return self._latest
 
     def _not_found(self) -> pykka.ActorDeadError:
-        return pykka.ActorDeadError(f"{self} not found")
+        error = pykka.ActorDeadError(f"{self} not found")
+        if self._latest is None:
+            error.add_note(NEVER_FOUND)
+        return error
 
     def find_actor(self) -> Any:
         actor_class = self.actor_class  # this also notes the present actor
-        actors = (one() for one in self._actors)
-        return next((one for one in actors if one.__class__ is actor_class), None)
+        actors = (one() for cls, one in self._actors if cls is actor_class)
+        return next((actor for actor in actors if actor is not None), None)
 
     @property
     def actor_urn(self) -> str:  # type: ignore[override]

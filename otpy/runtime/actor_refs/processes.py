@@ -12,6 +12,7 @@ import pykka
 from pykka import messages
 from pykka._envelope import Envelope
 
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime.actor_refs.futures import Answer, AwaitableFuture, check_may_block, fail
 from otpy.runtime.actor_refs.sending import ReplyReceiver, send_signal, send_to, watch
 from otpy.runtime.logger import logger
@@ -31,6 +32,10 @@ if TYPE_CHECKING:
 # tests/pykka_/test_pykka_child.py and tests/pykka_/test_actor_ref.py.
 
 LOG = logger("otpy.gen_server")
+NO_REQUEST = (
+    "A Pykka proxy has called {server}.{name}, which is not a request, so nothing has run. A proxy "
+    "reaches only methods with @gen_server.request, and that goes for inherited methods too"
+)
 
 
 def ref_of(proc: Process) -> "pykka.ActorRef[Any]":
@@ -69,9 +74,14 @@ class Inbox:
         """
         if type(message) is not messages.ProxyCall or len(message.attr_path) != 1:
             return None
-        methods = behaviour_of(self.node.procs.get(self.pid)).proxied_methods(callback)
-        method = methods.get(message.attr_path[0])
-        return None if method is None else method.build(*message.args, **message.kwargs)
+        loop, (name,) = behaviour_of(self.node.procs.get(self.pid)), message.attr_path
+        methods = loop.proxied_methods(callback)
+        if name in methods:
+            return methods[name].build(*message.args, **message.kwargs)
+        if methods:  # the server will refuse the call, but Pykka's callers often drop the future
+            server = type(loop.module).__qualname__
+            warn_once(self.node, NO_REQUEST.format(server=server, name=name))
+        return None
 
     def _ask(self, message: Any, future: "pykka.Future[Any]") -> None:
         try:
@@ -169,23 +179,27 @@ class Stand(pykka.ThreadingActor):
         self.actor_inbox = Inbox(node, pid)
         self.actor_stopped = Stopped(node, pid)
         self._actor_ref = ProcessRef(self)
+        loop = behaviour_of(node.procs.get(pid))
+        if loop.module is not None:
+            self._actor_ref.actor_class = type(loop.module)
         # ``pykka.ActorProxy(actor_ref=...)`` offers only the methods that it finds on the actor.
-        for name, method in (
-            behaviour_of(node.procs.get(pid)).proxied_methods("handle_call").items()
-        ):
+        for name, method in loop.proxied_methods("handle_call").items():
             if not hasattr(self, name):
                 setattr(self, name, method.build)
-
-    @staticmethod
-    def _create_future() -> "pykka.Future[Any]":
-        return Answer()
 
     def __str__(self) -> str:
         return repr(self.pid)
 
 
 class AwaitableRef(pykka.ActorRef[Any]):
-    """The base of otpy's references, which makes the future of ``stop`` an ``AwaitableFuture``."""
+    """The base of otpy's references, all of whose futures are ``AwaitableFuture``s."""
+
+    def _ask(self, message: Any, future: AwaitableFuture) -> AwaitableFuture:
+        if self.is_alive():
+            self.actor_inbox.put(Envelope(message, reply_to=future))
+        else:
+            fail(future, pykka.ActorDeadError(f"{self} not found"))
+        return future
 
     def stop(self, *, block: bool = True, timeout: float | None = None) -> Any:
         try:
@@ -222,7 +236,8 @@ class ProcessRef(AwaitableRef):
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
         if block:
             check_may_block()
-        return super().ask(message, block=block, timeout=timeout)
+        answer = self._ask(message, Answer())
+        return answer.get(timeout=timeout) if block else answer
 
     def proxy(self) -> "ProcessProxy":
         return ProcessProxy(self)
