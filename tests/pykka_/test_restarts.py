@@ -10,6 +10,7 @@ import pytest
 
 from otpy import Pid, gen_server, process, pykka_child, supervisor
 from otpy._pykka import ActorServer
+from otpy.runtime.actor_refs.futures import AwaitableFuture
 from otpy.testing import eventually
 from tests.pykka_.actors import WAIT, Library, Overdue, awaited, crash
 
@@ -109,12 +110,27 @@ def test_what_a_proxy_returns_during_a_restart_can_be_kept(library, proxy):
     assert not hasattr(shelf, "missing")
 
 
-def test_the_method_of_a_traversable_object_may_have_the_name_of_a_future_s(library, proxy):
-    shelf = proxy.shelf
-    with ThreadPoolExecutor(2) as pool:
-        uses = [pool.submit(shelf.get, 1), pool.submit(lambda: shelf.filter("E"))]
-        library.finish()
-    assert [use.result().get(timeout=WAIT) for use in uses] == ["Ulysses", ["Emma"]]
+@pytest.mark.parametrize(
+    ("use", "expected"),
+    [
+        (lambda proxy: proxy.shelf.get(1), "Ulysses"),
+        (lambda proxy: proxy.shelf.filter("E"), ["Emma"]),
+        (lambda proxy: proxy.books.map(str), "3"),
+        (lambda proxy: proxy.stamp.defer("Emma") or proxy.books, 3),
+    ],
+    ids=["get of an object", "filter of an object", "map of a future", "defer"],
+)
+def test_a_name_that_futures_have_too_waits_for_init(library, monkeypatch, use, expected):
+    def finish_and_wait(future, timeout):
+        library.released.set()
+        return wait(future, timeout)
+
+    wait = AwaitableFuture.wait
+    monkeypatch.setattr(AwaitableFuture, "wait", finish_and_wait)
+    library.begin()
+    future = use(process.actor_ref("library").proxy())
+    assert library.released.is_set()
+    assert future.get(timeout=WAIT) == expected
 
 
 @pytest.mark.parametrize(
