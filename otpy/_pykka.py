@@ -28,9 +28,9 @@ from otpy.runtime._current import current
 from otpy.runtime._default import default_or_none
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.actor_refs import actor_ref as actor_ref
-from otpy.runtime.actor_refs.actors import StartingRef, SupervisedRef
-from otpy.runtime.actor_refs.futures import fail
-from otpy.runtime.actor_refs.sending import send_to, watch
+from otpy.runtime.actor_refs._actors import StartingRef, SupervisedRef
+from otpy.runtime.actor_refs._futures import fail
+from otpy.runtime.actor_refs._sending import send_to, watch
 from otpy.runtime.delivery import answer_call
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length

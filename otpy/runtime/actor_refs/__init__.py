@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 import pykka
 
 from otpy.runtime._current import THREAD
-from otpy.runtime.actor_refs.processes import Stand, ref_of
-from otpy.runtime.actor_refs.sending import ReplyReceiver as ReplyReceiver
-from otpy.runtime.actor_refs.sending import sender as sender
+from otpy.runtime.actor_refs._processes import Stand, ref_of
+from otpy.runtime.actor_refs._sending import ReplyReceiver as ReplyReceiver
+from otpy.runtime.actor_refs._sending import sender as sender
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid
@@ -52,7 +52,7 @@ def actor_ref(pid: Pid | str | type, *, node: "Node | None" = None) -> "pykka.Ac
     a name before its node runs. Raises ``BadArgument``.
     """
     from otpy.runtime._default import check_node, default_node
-    from otpy.runtime.actor_refs.actors import NamedRef
+    from otpy.runtime.actor_refs._actors import NamedRef
 
     if not isinstance(pid, (Pid, str, type)):
         raise BadArgument(f"actor_ref({shown(pid)}): expected a Pid or a local name")

@@ -12,7 +12,7 @@ from typing import Any, cast
 import pykka
 from pykka.messages import ProxyGetAttr, ProxySetAttr
 
-from otpy.runtime.actor_refs.futures import AwaitableFuture
+from otpy.runtime.actor_refs._futures import AwaitableFuture
 
 # Relies on internals of Pykka: a proxy keeps its actor in ``_actor``, and inspects it with ``dir``,
 # ``__class__`` and ``__dict__``. If that changes, proxies from names find no attributes. Check with

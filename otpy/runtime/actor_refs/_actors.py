@@ -8,10 +8,10 @@ import pykka
 
 from otpy.runtime._current import THREAD
 from otpy.runtime._default import default_node, default_or_none
-from otpy.runtime.actor_refs.futures import AwaitableFuture
-from otpy.runtime.actor_refs.processes import AwaitableRef, Inbox, ProcessRef, Stopped, ref_of
-from otpy.runtime.actor_refs.proxies import ActorView, FollowingProxy
-from otpy.runtime.actor_refs.sending import sender
+from otpy.runtime.actor_refs._futures import AwaitableFuture
+from otpy.runtime.actor_refs._processes import AwaitableRef, Inbox, ProcessRef, Stopped, ref_of
+from otpy.runtime.actor_refs._proxies import ActorView, FollowingProxy
+from otpy.runtime.actor_refs._sending import sender
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ import pykka
 from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, running_loop, sync_code
 from otpy.runtime._wakeups import Wakeup
-from otpy.runtime.actor_refs.sending import sender
+from otpy.runtime.actor_refs._sending import sender
 from otpy.runtime.offload import wait_until
 from otpy.terms.errors import CallExit, WouldBlockLoop
 from otpy.terms.pid import Pid

@@ -13,8 +13,8 @@ from pykka import messages
 from pykka._envelope import Envelope
 
 from otpy.runtime._mistakes import warn_once
-from otpy.runtime.actor_refs.futures import Answer, AwaitableFuture, check_may_block, fail
-from otpy.runtime.actor_refs.sending import ReplyReceiver, send_signal, send_to, watch
+from otpy.runtime.actor_refs._futures import Answer, AwaitableFuture, check_may_block, fail
+from otpy.runtime.actor_refs._sending import ReplyReceiver, send_signal, send_to, watch
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Cast, Process, behaviour_of
 from otpy.terms.errors import BadArgument, CallExit
