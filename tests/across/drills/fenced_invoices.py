@@ -55,8 +55,8 @@ def hold_file():
 def hold(moment):
     if hold_file().exists():
         record(f"held {moment}")
-    while hold_file().exists():
-        yield INTERVAL
+        while hold_file().exists():
+            yield INTERVAL
 
 
 def work(moment):
