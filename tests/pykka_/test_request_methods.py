@@ -122,6 +122,14 @@ def test_pykka_s_constructor_makes_a_proxy_of_the_request_methods(start_supervis
         assert proxy.actor_ref.actor_class.__name__ == "Named"
 
 
+def test_a_server_stops_through_the_reference_of_its_proxy(node, caplog):
+    proxy = process.actor_ref(gen_server.start(Greeter, None)).proxy()
+    with pytest.raises(CallExit, match="unknown_request"):
+        proxy.stop().get(timeout=WAIT)
+    assert "Greeter.stop, which is not a request" in caplog.text
+    assert proxy.actor_ref.stop(timeout=WAIT) is True
+
+
 def test_a_proxy_outlives_the_rewrite_of_its_actor(node):
     class Rewritten(GenServer, name="library"):
         @gen_server.request
