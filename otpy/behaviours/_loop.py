@@ -12,7 +12,7 @@ Rules:
 
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from traceback import clear_frames, walk_tb
 from types import CoroutineType
 from typing import Any, ClassVar, NoReturn
@@ -22,7 +22,7 @@ from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._coroutines import run_for
 from otpy.behaviours._machines.supervision import Child, is_demotion
-from otpy.behaviours._methods import MethodCall, Methods
+from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._singleton import standby as _standby
 from otpy.behaviours._singleton.holders import allowance_of, is_cluster_wide
 from otpy.behaviours._singleton.lost_lease import LostLease
@@ -382,8 +382,7 @@ class BehaviourLoop:
     def answers_by_itself(self) -> bool:
         return self.is_internal or self.idle_timeout is not None
 
-    def proxied_methods(self, callback: str) -> Methods:
-        """Return the request methods that get the calls of a Pykka proxy instead of a callback."""
+    def proxied_methods(self, callback: str) -> Mapping[str, Any]:
         return {}
 
     def holds_reply(self, from_: From, value: Any) -> bool:

@@ -1,6 +1,6 @@
 """The message loop of a GenServer. ``_loop.py`` has its rules, which all behaviours share."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
@@ -95,7 +95,7 @@ class Loop(BehaviourLoop):
         """True if a method with ``read_only=True`` fails when it changes the state."""
         return self.proc.node.checks_read_only
 
-    def proxied_methods(self, callback: str) -> Methods:
+    def proxied_methods(self, callback: str) -> Mapping[str, Any]:
         methods: Methods = self.module._otpy_proxied_methods(callback)
         return methods
 

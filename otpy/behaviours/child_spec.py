@@ -443,7 +443,7 @@ def _made(child: Any) -> ChildSpec:
     make = getattr(module, "child_spec", None)
     if not isinstance(module, type) or make is None:
         hint = "; for a function give (Task, fn)" if type(module) is FunctionType else ""
-        if isinstance(module, type) and issubclass(module, pykka.Actor):
+        if isinstance(module, type) and issubclass(module, pykka.ThreadingActor):
             hint = f"; for a Pykka actor give pykka_child({module.__name__}, ...)"
         raise BadChildSpec(
             ("invalid_child_spec", child), f"{shown(child)} is not a child; expected {FORMS}{hint}"

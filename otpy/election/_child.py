@@ -5,6 +5,7 @@ reason, so ``restart``, ``backoff`` and ``significant`` mean what they always do
 takes over meanwhile. When a term ends, it stops the child and stays a candidate.
 """
 
+from collections.abc import Mapping
 from typing import Any
 
 from otpy import gen_server, process
@@ -91,9 +92,10 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
         name = class_name(spec.code[0])
         return name if spec.id is spec.code[0] else f"{shown(spec.id)} ({name})"
 
-    def proxied_methods(self, callback: str) -> Any:
-        pid = None if self.state is None else self.state.pid
-        return behaviour_of(pid and self.proc.node.procs.get(pid)).proxied_methods(callback)
+    def proxied_methods(self, callback: str) -> Mapping[str, Any]:
+        if self.state is None or self.state.pid is None:
+            return {}
+        return behaviour_of(self.proc.node.procs.get(self.state.pid)).proxied_methods(callback)
 
     def must_surrender(self, item: Any) -> bool:
         """Return True only for the elector's ``LostTerm``, so that messages stay in order.

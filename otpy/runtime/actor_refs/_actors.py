@@ -9,7 +9,14 @@ import pykka
 from otpy.runtime._current import THREAD
 from otpy.runtime._default import default_node, default_or_none
 from otpy.runtime.actor_refs._futures import AwaitableFuture
-from otpy.runtime.actor_refs._processes import AwaitableRef, Inbox, ProcessRef, Stopped, ref_of
+from otpy.runtime.actor_refs._processes import (
+    AwaitableRef,
+    Inbox,
+    ProcessRef,
+    Stopped,
+    ref_of,
+    urn_of,
+)
 from otpy.runtime.actor_refs._proxies import ActorView, FollowingProxy
 from otpy.runtime.actor_refs._sending import sender
 from otpy.terms.pid import Pid
@@ -61,10 +68,9 @@ class StartingRef(FollowingRef):
     """The reference of a supervised actor until its ``__init__`` has returned."""
 
     def __init__(self, proc: "Process", actor_class: type[Any], inbox: Any) -> None:
-        pid = proc.pid
         self.actor_class, self.actor_inbox = actor_class, inbox
-        self.actor_urn = f"urn:otpy:{pid.node}:{pid.started}:{pid.bits}:{pid.number}"
-        self.actor_stopped = Stopped(proc.node, pid)
+        self.actor_urn = urn_of(proc.pid)
+        self.actor_stopped = Stopped(proc.node, proc.pid)
         self._own: pykka.ActorRef[Any] | None = None
 
     def follow(self, own: "pykka.ActorRef[Any]") -> None:
@@ -88,8 +94,9 @@ class NamedRef(FollowingRef):
         self._latest: tuple[Pid, type[Any]] | None = None  # the name's last process, and its class
         # The name's actors, the latest first. During a restart, a proxy still needs an earlier one.
         self._actors: list[tuple[type[Any], weakref.ref[Any]]] = []
+        # A lookup without any node would start a default one, which ``otpy.run`` then replaces.
         if node is not None or default_or_none() is not None or THREAD.implicit is not None:
-            self._look_up()  # this must not start a default node, which ``otpy.run`` would replace
+            self._look_up()
 
     def _home(self) -> "Node":
         if self._node is None:
@@ -97,6 +104,7 @@ class NamedRef(FollowingRef):
         return self._node
 
     def _holder(self) -> "Process | None":
+        """Return the process that has the name. Choose a node first, if that is still open."""
         if not self._is_fixed and (self._latest is None or self._home().state != "running"):
             caller = sender() or THREAD.implicit
             for node in (self._node, caller.node if caller else None, default_or_none()):

@@ -46,21 +46,17 @@ class AwaitableFuture(pykka.ThreadingFuture[Any]):
         super().set_get_hook(func)
         self._sources = ()
 
-    def derive_from(self, *sources: "pykka.Future[Any]") -> None:
-        """Note the futures that the hook reads, in the order in which it does."""
-        self._sources = sources
-
     def filter(self, func: Any) -> Any:
-        return _derived(super().filter(func), self)
+        return derived(super().filter(func), self)
 
     def join(self, *futures: "pykka.Future[Any]") -> Any:
-        return _derived(super().join(*futures), self, *futures)
+        return derived(super().join(*futures), self, *futures)
 
     def map(self, func: Any) -> Any:
-        return _derived(super().map(func), self)
+        return derived(super().map(func), self)
 
     def reduce(self, func: Any, *args: Any) -> Any:
-        return _derived(super().reduce(func, *args), self)
+        return derived(super().reduce(func, *args), self)
 
     def _notify_waiters(self) -> None:
         with self._guard:
@@ -125,13 +121,14 @@ class AwaitableFuture(pykka.ThreadingFuture[Any]):
     __iter__ = __await__
 
 
-def _derived(future: Any, *sources: "pykka.Future[Any]") -> Any:
-    future.derive_from(*sources)
+def derived(future: Any, *sources: "pykka.Future[Any]") -> Any:
+    """Tell a future which others its hook reads, and in what order. Return the future."""
+    future._sources = sources
     return future
 
 
 def _followed(future: "pykka.Future[Any]") -> AwaitableFuture:
-    """Return a copy of a future that notifies nobody, for which a thread must therefore wait."""
+    """Return an awaitable copy of one of Pykka's own futures, which only a thread can wait for."""
     copy = AwaitableFuture()
 
     def follow() -> None:

@@ -13,7 +13,7 @@ from pykka import messages
 from pykka._envelope import Envelope
 
 from otpy.runtime._mistakes import warn_once
-from otpy.runtime.actor_refs._futures import Answer, AwaitableFuture, check_may_block, fail
+from otpy.runtime.actor_refs._futures import Answer, AwaitableFuture, check_may_block, derived, fail
 from otpy.runtime.actor_refs._sending import ReplyReceiver, send_signal, send_to, watch
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Cast, Process, behaviour_of
@@ -48,6 +48,11 @@ def ref_of(proc: Process) -> "pykka.ActorRef[Any]":
     return made
 
 
+def urn_of(pid: Pid) -> str:
+    """Return the ``actor_urn`` of a process that has no actor to take it from."""
+    return f"urn:otpy:{pid.node}:{pid.started}:{pid.bits}:{pid.number}"
+
+
 class Inbox:
     """A process's mailbox with the interface that ``pykka.ActorRef`` expects."""
 
@@ -74,7 +79,8 @@ class Inbox:
         """
         if type(message) is not messages.ProxyCall or len(message.attr_path) != 1:
             return None
-        loop, (name,) = behaviour_of(self.node.procs.get(self.pid)), message.attr_path
+        name = message.attr_path[0]
+        loop = behaviour_of(self.node.procs.get(self.pid))
         methods = loop.proxied_methods(callback)
         if name in methods:
             return methods[name].build(*message.args, **message.kwargs)
@@ -175,7 +181,7 @@ class Stand(pykka.ThreadingActor):
     def __init__(self, node: "Node", pid: Pid) -> None:
         # Pykka's own __init__ is not called: it would create a queue and a random UUID.
         self.pid = pid
-        self.actor_urn = f"urn:otpy:{pid.node}:{pid.started}:{pid.bits}:{pid.number}"
+        self.actor_urn = urn_of(pid)
         self.actor_inbox = Inbox(node, pid)
         self.actor_stopped = Stopped(node, pid)
         self._actor_ref = ProcessRef(self)
@@ -192,7 +198,7 @@ class Stand(pykka.ThreadingActor):
 
 
 class AwaitableRef(pykka.ActorRef[Any]):
-    """The base of otpy's references, all of whose futures are ``AwaitableFuture``s."""
+    """The base of otpy's references. A coroutine can await their futures without blocking."""
 
     def _ask(self, message: Any, future: AwaitableFuture) -> AwaitableFuture:
         if self.is_alive():
@@ -219,8 +225,7 @@ class AwaitableRef(pykka.ActorRef[Any]):
             return has_stopped(timeout)
         future = AwaitableFuture()
         future.set_get_hook(has_stopped)
-        future.derive_from(asked)
-        return future
+        return derived(future, asked)
 
 
 class ProcessRef(AwaitableRef):
