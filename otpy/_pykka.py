@@ -104,7 +104,7 @@ def _takes_name(actor_class: type[pykka.ThreadingActor]) -> bool:
     if (node := default_or_none()) is None:
         LOG.warning("%s", text)
     else:
-        warn_once(node, text, LOG)
+        warn_once(node, "name in kwargs", text, LOG)
     return True
 
 

@@ -355,7 +355,7 @@ def _warn_of_reply(host: Any, method: RequestMethod[Any, ..., Any], reply: objec
         )
     text = f"The request {type(host.module).__qualname__}.{method.name} has returned {mistake}"
     if hasattr(host, "proc"):
-        warn_once(host.proc.node, text)
+        warn_once(host.proc.node, "wrong reply", text)
     elif not method.has_warned:
         method.has_warned = True
         LOG.warning("%s", text)

@@ -117,7 +117,7 @@ class Leftovers:
             LOG.warning(WARNING.format("lost"), *parts)
         else:  # only once, because a child that returns has one short term after another
             outcome = "lost" if self._term.was_lost else "over"
-            warn_once(self._node, WARNING.format(outcome) % parts, LOG)
+            warn_once(self._node, "leftovers of a term", WARNING.format(outcome) % parts, LOG)
 
 
 def _code_name(dead: Process) -> str:
