@@ -22,7 +22,6 @@ from otpy.behaviours._callback_module import (
 from otpy.behaviours._calls import (
     call_exit,
     end,
-    give_up,
     interrupted,
     resolve,
     time_out,
@@ -52,7 +51,7 @@ from otpy.behaviours._requests import (
 )
 from otpy.behaviours._server_loop import Loop
 from otpy.behaviours._singleton.handover import call_name
-from otpy.behaviours._start import TIMED_OUT, await_reply, enter_loop, start_and_wait
+from otpy.behaviours._start import enter_loop, start_and_wait
 from otpy.behaviours._state_mistakes import warn_of_swapped_state
 from otpy.behaviours._ticker import TICKING_CHILD, checked_interval, missing_tick
 from otpy.behaviours.isolation import isolation_of
@@ -60,6 +59,8 @@ from otpy.behaviours.results import CallResult, InitResult, Next, NoReply, Ok, R
 from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking, running_task
 from otpy.runtime._mistakes import note_dropped_cast
+from otpy.runtime._replies import TIMED_OUT, exchange
+from otpy.runtime._watch.debugger import postponed
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer_later
 from otpy.runtime.limits import Overflow, limit_options
@@ -592,10 +593,17 @@ def _traced_call(
         pid = resolve(me, server, request, timeout, wait) if type(server) is not Pid else server
         if pid == me.pid:
             raise unsent("calling_self", server, request, timeout, wait)
-        deadline = deadline_of(me, timeout) if me.node.delivery.is_limited(pid) else None
-        tag = me.ask(pid, "call", request, sending.to(pid), wait, deadline)
-        left = timeout if deadline is None else deadline - me.node.clock.now()
-        ok, value = await_reply(me, left, lambda: give_up(me, pid, tag), me.node.is_here(pid))
+        tag, ok, value = exchange(
+            me,
+            pid,
+            "call",
+            request,
+            timeout,
+            trace=sending.to(pid),
+            proof=wait,
+            includes_sending=me.node.delivery.is_limited(pid),
+            postpone=postponed if me.node.is_here(pid) else None,
+        )
         if ok and type(value) is not Failure:
             return value
         if value is TIMED_OUT:

@@ -15,7 +15,6 @@ A command that has to be sent again goes by a call.
 from typing import Any
 
 from otpy import gen_server
-from otpy.behaviours._start import TIMED_OUT, await_reply, forget_call
 from otpy.behaviours.results import Ok
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, decode
 from otpy.gen_server import GenServer
@@ -23,6 +22,7 @@ from otpy.ra._answers import read_answers
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import BatchedCommand, CommandBatch, Propose
 from otpy.runtime._current import current
+from otpy.runtime._replies import TIMED_OUT, await_reply, forget_call
 from otpy.runtime.delivery import answer
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.traces import TRACING

@@ -11,10 +11,11 @@ from typing import Any, Literal
 
 from otpy.process import receive
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._replies import exchange
 from otpy.runtime.arguments import check_flag, check_function, check_seconds
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
-from otpy.runtime.offload import Done, offload, wait_for_reply
+from otpy.runtime.offload import Done, offload
 from otpy.runtime.ports import NodeType, Router
 from otpy.runtime.process_state import Process
 from otpy.runtime.reports import function_name
@@ -127,8 +128,9 @@ def ping(name: str) -> Literal["pong", "pang"]:
         return "pong"
     # Call a name that no process has: the reply "noproc" proves that the node is alive.
     pid, number = me.pid, next(me.node.numbers)
-    me.ask(At(f"ping {number} of {pid.started}.{pid.bits}.{pid.number}", name), "call", None)
-    return "pong" if wait_for_reply(me) == (False, NOPROC) else "pang"
+    nobody = At(f"ping {number} of {pid.started}.{pid.bits}.{pid.number}", name)
+    _, ok, reason = exchange(me, nobody, "call", None, None)
+    return "pong" if (ok, reason) == (False, NOPROC) else "pang"
 
 
 def connect(name: str) -> bool:

@@ -10,6 +10,7 @@ from otpy._system.futexes import grow_futex_table
 from otpy._system.thread_locks import RLock, recover_from_thread_start
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime._ending.origins import context_for_helper
+from otpy.runtime._replies import await_reply
 from otpy.runtime.arguments import check_function
 from otpy.runtime.framework import closing
 from otpy.runtime.process_state import NO_REPLY, REPLY, Interrupted, Process
@@ -155,28 +156,11 @@ def offload(me: Process, begin: Starter[T], code: bool = False) -> T:
         with Interrupted(me):
             return offload(me, begin, code)
     start_offload(me, begin, code)
-    ok, value = wait_for_reply(me)[1]
+    ok, value = await_reply(me, None, lambda: None)[1]
     if not ok:
         raise value
     result: T = value
     return result
-
-
-def wait_for_reply(me: Process) -> tuple[bool, Any]:
-    """Wait without a timeout for the reply to the current request; return it.
-
-    If the wait is interrupted, the reply is dropped when it comes.
-    """
-    try:
-        while me.reply is None:
-            me.park(REPLY, None)
-    except BaseException:  # such as CancelledError
-        with me.owned:
-            me.call_tag = 0
-        me.reply = None
-        raise
-    reply, me.reply = me.reply, None
-    return reply
 
 
 def wait_until(
@@ -198,7 +182,10 @@ def wait_until(
 
 
 def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
-    """Start work done elsewhere; ``me.reply`` is set when it is done."""
+    """Start work done elsewhere; ``me.reply`` is set when it is done.
+
+    The caller must have suspended a pending call of the process, with ``Interrupted``.
+    """
     tag = next(me.node.numbers)
     me.reply = NO_REPLY
     me.call_tag = tag

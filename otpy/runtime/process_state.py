@@ -461,7 +461,7 @@ class Process:
         # the GIL, a signal handler can run then, and must not conclude that there is no call.
         self.is_taking_reply = False
         # See ``Interrupted``.
-        self.suspended_calls: dict[int, tuple[bool, Any] | None] | None = None
+        self.suspended_calls: dict[int, Interrupted] | None = None
         self.cause: tuple[Any, BaseException] | None = None  # see ``behaviours/_causes.py``
         self.born = node.clock.now()
         self.handled = 0  # messages that its behaviour has handled, added up once per dispatch
@@ -944,7 +944,7 @@ class Process:
             if self.waiting:
                 self.wake()
         elif self.suspended_calls and tag in self.suspended_calls:
-            self.suspended_calls[tag] = (ok, value)
+            self.suspended_calls.pop(tag).reply = (ok, value)
         elif self.monitors:
             ref = self.pid.request(tag)
             if type(self.monitors.get(ref)) is CallRequest:
@@ -996,8 +996,10 @@ class Process:
         for ref in [ref for ref, by in (self.monitored_by or {}).items() if by[0].node == peer]:
             del self.monitored_by[ref]  # type: ignore[union-attr]  # not None: it had items
         # ``call_to`` stays set after an answer; ``take_reply`` checks that the call still waits.
-        if (called := self.call_to) is not None and called[1].node == peer:
-            self.take_reply(called[0], False, ("nodedown", peer))
+        suspended = list((self.suspended_calls or {}).values())
+        for called in (self.call_to, *(call.to for call in suspended)):
+            if called is not None and called[1].node == peer:
+                self.take_reply(called[0], False, ("nodedown", peer))
         return effects
 
     def die(self, reason: Any, is_kill: bool = False, is_by_signal: bool = False) -> Effects:
@@ -1095,10 +1097,10 @@ class Interrupted:
     """Suspends a pending call while code that interrupted its wait makes another call.
 
     That code is a signal handler or a destructor, which runs as the same process. If the answer to
-    the interrupted call arrives meanwhile, it is kept.
+    the interrupted call arrives meanwhile, or its node is lost, the outcome is kept in ``reply``.
     """
 
-    __slots__ = ("_me", "_reply", "_tag", "_to")
+    __slots__ = ("_me", "_tag", "reply", "to")
 
     def __init__(self, me: Process) -> None:
         self._me = me
@@ -1106,23 +1108,21 @@ class Interrupted:
     def __enter__(self) -> None:
         me = self._me
         with me.owned:
-            self._tag, self._to, self._reply = me.call_tag, me.call_to, me.reply
+            self._tag, self.to, self.reply = me.call_tag, me.call_to, me.reply
             if self._tag:  # else there is no call, or its answer has come
                 if me.suspended_calls is None:
                     me.suspended_calls = {}
-                me.suspended_calls[self._tag] = NO_REPLY
+                me.suspended_calls[self._tag] = self
             me.call_tag, me.reply = 0, NO_REPLY
 
     def __exit__(self, *_: object) -> None:
         me = self._me
         with me.owned:
-            me.reply = (
-                me.suspended_calls.pop(self._tag)
-                if self._tag and me.suspended_calls
-                else self._reply
-            )
+            if me.suspended_calls:
+                me.suspended_calls.pop(self._tag, None)
+            me.reply = self.reply
             me.call_tag = self._tag if me.reply is None and me.alive else 0
-            me.call_to = self._to
+            me.call_to = self.to
             if me.waiting and me.reply is not None:
                 me.wake()  # the answer arrived while the call was suspended
 

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 
 from otpy.runtime._current import THREAD, current_or_none, running_loop
 from otpy.runtime.offload import start_offload
-from otpy.runtime.process_state import REPLY, Process
+from otpy.runtime.process_state import REPLY, Interrupted, Process
 from otpy.runtime.scheduler import GreenProcess, SimulatedThreadProcess
 from otpy.simulation.sandbox import Sandbox, here, refuse
 
@@ -101,13 +101,12 @@ class SimulatedLock(_Lock):
         def begin(done: Wake) -> None:
             self._waiting[number] = done
 
-        start_offload(me, begin)
         try:
-            while me.reply is None and sandbox.now() < until:
-                me.park(REPLY, None if until == FOREVER else until)
+            with Interrupted(me):  # a destructor may want the lock in the midst of a call
+                start_offload(me, begin)
+                while me.reply is None and sandbox.now() < until:
+                    me.park(REPLY, None if until == FOREVER else until)
         finally:
-            me.call_tag = 0
-            me.reply = None
             self._waiting.pop(number, None)
 
     def release(self) -> None:

@@ -29,11 +29,11 @@ from otpy import (
     task,
     tracing,
 )
-from otpy.behaviours import _calls, _server_loop
-from otpy.behaviours._start import TIMED_OUT, await_reply
+from otpy.behaviours import _server_loop
 from otpy.distribution.routing import Routing
 from otpy.runtime import delivery, tasks
 from otpy.runtime._current import current
+from otpy.runtime._replies import TIMED_OUT, await_reply, give_up
 from otpy.runtime.process_state import Interrupted
 from otpy.runtime.tasks import awaited_result, run_sync
 from otpy.simulation.cluster import ClusterSimulation
@@ -80,7 +80,7 @@ def plain_call(pid, request, timeout):
     me = current()
     with Interrupted(me):
         tag = me.ask(pid, "call", request)
-        ok, value = await_reply(me, timeout, lambda: _calls.give_up(me, pid, tag))
+        ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
     if not ok:
         raise CallExit("timeout" if value is TIMED_OUT else value)
     return value
@@ -319,6 +319,36 @@ def test_no_subject_touches_a_mailbox_a_call_tag_or_the_queue_of_a_scheduler():
     assert {name: fields for name, fields in found.items() if fields} == {}
     planted = ast.parse("if not p.mailbox and p.call_tag: node.user.ready.append(p); link.ready")
     assert touched(planted) == {"mailbox", "call_tag", "ready"}
+
+
+BEGINS_CALL = re.compile(
+    r"\b(?:me|proc|current\(\))\.ask\(|\.expect_reply\(|(?<!def )\b(?:start_offload|begin_start)\("
+    r"|\.call_tag\b[\w., ]* = (?!0|me\.offload_tag = 0)"
+)
+
+
+def test_only_these_modules_begin_a_call():
+    """Any other uses ``exchange`` or ``offload``, which are safe in a signal handler."""
+    found = {
+        path.relative_to(PACKAGE).as_posix()
+        for path in PACKAGE.rglob("*.py")
+        if BEGINS_CALL.search(path.read_text("utf-8"))
+    }
+    assert found == {
+        "runtime/process_state.py",
+        # These suspend a pending call.
+        "behaviours/_start.py",
+        "gen_server.py",
+        "runtime/_replies.py",
+        "runtime/offload.py",
+        "simulation/sandbox_threads.py",
+        # This is not used while a call is pending.
+        "ra/_batcher.py",
+        # No signal handler runs these as a process that has a pending call.
+        "aio/_functions.py",
+        "pool/_server.py",
+        "runtime/actor_refs/_sending.py",
+    }
 
 
 def test_only_the_process_record_adds_to_a_mailbox():

@@ -5,13 +5,29 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import contextmanager
 
 import pytest
 
-from otpy import At, GenServer, Ok, Reply, actor_ref, gen_server, process
+from otpy import (
+    At,
+    CallExit,
+    GenServer,
+    NodeDown,
+    NoReply,
+    Ok,
+    Reply,
+    actor_ref,
+    gen_server,
+    horde,
+    process,
+)
+from otpy import node as nodes
 from otpy import sys as sys_
 from otpy.runtime._current import current
 from otpy.runtime.process_state import Interrupted
+from tests.helpers.nodes import cluster as cluster
+from tests.horde.meters import Meter
 from tests.runtime.echo import Echo
 
 HANDLERS = 400
@@ -108,11 +124,15 @@ class Interrupting(GenServer):
         return Reply(done.wait(60))
 
 
-@pytest.fixture
-def interrupted(node, done):
-    """Return a function that makes a call, which a signal handler interrupts to do its work."""
+@contextmanager
+def interrupting(done, home):
+    """Yield a function that makes a call, which a signal handler interrupts to do its work.
+
+    The server runs on the node ``home``, and answers once ``done`` is set.
+    """
     begun = threading.Event()
-    server = gen_server.start_link(Interrupting, (begun, done))
+    with home.attached():
+        server = gen_server.start(Interrupting, (begun, done))
     before = signal.getsignal(signal.SIGUSR1)
 
     def call(work):
@@ -125,14 +145,83 @@ def interrupted(node, done):
         signal.signal(signal.SIGUSR1, handler)
         return gen_server.call(server, "interrupt", timeout=60)
 
-    yield call
-    signal.signal(signal.SIGUSR1, before)
+    try:
+        yield call
+    finally:
+        begun.set()
+        done.set()
+        with home.attached():
+            gen_server.stop(server)
+        signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.fixture
+def interrupted(node, done):
+    with interrupting(done, node) as call:
+        yield call
+
+
+@pytest.fixture
+def far(cluster):
+    """Make the test a process of one node, and return a second node."""
+    near, other = cluster.start("ab").nodes.values()
+    with near.attached():
+        yield other
 
 
 def test_a_signal_handler_may_wait_for_a_future(interrupted):
     echo, answers = gen_server.start_link(Echo, None), []
     assert interrupted(lambda _: answers.append(actor_ref(echo).ask("quick")))
     assert answers == ["quick"]
+
+
+def test_a_signal_handler_may_ping_a_node(far, done):
+    answers = []
+    with interrupting(done, far) as interrupted:
+        assert interrupted(lambda _: answers.append(nodes.ping(far.name)))
+    assert answers == ["pong"]
+
+
+def test_a_signal_handler_may_watch_a_durable_server(interrupted):
+    carts, counts = horde.dynamic_supervisor.start_link(name="carts"), []
+    watch = horde.watch("carts", (Meter, "ann"), Meter.count(), timeout=60)
+    assert interrupted(lambda _: counts.append(next(watch)))
+    assert counts == [0]
+    gen_server.stop(carts)
+
+
+def test_an_interrupted_call_fails_if_its_node_is_lost_while_the_handler_calls(far, done):
+    near = nodes.self_()
+
+    class Disconnecting(GenServer):
+        def handle_call(self, request, from_, state):
+            nodes.disconnect(near)
+            return NoReply()
+
+    def work(_):
+        with pytest.raises(CallExit, match="nodedown"):
+            gen_server.call(disconnecting, "now", 60)
+
+    with far.attached():
+        disconnecting = gen_server.start(Disconnecting, None)
+    with interrupting(done, far) as interrupted, pytest.raises(CallExit) as failed:
+        interrupted(work)
+    assert failed.value.reason == ("nodedown", far.name)
+
+
+def test_an_interrupted_call_keeps_its_answer_if_its_node_is_lost_afterwards(far, done):
+    class Disconnecting(GenServer):
+        def handle_call(self, server, from_, state):
+            done.set()
+            sys_.resume(server, 60)  # it has answered the call by then
+            nodes.monitor(far.name, True)
+            nodes.disconnect(far.name)
+            process.receive(NodeDown, timeout=60)
+            return Reply(None)
+
+    disconnecting = gen_server.start(Disconnecting, None)
+    with interrupting(done, far) as interrupted:
+        assert interrupted(lambda server: gen_server.call(disconnecting, server, 60))
 
 
 def test_a_call_is_answered_while_a_signal_handler_waits_for_a_busy_node(

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from otpy import GenServer, Ok, gen_server, process, self_pid
+from otpy.runtime._current import current
 from otpy.simulation.sandbox import here
 from otpy.simulation.scheduler import Simulation
 from otpy.terms.errors import NotSimulated
@@ -205,3 +206,15 @@ def test_what_stands_for_a_process_is_no_thread_to_start_or_to_signal() -> None:
             time.pthread_getcpuclockid(number)
 
     Simulation(1).run(body)
+
+
+def test_a_destructor_may_wait_for_a_lock_in_the_midst_of_a_call() -> None:
+    def body() -> Any:
+        me, lock = current(), threading.Lock()
+        lock.acquire()
+        me.reply = (True, "of the interrupted call")
+        assert not lock.acquire(timeout=1.0)
+        reply, me.reply = me.reply, None
+        return reply
+
+    assert Simulation(1).run(body) == (True, "of the interrupted call")
