@@ -46,6 +46,8 @@ The remaining rules matter less often:
   it starts another server, the new server runs in the parent, unless its class is isolated too.
 - The child's own threads and asyncio tasks call otpy as separate processes. Resources that its
   tasks and spawned processes pass to ``process.own`` stay open until the child ends.
+- In a child, a signal handler must not call otpy, because it could take the answer to a call that
+  it has interrupted. Let the handler wake a thread of yours, and call otpy from that thread.
 - A function that you pass to otpy normally runs in the child, and fails once the child has ended.
   It runs **without isolation** if its parameter is marked ``ByName``, as in ``erpc``, ``sys``, a
   Raft query or cron, or if it is in a child specification or ``Via``. You must define such a
