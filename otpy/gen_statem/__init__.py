@@ -148,6 +148,7 @@ from otpy.gen_statem._machines.types import (
     UpdateStateTimeout,
     UpdateTimeout,
 )
+from otpy.gen_statem._mistakes import warn_of_mode_method
 from otpy.process import Dest
 from otpy.runtime._current import current_for_blocking
 from otpy.runtime.arguments import check_flag
@@ -204,6 +205,7 @@ class GenStatem(CallbackModule, Generic[S, D]):
             check_flag(f"class {cls.__name__}: state_enter", state_enter)
             cls.state_enter = state_enter
         super().__init_subclass__(**options)
+        warn_of_mode_method(cls, GenStatem)
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
