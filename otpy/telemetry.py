@@ -125,7 +125,7 @@ EVENTS: dict[str, Event] = {
         metrics=("otpy_supervisor_gave_up_total{supervisor}",),
     ),
     "process_crashed": Event(
-        meaning="A process has ended with an error",
+        meaning="A process, such as a server or a task, has ended with an error",
         metadata={
             **PROCESS,
             "callback": "the callback in which it happened, or None",

@@ -15,10 +15,10 @@ from otpy.distribution import cookie
 from otpy.runtime._watch.switch_interval import Lateness
 from tests.across.platforms import portable
 from tests.helpers import seeds
-from tests.helpers.logs import is_no_warning_of_a_held_scheduler, quiet_log
+from tests.helpers.logs import as_in_production, is_no_warning_of_a_held_scheduler, quiet_log
 from tests.helpers.servers.fixtures import database_servers, own_server, servers
 
-__all__ = ["database_servers", "own_server", "quiet_log", "servers"]
+__all__ = ["as_in_production", "database_servers", "own_server", "quiet_log", "servers"]
 
 YOUNG_OBJECTS = 20_000  # between two garbage collections; Python's default costs a tenth of a run
 UNUSED_PLUGINS = ("django", "huggingface_hub", "hypothesispytest", "randomly", "xdist")

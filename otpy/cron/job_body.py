@@ -31,7 +31,7 @@ from otpy.cron.slot import Slot, without_transaction
 from otpy.runtime._current import current, current_or_none
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.spawning import launch
-from otpy.task._process import Task
+from otpy.task._process import COUNTS_FAILURES, Task
 from otpy.terms.awaitables import is_awaitable, is_unstarted
 from otpy.terms.errors import BadArgument, ProcessExit
 from otpy.terms.messages import Down, Exit
@@ -259,6 +259,7 @@ def _call(job: Call) -> None:
 
 def _start(job: Any, slot: Slot) -> None:
     process.flag(trap_exit=True)
+    process.put(COUNTS_FAILURES, True)  # a task that is the job fails as an attempt, not as a crash
     is_isolated = getattr(job, "_otpy_isolation", None) is not None
     pid = job.start_link(without_transaction(slot) if is_isolated else slot)
     if pid is IGNORE:

@@ -23,7 +23,7 @@ from otpy.runtime._ending.term import Term
 from otpy.runtime.arguments import check_function
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import behaviour_of
-from otpy.runtime.reports import function_name
+from otpy.runtime.reports import exact_name, function_name
 from otpy.terms.errors import StartError
 from otpy.terms.messages import Exit
 from otpy.terms.names import pid_from_stored
@@ -78,7 +78,7 @@ def once(election: Election, fn: ByName[Callable[..., Any]], *args: Any) -> Chil
     """
     check_election(election)
     check_function("election.once", fn)
-    id_ = ("once", shown(election.name), function_name(fn))
+    id_ = ("once", shown(election.name), exact_name(fn))
     return ChildSpec(id_, (_run, (election, fn, args)), restart="temporary")
 
 
@@ -95,6 +95,7 @@ class Turn(Candidate):
     # Unlike a leader, this candidate may be elected even while its tree drains or stops, because
     # the supervisor's start is waiting for the function's turn.
     is_leadership = False
+    _otpy_forwards_casts = False  # it gets only ``CALL_OFF``
     latest_run: Term | None = None  # the term in which the function last began
     keeper: LockKeeper | None = None  # holds the database lock for the current term
     is_called_off = False  # True if the function may finish, but must not begin

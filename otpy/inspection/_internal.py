@@ -9,10 +9,10 @@ from types import FunctionType, MethodType
 from typing import Any
 
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import class_of
+from otpy.runtime.reports import class_of, without_arguments
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.plain import class_name
-from otpy.terms.values import is_exactly, type_of
+from otpy.terms.values import is_exactly
 
 # These servers belong to otpy, but count as user code because they only run the user's functions or
 # objects. They are listed by name, because most nodes never import their modules.
@@ -25,10 +25,10 @@ def code_of(proc: Process) -> Any:
 
     If that is a function of otpy that was passed a user's function, return the user's function.
     """
-    code = _without_arguments(class_of(proc))
+    code = class_of(proc)
     if proc.server is not None or not _is_part_of_otpy(code):
         return code
-    given = (_without_arguments(one) for one in proc.args if is_exactly(one, FUNCTIONS))
+    given = (without_arguments(one) for one in proc.args if is_exactly(one, FUNCTIONS))
     return next((one for one in given if not _is_part_of_otpy(one)), code)
 
 
@@ -39,12 +39,6 @@ def is_internal(proc: Process) -> bool:
     if code is None and isinstance(proc, ThreadProcess):
         code = getattr(proc.thread, "_target", None)
     return _is_part_of_otpy(code) and class_name(code) not in SERVERS_OF_USER_CODE
-
-
-def _without_arguments(code: Any) -> Any:
-    while type_of(code) is partial:
-        code = code.func
-    return code
 
 
 def _is_part_of_otpy(code: Any) -> bool:

@@ -6,6 +6,7 @@ links and monitors fire after it.
 """
 
 import logging
+from contextlib import suppress
 from functools import partial
 from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any
@@ -24,7 +25,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name, name_text, pid_text, reason_text, sendable
 from otpy.terms.reasons import NORMAL, Crash
 from otpy.terms.texts import shown, text_of, unwound
-from otpy.terms.values import is_tuple
+from otpy.terms.values import is_tuple, type_of
 
 LOG = logger("otpy.process")
 MAX_NEIGHBOURS = 15  # as in OTP
@@ -112,8 +113,21 @@ class Reporting:
 def function_name(fn: Any) -> str:
     """Return the name of a function for reports: ``module.qualname``.
 
-    An inherited class method has the name of the class on which it is called.
+    An inherited class method has the name of the class on which it is called, and a ``partial``
+    has the name of its function.
     """
+    return exact_name(without_arguments(fn))
+
+
+def without_arguments(fn: Any) -> Any:
+    """Return the function of a ``partial``, and anything else as it is."""
+    while issubclass(type(fn), partial):
+        fn = fn.func
+    return fn
+
+
+def exact_name(fn: Any) -> str:
+    """Like ``function_name``, but keep two partials of one function apart, as an id must."""
     try:
         if type(fn) is MethodType and issubclass(type(fn.__self__), type):
             return f"{function_name(fn.__self__)}.{fn.__name__}"
@@ -124,12 +138,11 @@ def function_name(fn: Any) -> str:
 
 
 def code_name(fn: Any) -> str:
-    """Like ``function_name``, but name a ``partial`` by its function, and an object by its class.
+    """Like ``function_name``, but name a callable object by its class.
 
     The result shows no arguments or addresses, so it is the same for all runs of that code.
     """
-    while type(fn) is partial:
-        fn = fn.func
+    fn = without_arguments(fn)
     has_name = issubclass(type(fn), (type, FunctionType, MethodType, BuiltinFunctionType))
     return function_name(fn if has_name else type(fn))
 
@@ -193,8 +206,9 @@ def initial_call(proc: Process) -> str | None:
 
 
 def user_function(fn: Any) -> Any:
-    """Return the user's function behind a body of otpy's own; any other function as it is."""
-    return getattr(fn, "__wrapped__", fn)
+    """Return the user's function behind a body of otpy's own or a ``partial``."""
+    fn = getattr(fn, "__wrapped__", fn)
+    return without_arguments(fn) if issubclass(type(fn), partial) else fn
 
 
 def shown_reason(reason: Any) -> str:
@@ -313,8 +327,13 @@ def report_crash(proc: Process, error: BaseException) -> None:
                 exc_info=(type(error), error, error.__traceback__),
                 extra=with_report(report),
             )
-        name = getattr(user_function(proc.fn), "__name__", None)
-        note_crash(proc, None, error, name if type(name) is str else None)
+        note_crash(proc, None, error, short_name(proc.fn))
+
+
+def short_name(fn: Any) -> str | None:
+    """Return the name of the function in a process's body, as the callback of its crash."""
+    name = getattr(user_function(fn), "__name__", None)
+    return name if type(name) is str else None
 
 
 def note_crash(
@@ -355,8 +374,15 @@ def _about_crash(
         "text": sendable(text),
         "message": None if message is None else sendable(message),
         "stack": [] if steps is None else places(steps),
-        "class": None if kind is None else class_name(kind),
+        "class": None if kind is None else _label(kind),
     }
+
+
+def _label(code: Any) -> str:
+    """Return the name of a class or function for a metric, which must not contain an address."""
+    with suppress(BaseException):  # a callable object may have user code
+        code = code if hasattr(code, "__qualname__") else type_of(code)
+    return class_name(code)
 
 
 # The end of a body: exit reasons from exceptions, and the report of a crash.

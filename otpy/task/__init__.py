@@ -422,6 +422,9 @@ def async_stream(
       a new OS process do not count towards ``timeout``. They may take a minute, or ``timeout`` if
       that is longer.
 
+    Unlike ``executor.map``, this function starts no task by itself: the tasks start as you iterate.
+    The log warns of an iterator that is dropped without ever being iterated or closed.
+
     The process that takes the first result must take all the others, too. No message from the tasks
     enters its mailbox.
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass
-from typing import Any, ClassVar, Final, Generic, Literal, TypedDict, TypeVar
+from typing import Any, ClassVar, Final, Generic, Literal, Self, TypedDict, TypeVar
 
 from otpy import gen_server, process
 from otpy._system.kernel import granted_cpus, usable_cpus
@@ -32,13 +32,16 @@ from otpy.runtime._current import (
     may_wait,
     running_loop,
 )
+from otpy.runtime._default import default_or_none
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime._watch.interrupt import is_own
 from otpy.runtime.arguments import check_flag, check_function, check_timeout
 from otpy.runtime.process_state import Cast, From, Process
+from otpy.runtime.reports import code_name
 from otpy.runtime.spawning import kind_of
 from otpy.runtime.threads import ThreadProcess
 from otpy.task._machine import StreamWindow
-from otpy.task._process import Origin, Task, end, origin, start_async, take_variables
+from otpy.task._process import LOG, Origin, Task, end, origin, start_async, take_variables
 from otpy.terms.errors import (
     BadArgument,
     CallExit,
@@ -130,6 +133,15 @@ class Options:
         """The call that errors name."""
         module, _, function = self.called.partition(".")
         return (module, function, (self.timeout,))
+
+    def timeout_error(self) -> CallTimeout:
+        """Return the error for a task that has exceeded ``timeout``."""
+        error = CallTimeout("timeout", self.request)
+        error._hint = (
+            f": {code_name(self.fn)} took longer than {self.timeout:g} s for one item. If it needs "
+            "longer, pass a larger timeout= to the stream, or None"
+        )
+        return error
 
 
 @dataclass(frozen=True, slots=True)
@@ -311,6 +323,11 @@ class Stream(ClosingIterator, Generic[A, T]):
         self._window = StreamWindow(most, options.ordered)
         self.consumer: Process | None = None
         self._monitor: Pid | None = None
+        self._is_unused = True  # True until the stream is iterated or closed
+
+    def __iter__(self) -> Self:
+        self._is_unused = False  # ``zip`` may have no need for the first result
+        return self
 
     def _take_inputs(self, window: StreamWindow) -> list[tuple[int, A]]:
         source, taken = self._source, list[tuple[int, A]]()
@@ -329,7 +346,7 @@ class Stream(ClosingIterator, Generic[A, T]):
             if isinstance(result, Failed):
                 raise result.error
             if result is TIMED_OUT and options.on_timeout == "exit":
-                raise CallTimeout("timeout", options.request)
+                raise options.timeout_error()
             if isinstance(result, Exited) and options.zip_input_on_exit:
                 given = window.input_of(position)
                 window.finish(position, Exited((given, result.reason)))
@@ -339,7 +356,7 @@ class Stream(ClosingIterator, Generic[A, T]):
     def _part(self) -> Pid | None:
         """Mark the stream as over; return its monitor if that must still be closed."""
         monitor, self._monitor = self._monitor, None
-        self._source = None
+        self._source, self._is_unused = None, False
         self._window.ended = True  # the consumer's thread may still be using it
         self._window = StreamWindow(1, False)
         self._window.ended = True
@@ -356,7 +373,7 @@ class Stream(ClosingIterator, Generic[A, T]):
 
     def __next__(self) -> Done[T] | Exited:
         """Wait for the next result and return it."""
-        called = self._options.called
+        called, self._is_unused = self._options.called, False
         if running_loop() is not None and not may_wait():
             raise WouldBlockLoop(
                 f"{called} would block the event loop of this thread; "
@@ -419,12 +436,29 @@ class Stream(ClosingIterator, Generic[A, T]):
     def __del__(self) -> None:
         # If the consumer's own code drops the stream, as after a ``break``, this may wait for the
         # tasks. The garbage collector may run at any time, even during a call, so it must not wait.
+        if getattr(self, "_is_unused", False):
+            _warn_of_unused(self._options)
         if getattr(self, "_monitor", None) is None:
             return
         if may_wait() and is_own(sys._getframe(1), ""):
             self.close()
         else:
             self.abandon()
+
+
+def _warn_of_unused(options: Options) -> None:
+    """Warn of a stream that was dropped before it ran any task. This starts no node."""
+    text = (
+        f"{options.called} has not run {code_name(options.fn)} for any item, because its result "
+        "was never iterated. Unlike executor.map, a stream starts its tasks only in a loop over "
+        "its results, such as a for loop or list(...)"
+    )
+    me = current_or_none()
+    node = default_or_none() if me is None else me.node
+    if node is None:
+        LOG.warning("%s", text)
+    else:
+        warn_once(node, "unused stream", text, LOG)
 
 
 def _runs_here(proc: Process) -> bool:

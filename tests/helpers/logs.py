@@ -1,4 +1,4 @@
-"""Keep out of a test's log what says nothing about the test.
+"""Read a test's log, and keep out of it what says nothing about the test.
 
 On a busy machine the watchdog warns at random, because a delay of 50 ms is enough. ``conftest.py``
 hides these warnings from every test that lacks the mark ``holds_a_scheduler``. If you read the log
@@ -9,6 +9,8 @@ import logging
 import re
 
 import pytest
+
+from otpy.runtime import _test_program
 
 WATCHDOG = re.compile(
     r"^.*(?:holds the scheduler .* for [\d.]+ s: |otpy's own threads (?:wait|are on time)).*\n?"
@@ -31,3 +33,14 @@ def quiet_log():
     logging.disable(logging.CRITICAL)
     yield
     logging.disable(logging.NOTSET)
+
+
+@pytest.fixture
+def as_in_production(monkeypatch):
+    """Let otpy log as it does outside a test program."""
+    monkeypatch.delenv(_test_program.VARIABLE)
+
+
+def warnings_in(caplog):
+    """Return the texts of the records at level warning."""
+    return [one.getMessage() for one in caplog.records if one.levelno == logging.WARNING]
