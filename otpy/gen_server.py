@@ -20,12 +20,12 @@ from otpy.behaviours._callback_module import (
     successor,
 )
 from otpy.behaviours._calls import (
+    Expiry,
     call_exit,
     end,
     interrupted,
     resolve,
     time_out,
-    timed_out,
     unsent,
 )
 from otpy.behaviours._methods import Methods, refusal, request
@@ -60,7 +60,6 @@ from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking, running_task
 from otpy.runtime._mistakes import note_dropped_cast
 from otpy.runtime._replies import TIMED_OUT, exchange
-from otpy.runtime._watch.debugger import postponed
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer_later
 from otpy.runtime.limits import Overflow, limit_options
@@ -488,6 +487,10 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
     - ``("mailbox_full", limit)``: a full mailbox has refused or dropped the request.
     - The server's exit reason, if the server ended before it replied.
 
+    If two servers call each other, neither can answer until one of the calls times out. The text of
+    the ``CallTimeout`` then names the processes that wait for each other. otpy finds such a cycle
+    only if all its processes are on the caller's node, and if it does not lead through a pool.
+
     **Waiting through a restart.** With ``wait=True``, the call survives a restart of a named
     server, or a takeover by another node. It waits until a process has the name. If that process
     ends and has certainly not handled the request, otpy sends the request to the next process. A
@@ -593,6 +596,7 @@ def _traced_call(
         pid = resolve(me, server, request, timeout, wait) if type(server) is not Pid else server
         if pid == me.pid:
             raise unsent("calling_self", server, request, timeout, wait)
+        expiry = Expiry(pid)
         tag, ok, value = exchange(
             me,
             pid,
@@ -602,12 +606,12 @@ def _traced_call(
             trace=sending.to(pid),
             proof=wait,
             includes_sending=me.node.delivery.is_limited(pid),
-            postpone=postponed if me.node.is_here(pid) else None,
+            postpone=expiry.postpone,
         )
         if ok and type(value) is not Failure:
             return value
         if value is TIMED_OUT:
-            raise timed_out(me, pid, tag, server, request, timeout)
+            raise expiry.error(me, tag, server, request, timeout)
         raise call_exit(value, server, request, timeout)
 
 
@@ -618,6 +622,11 @@ def cast(server: Dest, request: Any) -> None:
     discards the result. You do not learn whether the request was handled. If there is no such
     server, the request is dropped and no exception is raised. Use ``gen_server.call`` when you need
     to know.
+
+    If the server crashes, or its supervisor stops it, the casts in its mailbox are dropped too, and
+    the log says how many. After a crash, the number is part of the report. After an orderly stop,
+    the supervisor logs one warning for all its children, which under pytest has the level INFO. To
+    handle those casts before it stops, let the server call ``process.flag(trap_exit=True)``.
     """
     # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
     me = THREAD.proc

@@ -29,6 +29,7 @@ pytest.importorskip("opentelemetry.sdk", reason="there is no SDK of OpenTelemetr
 from otpy import tracing
 from tests.across.released.members import start_members
 from tests.behaviours.auctions import Auction, TooLow
+from tests.behaviours.relays import Relay, chain_in, start_relays
 from tests.helpers.releases import FIRST
 from tests.tracing import traced
 from tests.tracing.traced import TRACER, Async, Buy, Door, Green, Orders, work
@@ -172,6 +173,13 @@ def test_trace_02_after_a_time_out_the_server_ends_its_span_in_the_same_trace(no
     server = only("SERVER")
     assert (server["parent"], server["trace"]) == (client["id"], client["trace"])
     assert server["status"] == "UNSET"
+
+
+def test_the_timeout_of_a_traced_call_names_a_cycle_too(node):
+    errors = start_relays(Relay, "ab")
+    with TRACER.start_as_current_span("order"):
+        gen_server.call("a", [("b", 60), ("a", 0.2)], 60)
+    assert chain_in(errors[0]) == "aba"
 
 
 def test_trace_03_the_span_of_the_server_begins_with_the_callback(node):

@@ -179,17 +179,20 @@ class Deadlocks:
         found, left = {root: own_call}, [root]
         while left:
             proc = left.pop()
-            for waiter, call in self._waiters(proc):
+            for waiter, call in self.waiters(proc):
                 if waiter.alive and waiter not in found and not (forever and waiter.deadline):
                     found[waiter] = call or found[proc]
                     left.append(waiter)
         return found
 
-    def _waiters(self, proc: Process) -> Iterator[Waiter]:
-        """Yield the processes that cannot go on until ``proc`` does."""
+    def waiters(self, proc: Process, with_overdue: bool = False) -> Iterator[Waiter]:
+        """Yield the processes that cannot go on until ``proc`` does; from any thread.
+
+        With ``with_overdue``, a call still counts if its timeout has just woken the caller.
+        """
         procs = self.node.procs
         calls = [one.from_ for one in queued(proc) if issubclass(type(one), (Call, System))]
-        if proc.is_for_answer(proc.waiting):
+        if proc.is_for_answer(proc.waiting) or (with_overdue and proc.call_tag):
             calls += proc.taken_calls()
         elif (handling := proc.handling) is not None:  # a pool that stops answers deferred calls
             calls.append(handling)
@@ -202,7 +205,7 @@ class Deadlocks:
                 calls += [one for one in owner.taken_calls() if proc.callers[:1] == (one.pid,)]
         for call in calls:
             caller = procs.get(call.pid)
-            if caller is None or not caller.waiting or not call.tag:
+            if caller is None or not (caller.waiting or with_overdue) or not call.tag:
                 continue
             if caller.call_tag == call.tag or call.ref in (caller.awaited or ()):
                 yield caller, call
