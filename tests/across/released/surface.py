@@ -294,7 +294,7 @@ def instance_attributes(cls: Any) -> set[str]:
 
 def signature(value: Any) -> str:
     """The parameters with their defaults, as Python source without annotations."""
-    if inspect.isfunction(value) and value is otpy.horde.child_spec:
+    if inspect.isfunction(value) and value is getattr(otpy.horde, "child_spec", None):
         value = FunctionType(value.__code__, {})  # what it takes, and not what it shows in ``help``
     try:
         found = inspect.signature(value)
