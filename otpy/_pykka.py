@@ -376,6 +376,11 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
     attended: ActorRecord
 
+    @classmethod
+    def _otpy_is_cast(cls, item: Any) -> bool:
+        is_told = type(item) is Envelope and item.reply_to is None  # pyright: ignore[reportUnknownArgumentType]
+        return is_told or super()._otpy_is_cast(item)
+
     def _otpy_attach(self, proc: Process, arg: Any) -> None:
         proc.actor_ref = StartingRef(proc, arg[0], Inbox(proc))
 

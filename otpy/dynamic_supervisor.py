@@ -44,11 +44,13 @@ from otpy.behaviours._supervision.children import (
     note_surrender,
     report,
     report_end,
+    report_stopped,
     start,
     start_or_stand_by,
     start_result,
     stop_children,
 )
+from otpy.behaviours._supervision.dropped_casts import DroppedCasts
 from otpy.behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, keywords, of_class
 from otpy.behaviours.child_spec import child_spec as checked
@@ -246,8 +248,11 @@ class Driver(InternalServer[Dynamic]):
         self._stop(list(state.children.values()))
 
     def _stop(self, children: list[Child]) -> None:
-        for child, reason in stop_children(children):
+        dropped: DroppedCasts = []
+        for child, reason in stop_children(children, dropped):
             self._report(child, "shutdown_error", reason, "shut down abnormally")
+        if dropped:
+            report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
         match as_request(request):

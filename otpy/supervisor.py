@@ -80,15 +80,18 @@ from otpy.behaviours._supervision.children import (
     ended_badly,
     note_end,
     note_failed_restart,
+    note_stopped,
     note_surrender,
     progress,
     report,
     report_end,
+    report_stopped,
     start_or_stand_by,
     start_result,
     stop_children,
 )
 from otpy.behaviours._supervision.children import start as start_child_process
+from otpy.behaviours._supervision.dropped_casts import DroppedCasts
 from otpy.behaviours._supervision.pauses import begin_pause, draw_for, forget_failures
 from otpy.behaviours._supervision.stop_limits import StopLimits
 from otpy.behaviours.child_spec import ChildSpec, check, child_spec, keyed, of_class
@@ -375,10 +378,14 @@ class Driver(InternalServer[Restarts]):
                 return super().handle_info(message, state)
 
     def _perform(self, steps: list[Step], state: Restarts, cause: Child, ended: Pid | None) -> Any:
+        dropped: DroppedCasts = []
         for number, step in enumerate(steps):
+            if dropped and not isinstance(step, StopChild):
+                report_stopped(dropped)
+                dropped = []
             match step:
                 case StopChild(child):
-                    _stop(child)
+                    _stop(child, dropped)
                     state.stopped(child)
                 case StartChild(child):
                     ok, value = _start(child, start_or_stand_by)
@@ -404,17 +411,22 @@ class Driver(InternalServer[Restarts]):
                         note_surrender(cause, ended, state)
                         report(cause, "shutdown", why, "caused shutdown")
                     return Stop(SHUTDOWN)
+        if dropped:
+            report_stopped(dropped)
         return None
 
     def terminate(self, reason: Any, state: Restarts) -> None:
         self.is_stopping = True
+        dropped: DroppedCasts = []
         if has_lost_term(current()):  # a successor may work already, so no child waits for long
-            for child, why in stop_children(reversed(state.running()), LOST_TERM_PAUSE):
+            for child, why in stop_children(reversed(state.running()), dropped, LOST_TERM_PAUSE):
                 report(child, "shutdown_error", why, "shut down abnormally")
-            return
-        for child in reversed(state.running()):
-            _stop(child)
-            child.pid = None
+        else:
+            for child in reversed(state.running()):
+                _stop(child, dropped)
+                child.pid = None
+        if dropped:
+            report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: Any, state: Restarts) -> Any:
         match as_request(request):
@@ -492,7 +504,7 @@ def _began(child: Child, pid: Pid | None, state: Restarts) -> None:
     progress(child)
 
 
-def _stop(child: Child) -> None:
+def _stop(child: Child, dropped: DroppedCasts) -> None:
     """Stop a child as its specification says; return when it has ended. OTP's ``shutdown/1``."""
     pid, timeout = child.pid, child.spec.shutdown_timeout
     if pid is None:
@@ -516,6 +528,8 @@ def _stop(child: Child) -> None:
         reason = down.reason
     if not is_word(reason, expected) and ended_badly(child, reason):
         report(child, "shutdown_error", reason, "shut down abnormally")
+    else:
+        note_stopped(current(), child, dropped)
 
 
 def _shut_down(child: Child, ref: Ref) -> Any:
@@ -547,7 +561,10 @@ def _is_alive(pid: Pid) -> bool:
 
 
 def _terminate_child(child: Child, state: Restarts) -> tuple[bool, Any]:
-    _stop(child)
+    dropped: DroppedCasts = []
+    _stop(child, dropped)
+    if dropped:
+        report_stopped(dropped)
     state.stopped(child)
     forget_failures(child)
     return True, None
@@ -599,6 +616,11 @@ def start_link(
     reverse order. It is linked to the caller. A child is a server's class, a pair of a class and
     the argument for its ``init``, or a ``ChildSpec``, as in
     ``supervisor.start_link([Stock, (Counter, 5)])``.
+
+    **The supervisor stops when its caller ends,** even if the caller is a plain thread or asyncio
+    task that merely returns. If your program goes on after that, the log warns you. To start a tree
+    from such short-lived code, as in Streamlit's ``st.cache_resource``, call ``process.unlink`` on
+    the pid.
 
     - ``name`` lets you refer to the supervisor without its pid.
     - ``strategy`` says which children restart when one child fails. The default, "one_for_one",

@@ -59,6 +59,10 @@ such as an open HTTP session.
 Among the callbacks of an async server, ``terminate`` may be async too, but ``code_change`` and
 ``format_status`` are always plain functions.
 
+A task from ``asyncio.create_task`` does not end with the server that has created it. If it still
+runs a second after the server has crashed or was killed, the log warns you, once for each class.
+Use ``task.start_link`` for work that belongs to the server.
+
 If your server opens a port with ``asyncio.start_server``, the handlers are ordinary asyncio tasks,
 so killing the server leaves its connections running. To avoid that, let the handler cast each
 connection to your server, which passes it to ``task.start_link``.

@@ -133,6 +133,10 @@ def running(
     on your own event loop. While the block runs, your asyncio task is a process of the node. The
     node is also the program's default node, so other tasks and threads find its servers by name.
 
+    The block installs no handler for SIGTERM, so that signal ends your program without a graceful
+    stop. If you handle it yourself, your handler is also called when the supervisor gives up, and
+    decides the exit code. For a service, ``otpy.run`` takes care of both.
+
     ``node`` says on which node the children run:
 
     - A name, such as "web", starts a node that joins a cluster. That is the cluster of

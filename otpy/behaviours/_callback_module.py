@@ -14,7 +14,8 @@ from otpy.behaviours.isolation import Isolation
 from otpy.runtime.arguments import check_flag
 from otpy.runtime.limits import LimitOptions, Overflow, limit_options
 from otpy.runtime.logger import logger
-from otpy.runtime.process_state import Process
+from otpy.runtime.process_state import Cast, Process
+from otpy.runtime.reports import stands_for_another
 from otpy.terms.awaitables import is_coroutine_function
 from otpy.terms.errors import BadArgument, BadChildSpec, OtpyError
 from otpy.terms.names import Global, Via
@@ -147,6 +148,9 @@ class ChildClass:
     """A class that can be a supervisor's child; its class options set the child specification."""
 
     _otpy_child_options: ClassVar[dict[str, Any]] = {}
+    _otpy_default_restart: ClassVar[str] = "permanent"
+    # True if the user has given ``backoff=``, and no subclass has given ``restart=`` since.
+    _otpy_states_backoff: ClassVar[bool] = False
     _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
     _otpy_limit: ClassVar[LimitOptions | None] = None
 
@@ -197,6 +201,8 @@ class ChildClass:
                 f"class {cls.__name__}: a supervisor takes no max_queue; limit its children"
             )
         cls._otpy_child_options = {**cls._otpy_child_options, **all_in_seconds(options)}
+        if "backoff" in options or "restart" in options:
+            cls._otpy_states_backoff = "backoff" in options
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
             keyed(check(ChildSpec(**made)))
@@ -248,6 +254,7 @@ class CallbackModule(ChildClass):
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
     _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt", "stall_limit")
     _otpy_takes_name = True
+    _otpy_forwards_casts: ClassVar[bool] = False  # True if otpy's server passes on a user's casts
     # The next three attributes decide how long a callback may run (``_singleton/holders.py``). When
     # one of otpy's servers wraps a user's class, the server sets ``_otpy_runs_user_code`` and
     # ``_otpy_stall_limit`` on behalf of that class.
@@ -304,8 +311,17 @@ class CallbackModule(ChildClass):
         """Return the names of the callbacks that may be coroutine functions."""
         raise NotImplementedError
 
+    @classmethod
+    def _otpy_is_cast(cls, item: Any) -> bool:
+        """Return whether an item of the mailbox is a cast of the user's, and not of otpy's own."""
+        is_internal = stands_for_another(cls) and not cls._otpy_runs_user_code
+        return issubclass(type(item), Cast) and (cls._otpy_forwards_casts or not is_internal)
+
     def _otpy_attach(self, proc: Process, arg: Any) -> None:
         """Prepare for a process that is about to start, before anybody can find its name."""
+
+    def _otpy_parent_has_returned(self, proc: Process) -> None:
+        """Note that the process is about to stop, because its parent has ended with "normal"."""
 
     def _otpy_succeeded_by(self, module: type[Any]) -> "CallbackModule":
         """Return an object of the class that takes over; the process may have no state yet.

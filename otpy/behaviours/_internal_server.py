@@ -8,21 +8,27 @@ server.
 """
 
 from collections.abc import Iterable, Mapping
+from itertools import islice
 from typing import Any, ClassVar, TypeVar
 
 from otpy.behaviours._machines.supervision import Child
+from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours.results import NoReply
 from otpy.gen_server import GenServer
 from otpy.runtime._current import current
 from otpy.runtime._ending.requests import NotesStop
+from otpy.runtime._ending.starters import note_returned_starter, plain_starter
 from otpy.runtime.delivery import answer_call
 from otpy.runtime.logger import LOG_THREAD, Logger, logger
 from otpy.runtime.process_state import From, Process, behaviour_of
+from otpy.runtime.reports import name_of
 from otpy.terms.patterns import guarded
+from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
 S = TypeVar("S")
 V = TypeVar("V")
+MAX_NAMED = 3  # children by which a warning describes a supervisor that has no name
 
 
 class InternalServer(GenServer[S], NotesStop, kernel=True):
@@ -36,6 +42,24 @@ class InternalServer(GenServer[S], NotesStop, kernel=True):
     _otpy_reports_as: str | None = None
     _otpy_pool_size: int | None = None  # the number of its children that share the cores
     is_stopping = False  # True while a supervisor stops all its children, because it ends
+    _plain_starter: str | None = None  # the plain thread or task that has started a supervisor
+
+    def _otpy_attach(self, proc: Process, arg: Any) -> None:
+        if self.supervises:
+            self._plain_starter = plain_starter()
+
+    def _otpy_parent_has_returned(self, proc: Process) -> None:
+        loop: Any = proc.server
+        if self._plain_starter is not None and loop.standby is None:
+            note_returned_starter(proc.node, self._described(proc, loop.state), self._plain_starter)
+
+    def _described(self, proc: Process, state: S) -> str:
+        """Return the name of a supervisor, or else its first children. A pid would say nothing."""
+        if (name := name_of(proc)) is not None:
+            return f"The supervisor {shown(name)}"
+        titles = (title_of(child.spec) for child in islice(self.children(state), MAX_NAMED))
+        named = ", ".join(dict.fromkeys(titles))
+        return f"The supervisor of {named}" if named else f"A supervisor ({self.title})"
 
     def children(self, state: S, /) -> Iterable[Child]:
         """Return the children of a supervisor, for the inspection of the tree."""

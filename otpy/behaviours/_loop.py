@@ -21,7 +21,7 @@ from otpy.behaviours import _sys_protocol
 from otpy.behaviours._callback_module import CallbackModule
 from otpy.behaviours._causes import pass_on_cause
 from otpy.behaviours._coroutines import run_for
-from otpy.behaviours._machines.supervision import Child, is_demotion
+from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._methods import MethodCall
 from otpy.behaviours._singleton import standby as _standby
 from otpy.behaviours._singleton.holders import allowance_of, is_cluster_wide
@@ -36,7 +36,7 @@ from otpy.runtime._watch.interrupt import callback_of
 from otpy.runtime._watch.stalls import Allowance
 from otpy.runtime.delivery import answer
 from otpy.runtime.logger import logger
-from otpy.runtime.mailbox import hold, put_back
+from otpy.runtime.mailbox import count_casts, dropped_text, hold, put_back
 from otpy.runtime.process_state import (
     Call,
     Cast,
@@ -47,6 +47,7 @@ from otpy.runtime.process_state import (
     Overflowed,
     Process,
     System,
+    behaviour_of,
     failed_call,
 )
 from otpy.runtime.reports import (
@@ -77,6 +78,7 @@ from otpy.terms.reasons import (
     SHUTDOWN,
     STALL_LIMIT,
     Crash,
+    is_demotion,
     is_shutdown,
     is_word,
 )
@@ -153,6 +155,9 @@ def _log_termination(
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
     own = {key: status[key] for key in loop.shown()}
     lines += [f"{key.capitalize()}: {shown(value, MAX_TEXT)}" for key, value in own.items()]
+    casts = 0 if _has_supervisor_that_counts(loop) else count_casts(proc)
+    if casts:
+        lines.append(f"Mailbox: the process ends{dropped_text(casts, 'cast')}")
     if _restarts_with_same_state(loop):
         lines.append(REUSED_ARGUMENT)
     if status["log"]:
@@ -172,11 +177,24 @@ def _log_termination(
         "client": client,
         "crash_reason": error if type(why) is Crash and error is not None else why,
     }
+    if casts:
+        report["dropped_messages"] = casts
     log = LOGS[loop.label]
     if log.isEnabledFor(logging.DEBUG):
         lines += details(report)
     info = (type(error), error, error.__traceback__) if error is not None else None
     log.error("\n".join(lines), exc_info=info, extra=with_report(report))
+
+
+def _has_supervisor_that_counts(loop: "BehaviourLoop") -> bool:
+    """Return whether the report of a supervisor will count the casts that a crash drops.
+
+    That count is preferred, because it includes the casts that arrive during this report.
+    """
+    if loop.starter is not None:
+        return False  # the supervisor does not know the pid of a child that fails to start
+    parent = None if loop.parent is None else loop.proc.node.procs.get(loop.parent)
+    return loop.as_child is not None or behaviour_of(parent).supervises
 
 
 def _restarts_with_same_state(loop: "BehaviourLoop") -> bool:
@@ -379,11 +397,20 @@ class BehaviourLoop:
         return stands_for_another(type_of(self.module)) and not self.module._otpy_runs_user_code
 
     @property
+    def supervises(self) -> bool:
+        kind = type_of(self.module)
+        return stands_for_another(kind) and getattr(kind, "supervises", False) is True
+
+    @property
     def answers_by_itself(self) -> bool:
         return self.is_internal or self.idle_timeout is not None
 
     def proxied_methods(self, callback: str) -> Mapping[str, Any]:
         return {}
+
+    def is_cast(self, item: Any) -> bool:
+        kind: type = type_of(self.module)
+        return issubclass(kind, CallbackModule) and kind._otpy_is_cast(item)
 
     def holds_reply(self, from_: From, value: Any) -> bool:
         return False
@@ -607,6 +634,8 @@ class BehaviourLoop:
         last: Any = None
         if (term := self.proc.term) is not None and is_word(reason, NORMAL):
             term.spare_last_tasks(self.proc)
+        if type(item) is Exit and is_word(reason, NORMAL) and self.of_parent(item):
+            self.module._otpy_parent_has_returned(self.proc)
         self.proc.begin_callback()
         if self.suspended or self.lost_lease is not None:
             put_back(self.proc)  # ``terminate`` may receive it, as that of a supervisor does

@@ -111,7 +111,8 @@ class ChildSpec(DataClass, frozen=True):
       pause, ``(first, longest)``, a ``Backoff``, or one of tenacity's wait policies. Such restarts
       do not count towards ``max_restarts``. False means no pause, and None leaves the choice to the
       supervisor. With None, a singleton still pauses if it fails to start at a takeover, and the
-      node reports ``child_failing`` at once.
+      node reports ``child_failing`` at once. A ``backoff`` does not make a "temporary" child
+      restart, so the log warns of that combination.
 
     **During a shutdown,** the child has ``shutdown`` seconds before the supervisor kills it.
     Whether its code can use that time depends on what the code is doing:

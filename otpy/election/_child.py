@@ -15,6 +15,7 @@ from otpy.behaviours._server_loop import ForwardingLoop
 from otpy.behaviours._singleton.claims import Claim
 from otpy.behaviours._singleton.handover import decline
 from otpy.behaviours._supervision import children as _children
+from otpy.behaviours._supervision.dropped_casts import DroppedCasts
 from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
@@ -23,6 +24,7 @@ from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease
 from otpy.runtime._current import current
+from otpy.runtime.counts import Dropped
 from otpy.runtime.process_state import From, behaviour_of
 from otpy.runtime.traces import TRACING
 from otpy.terms.errors import BadChildSpec
@@ -120,6 +122,7 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
     _otpy_loop = CandidateLoop
     _otpy_kind = "pooled"
     supervises = True
+    _otpy_forwards_casts = True
     is_leadership = True
     log = LOG
     title = "The candidate for a child with election=, which passes on only calls and casts,"
@@ -154,9 +157,12 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
 
     def surrendered(self, state: Child, /) -> Any:
         if state.pid is not None:
-            for child, reason in _children.stop_children([state]):
+            dropped: DroppedCasts = []
+            for child, reason in _children.stop_children([state], dropped):
                 _children.report(child, "shutdown_error", reason, "shut down abnormally")
             state.pid = None
+            if dropped:
+                _account_for(dropped)
 
     def handle_call(self, request: Any, from_: From, state: Child, /) -> Any:
         me = current()
@@ -193,6 +199,15 @@ class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
                     process.send(elector, request)
             case _:
                 super().handle_info(message, state)
+
+
+def _account_for(dropped: DroppedCasts) -> None:
+    """Log the casts that the child has left, unless the candidate's supervisor will count them."""
+    me = current()
+    if me.ending.phase == "asked":
+        me.node.counts.keep_dropped(me.pid, Dropped(casts=dropped[0][1]))
+    else:
+        _children.report_stopped(dropped)
 
 
 def _trace(child: Pid) -> Any:

@@ -173,6 +173,11 @@ class GenStage(GenServer[S], Generic[S]):
             cls._otpy_drains = drain
 
     @classmethod
+    def _otpy_is_cast(cls, item: Any) -> bool:
+        own = (SubscribeTo, SetDemand, Inform)
+        return super()._otpy_is_cast(item) and not issubclass(type(item.request), own)
+
+    @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:
         return (
             *super()._otpy_callbacks(),

@@ -3,7 +3,6 @@
 from typing import Any
 
 from otpy import process
-from otpy.behaviours._machines.supervision import is_demotion
 from otpy.behaviours._singleton.departure import Departures
 from otpy.gen_stage._items import PAUSES, Again, SubscribeTo
 from otpy.gen_stage._messages import Drain, Options, Subscribe, Subscription
@@ -14,7 +13,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILLED, NOCONNECTION, NORMAL, is_shutdown, is_word
+from otpy.terms.reasons import KILLED, NOCONNECTION, NORMAL, is_demotion, is_shutdown, is_word
 
 
 def located(me: Process, producer: Any) -> Pid | At | None:

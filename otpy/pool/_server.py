@@ -106,8 +106,10 @@ class Pool(InternalServer[Dispatcher], green=False):
     supervises = True
     _otpy_loop = ForwardingLoop
     _otpy_needs_reserve = True
+    _otpy_forwards_casts = True
 
     def _otpy_attach(self, proc: Process, arg: Options) -> None:
+        super()._otpy_attach(proc, arg)
         self.options = arg  # a proxy may use the pool's name before ``init`` has begun
 
     def _otpy_proxied_methods(self, callback: str) -> Methods:

@@ -1,19 +1,38 @@
 """The counters of one node, which are added up where things happen."""
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from otpy._system.thread_locks import RLock
-from otpy.runtime.mailbox import count_messages
+from otpy.runtime.mailbox import count_casts, count_messages
 from otpy.runtime.reports import class_of
 from otpy.terms.pid import Pid
 
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
 
-# The number of killed processes whose counts of dropped messages are kept. The limit is needed
+# The number of dead processes whose counts of dropped messages are kept. The limit is needed
 # because some counts are never collected by a supervisor.
-MAX_KILLED = 10_000
+MAX_DEAD = 10_000
+
+
+class Dropped(NamedTuple):
+    """What a dead process has left unhandled.
+
+    ``messages`` includes the casts. It is counted only after a kill, because the other messages of
+    a server that crashes or stops are no silent loss: a caller gets an error, and a timer is
+    obsolete.
+    """
+
+    messages: int = 0
+    casts: int = 0
+
+    def plus(self, other: "Dropped") -> "Dropped":
+        """Return the sum, for a process that ends together with its child."""
+        casts = self.casts + other.casts
+        if not (self.messages or other.messages):
+            return Dropped(0, casts)
+        return Dropped(max(self) + max(other), casts)
 
 
 class Traffic:
@@ -39,32 +58,33 @@ class Counts:
         self.restarts = 0
         self.restarted: dict[Pid, Any] = {}  # the ``Child`` of each process that was restarted
         self.traffic: dict[str, Traffic] = {}  # by the name of the other node
-        # The number of unhandled messages that each killed process had in its mailbox.
-        self._dropped: OrderedDict[Pid, int] = OrderedDict()
+        self.dropped: OrderedDict[Pid, Dropped] = OrderedDict()  # read it with ``take_dropped``
 
     def add(self, counter: Literal["crashes", "call_timeouts", "restarts"]) -> None:
         """Add one to a counter that any thread may raise."""
         with self._lock:
             setattr(self, counter, getattr(self, counter) + 1)
 
-    def killed(self, proc: "Process") -> None:
-        """Count the messages in the mailbox of a process that is being killed."""
+    def count_dropped(self, proc: "Process", may_be_killed: bool) -> None:
+        """Count the messages in the mailbox of a process that is dying."""
         # A process without links or monitors has no supervisor that could report the count.
         if proc.links or proc.monitored_by:
-            self.keep_dropped(proc.pid, count_messages(proc))
+            messages = count_messages(proc) if may_be_killed else 0
+            self.keep_dropped(proc.pid, Dropped(messages, count_casts(proc)))
 
-    def keep_dropped(self, pid: Pid, count: int) -> None:
-        """Record how many messages a dead process left unhandled, for its supervisor's report."""
-        if count:
+    def keep_dropped(self, pid: Pid, dropped: Dropped) -> None:
+        """Record what a dead process left unhandled, for its supervisor's report."""
+        if any(dropped):
             with self._lock:
-                self._dropped[pid] = self._dropped.get(pid, 0) + count
-                if len(self._dropped) > MAX_KILLED:
-                    self._dropped.popitem(last=False)
+                before = self.dropped.get(pid, Dropped())
+                self.dropped[pid] = before.plus(dropped)
+                if len(self.dropped) > MAX_DEAD:
+                    self.dropped.popitem(last=False)
 
-    def take_dropped(self, pid: Pid) -> int:
-        """Return and forget the number of messages that a dead process left unhandled."""
+    def take_dropped(self, pid: Pid | None) -> Dropped:
+        """Return and forget what a dead process left unhandled."""
         with self._lock:
-            return self._dropped.pop(pid, 0)
+            return Dropped() if pid is None else self.dropped.pop(pid, Dropped())
 
     def ended(self, proc: "Process") -> None:
         """Add the messages of a process that has ended."""

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
-from otpy.runtime.process_state import Call, Cast, Process, System, Timed
+from otpy.runtime.process_state import Call, Cast, Process, System, Timed, behaviour_of
 from otpy.terms.messages import NOTICES
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
@@ -48,9 +48,14 @@ def count_messages(proc: Process | None) -> int:
     return sum(not issubclass(type_of(item), BYPASSING) for item in items)
 
 
-def dropped_text(count: int) -> str:
-    """Return the clause about dropped messages for the report of a kill, or "" for zero."""
-    return f", dropping {count} unhandled message{'' if count == 1 else 's'}" if count else ""
+def count_casts(proc: Process) -> int:
+    """Return how many of the user's casts the end of a server would drop."""
+    return sum(map(behaviour_of(proc).is_cast, queued(proc)))
+
+
+def dropped_text(count: int, what: str = "message") -> str:
+    """Return the clause about dropped messages for a report, or "" for zero."""
+    return f", dropping {count} unhandled {what}{'' if count == 1 else 's'}" if count else ""
 
 
 def unread(proc: Process) -> int:

@@ -227,6 +227,11 @@ class BehaviourLoop(Protocol):
         return False
 
     @property
+    def supervises(self) -> bool:
+        """True for a supervisor of any kind."""
+        return False
+
+    @property
     def answers_by_itself(self) -> bool:
         """True if the server may answer a deferred call without receiving another message."""
         return True
@@ -243,6 +248,10 @@ class BehaviourLoop(Protocol):
     def handle(self, item: Any) -> Any:
         """Handle one item of the mailbox."""
         return None
+
+    def is_cast(self, item: Any) -> bool:
+        """Return whether an item of the mailbox is a user's cast, whose loss the log must name."""
+        return False
 
     def allowance(self) -> "Allowance | None":
         """Return the time that the present callback may take."""
@@ -1013,11 +1022,10 @@ class Process:
             return None
         self.alive = False
         self.reason = reason
-        # Always count the messages of an isolated process, because it appears to exit by itself
-        # when its OS process is killed.
-        may_be_killed = is_kill or is_by_signal or self.os_process is not None
-        if may_be_killed and (self.mailbox or self.held):
-            self.node.counts.killed(self)
+        if self.mailbox or self.held:
+            # An isolated process appears to exit by itself when its OS process is killed.
+            may_be_killed = is_kill or is_by_signal or self.os_process is not None
+            self.node.counts.count_dropped(self, may_be_killed)
         effects: list[Signal] = []
         lingers = linger(self, effects, is_kill)
         may_outlive_term = lingers or self.term is not None or self.part_of is not None

@@ -17,10 +17,11 @@ import greenlet
 from otpy._system.thread_locks import recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
 from otpy.runtime._ending.origins import ORIGIN, Origin
+from otpy.runtime._ending.stray_tasks import StrayTasks
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
-from otpy.runtime.reports import code_name, outcome, reason_of
+from otpy.runtime.reports import class_of, code_name, outcome, reason_of
 from otpy.runtime.scheduler import (
     FOREVER,
     MAX_DISPATCH_MESSAGES,
@@ -31,7 +32,8 @@ from otpy.runtime.scheduler import (
 from otpy.runtime.threads import NOTHING, LockedProcess, was_interrupted
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import StartError, WouldBlockLoop
-from otpy.terms.reasons import KILLED, NORMAL, SHUTDOWN
+from otpy.terms.plain import class_name
+from otpy.terms.reasons import KILLED, NORMAL, SHUTDOWN, is_demotion, is_shutdown
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -435,6 +437,8 @@ class TaskProcess(LockedProcess):
 
     def end(self, reason: Any) -> None:
         super().end(reason)
+        if self.server is not None and not is_shutdown(self.reason):
+            self._watch_stray_tasks()
         alarm, self._alarm = self._alarm, None
         if alarm is not None and asyncio._get_running_loop() is self.loop:
             alarm.cancel()  # it would keep this record until it is due
@@ -445,6 +449,12 @@ class TaskProcess(LockedProcess):
                 pass  # the loop is closed
         if self.node.resources.table:
             self.node.resources.task_ended(self)
+
+    def _watch_stray_tasks(self) -> None:
+        """Have a warning logged if asyncio tasks of this server outlive its crash."""
+        if not (self.node.simulated or is_demotion(self.reason)):
+            title = class_name(class_of(self))
+            self.node.own(StrayTasks).watch(self, title, self.loop, _tasks_and_creators)
 
     async def serve_async(self, server: BehaviourLoop) -> None:
         """Do what ``serve`` does in the other executors."""
@@ -490,6 +500,15 @@ def work_on_loop(loop: asyncio.AbstractEventLoop) -> Iterator[tuple[Work, contex
         for part in gc.get_referents(work):  # Python 3.11 lacks ``get_context``
             if type(part) is contextvars.Context:
                 yield work, part
+
+
+def _tasks_and_creators() -> Iterator[tuple[str, TaskProcess | None]]:
+    """Yield the name and the creator of each task on this loop, unless it is being cancelled."""
+    for work, context in work_on_loop(asyncio.get_running_loop()):
+        creator = context.get(TASK_PROCESS)
+        is_own = creator is None or creator.task is work
+        if isinstance(work, asyncio.Task) and not is_own and not work.cancelling():
+            yield name_of_work(work), creator
 
 
 def name_of_work(work: Work) -> str:

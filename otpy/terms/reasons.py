@@ -114,6 +114,15 @@ def is_shutdown_tuple(reason: object) -> TypeGuard[tuple[str, Any]]:
     return is_tuple(reason) and len(reason) == 2 and is_word(reason[0], SHUTDOWN)
 
 
+def is_demotion(reason: Any) -> bool:
+    """Return whether a child ended because it lost its cluster-wide name or the lease of it."""
+    if not is_tuple(reason):
+        return False
+    return (len(reason) >= 3 and is_word(reason[0], "name_conflict")) or (
+        len(reason) == 2 and is_word(reason[0], "lease_lost", "name_lost")
+    )
+
+
 def start_failure(reason: Any) -> str | None:
     """Return what the reason of a failed start means, if otpy gave the reason; else None."""
     if is_word(reason, "system_limit"):

@@ -5,21 +5,18 @@ import asyncio
 import pytest
 
 from otpy import (
-    DynamicSupervisor,
     GenServer,
     Ok,
-    dynamic_supervisor,
     gen_server,
-    horde,
     process,
     self_pid,
     supervisor,
 )
 from otpy._host import WebHost
-from otpy.election.memory import Memory, MemoryServer
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.testing import Simulation
+from tests.behaviours.trees import as_key, dynamic, elected, in_horde, static
 
 DROPPED = ", dropping 5 unhandled messages"
 
@@ -41,33 +38,6 @@ class GreenMailer(Mailer, green=True, restart="permanent"):
 class AsyncMailer(Mailer):
     async def handle_cast(self, mail, state):
         await asyncio.sleep(3600)
-
-
-def static(child):
-    return supervisor.start_link([child])
-
-
-def elected(cls):
-    election = Memory("mail", server=MemoryServer(process.monotonic_time))
-    return static(supervisor.child_spec(cls, election=election))
-
-
-def dynamic(cls):
-    tree = static((DynamicSupervisor, {"name": "mail"}))
-    dynamic_supervisor.start_child("mail", cls)
-    return tree
-
-
-def in_horde(cls):
-    tree = static(horde.child_spec(name="mail"))
-    horde.dynamic_supervisor.start_child("mail", cls)
-    return tree
-
-
-def as_key(cls):
-    tree = static(horde.child_spec(name="mail"))
-    horde.cast("mail", (cls, 1), "first")
-    return tree
 
 
 def kill(_tree, reason="kill"):

@@ -41,9 +41,9 @@ from otpy.terms.defaults import AUTO_SHUTDOWN
 from otpy.terms.errors import BadFlags
 from otpy.terms.patterns import guarded
 from otpy.terms.pid import Pid
-from otpy.terms.reasons import is_shutdown, is_word
+from otpy.terms.reasons import is_demotion, is_shutdown
 from otpy.terms.texts import shown
-from otpy.terms.values import INFINITE, is_seconds, is_tuple, is_whole
+from otpy.terms.values import INFINITE, is_seconds, is_whole
 
 Strategy = Literal["one_for_one", "one_for_all", "rest_for_one"]
 Restart = Literal["permanent", "transient", "temporary"]
@@ -280,15 +280,6 @@ def admit(recent: deque[float], max_restarts: int, max_seconds: float, now: floa
         recent.popleft()
     recent.append(now)
     return len(recent) <= max_restarts
-
-
-def is_demotion(reason: Any) -> bool:
-    """Return whether a child ended because it lost its cluster-wide name or the lease of it."""
-    if not is_tuple(reason):
-        return False
-    return (len(reason) >= 3 and is_word(reason[0], "name_conflict")) or (
-        len(reason) == 2 and is_word(reason[0], "lease_lost", "name_lost")
-    )
 
 
 def wants_restart(restart: Restart, reason: Any) -> bool:

@@ -18,12 +18,12 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from otpy.behaviours._machines.supervision import is_demotion
 from otpy.runtime._ending.term import HAND_OVER_TIME, Term, has_lost_lease
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import From, Overflowed, System
 from otpy.terms.messages import Exit
 from otpy.terms.names import Global
+from otpy.terms.reasons import is_demotion
 from otpy.terms.values import same
 
 if TYPE_CHECKING:

@@ -22,11 +22,12 @@ from otpy.behaviours._machines.supervision import (
     Step,
     StopChild,
     Wait,
-    is_demotion,
 )
 from otpy.behaviours._singleton.standby import MUST_START
 from otpy.behaviours._start import await_end
+from otpy.behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
 from otpy.behaviours._supervision.stop_limits import StopLimits, report_late
+from otpy.behaviours._supervision.unused_backoff import check_backoff
 from otpy.behaviours._ticker import HEALTHY_TICKS, UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
@@ -65,6 +66,7 @@ from otpy.terms.reasons import (
     NORMAL,
     SHUTDOWN,
     Crash,
+    is_demotion,
     is_shutdown,
     is_word,
     start_failure,
@@ -101,9 +103,10 @@ def report(
         return
     failed = start_failure(reason) if label == "start_error" else None
     facts, trace = {"label": label, "reason": reason}, ""
-    if child.pid is not None and (dropped := current().node.counts.take_dropped(child.pid)):
-        facts["dropped_messages"] = dropped
-        what += dropped_text(dropped)
+    messages, casts = current().node.counts.take_dropped(child.pid)
+    if messages or casts:
+        facts["dropped_messages"] = messages or casts
+        what += dropped_text(messages) or dropped_text(casts, "cast")
     if _is_crash(reason, label):
         outcome = f"{what}, and {then}" if then else what
         _log(logging.ERROR, child, facts, f"{outcome}: {headline(reason_text(reason))}", extra)
@@ -145,6 +148,17 @@ def _next_step(child: Child, steps: list[Step]) -> str:
         if isinstance(step, StartChild) and step.child is child:
             return f"restarts{others} now"
     return "is not restarted"
+
+
+def note_stopped(me: Process, child: Child, dropped: DroppedCasts) -> None:
+    """Add a child that has stopped as it was asked to ``dropped``, if it has left casts."""
+    if casts := me.node.counts.take_dropped(child.pid).casts:
+        dropped.append((child.spec, casts))
+
+
+def report_stopped(dropped: DroppedCasts) -> None:
+    """Log the casts that were dropped with the children that this supervisor has just stopped."""
+    report_dropped_casts(_shown_name(current()), dropped)
 
 
 def progress(child: Child) -> None:
@@ -382,6 +396,8 @@ def start(child: Child, extra: tuple[Any, ...] = ()) -> tuple[bool, Any]:
     child's name, the start waits for that end.
     """
     me = current()
+    if child.backoff is not None and child.restart == "temporary":
+        check_backoff(me.node, child.spec)
     now = me.node.clock.now
     began = now()
     deadline = began + ORPHANS_TIMEOUT
@@ -543,21 +559,25 @@ def _holder(pid: Pid | None) -> Pid | None:
 # waiting messages, not with their product.
 
 
-def stop_children(children: Iterable[Child], pause: float = 0.0) -> list[tuple[Child, Any]]:
+def stop_children(
+    children: Iterable[Child], dropped: DroppedCasts, pause: float = 0.0
+) -> list[tuple[Child, Any]]:
     """Stop the children and return when all have ended: Elixir's ``terminate_children``.
 
     Each child has ``pause`` seconds to end before the next gets its signal. Return those that did
-    not end as requested, each with its exit reason.
+    not end as requested, each with its exit reason. Add the casts that the others have left
+    unhandled to ``dropped``.
     """
-    stopping = _Stopping(current(), list(children))
+    stopping = _Stopping(current(), list(children), dropped)
     stopping.signal_children(pause)
     stopping.wait()
     return stopping.odd
 
 
 class _Stopping:
-    def __init__(self, me: Process, children: list[Child]) -> None:
+    def __init__(self, me: Process, children: list[Child], dropped: DroppedCasts) -> None:
         self.me = me
+        self.dropped = dropped
         self.limits = StopLimits(me)
         self.children = children
         self.pids: dict[Pid, Child] = {}
@@ -667,6 +687,8 @@ class _Stopping:
             expected = is_shutdown(reason)
         if not expected:
             self.odd.append((child, reason))
+        elif child.pid in self.me.node.counts.dropped:
+            note_stopped(self.me, child, self.dropped)
 
     def yield_now(self) -> None:
         """Let other processes of this scheduler run."""

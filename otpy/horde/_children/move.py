@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from otpy.behaviours._machines.supervision import is_demotion
 from otpy.horde._children.local_child import LocalChild
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import is_demotion
 
 Why = Literal["move", "offer", "no_quorum"]  # why a child moves; it may refuse only an "offer"
 Phase = Literal["waiting", "offered", "blocked", "asked", "stopping", "over"]

@@ -150,6 +150,8 @@ class Moves:
         return move is not None and move.killed and self.runner_ended(key)
 
     def _child_ended(self, move: Move, reason: Any) -> None:
+        if not move.killed and move.local.pid in self.node.counts.dropped:
+            self.reports.stopped(move.local)  # the report of a kill has its own count
         if (work := move.last_work()) is not None:
             _, ref = process.spawn_monitor(work, green=True)
             self.by_ref[ref] = move

@@ -7,9 +7,11 @@ per second for each cause, with the number of children and one example.
 import logging
 from collections.abc import Callable
 
+from otpy.behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.supervisor import Children
 from otpy.horde._children.events import child_text
+from otpy.horde._children.local_child import LocalChild
 from otpy.horde._members._machines.liveness import Liveness
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -52,6 +54,7 @@ class Reports:
         # The pending log lines by level and text. Each has its number of children, an example,
         # and the number of messages that were dropped with these children.
         self.lines: dict[tuple[int, str], tuple[int, str, int]] = {}
+        self.dropped_casts: DroppedCasts = []  # of the children that have stopped in order
 
     def lost(self, key: Key, why: str, level: int = logging.ERROR, dropped: int = 0) -> None:
         """Add a child to the pending log line about lost state."""
@@ -70,6 +73,17 @@ class Reports:
         """
         number, example, earlier = self.lines.get((level, text)) or (0, self._name(key), 0)
         self.lines[level, text] = number + 1, example, earlier + dropped
+
+    def stopped(self, local: LocalChild) -> None:
+        """Add a child that has stopped as it was asked to the pending line about dropped casts."""
+        if casts := current().node.counts.take_dropped(local.pid).casts:
+            self.dropped_casts.append((local.spec, casts))
+
+    def flush_dropped_casts(self) -> None:
+        """Write the pending line about dropped casts."""
+        dropped, self.dropped_casts = self.dropped_casts, []
+        if dropped:
+            report_dropped_casts(repr(self.name), dropped)
 
     def flush(self) -> None:
         """Write the pending log lines. Errors are also recorded as lost work of the node."""
@@ -97,9 +111,10 @@ class Reports:
         """
         self.flush()
         self._check_unread(cause)
-        # A stopping supervisor skips this check, because ``Shutdown.report`` logs its losses.
+        # A stopping supervisor skips these steps, because it logs its losses once, at its end.
         if self.children.me not in self.children.leaving:
             self._check_unplaced(members)
+            self.flush_dropped_casts()
         self._check_failing(members, now)
 
     def check_quorum(self, liveness: Liveness) -> None:

@@ -21,15 +21,17 @@ from typing import Any
 
 from otpy import process, sys
 from otpy.behaviours._internal_server import InternalServer
-from otpy.behaviours._machines.supervision import Child, admit, is_demotion
+from otpy.behaviours._machines.supervision import Child, admit
 from otpy.behaviours._supervision.children import (
     ended_badly,
     failure_reason,
     note_end,
     report,
+    report_stopped,
     start,
     stop_children,
 )
+from otpy.behaviours._supervision.dropped_casts import DroppedCasts
 from otpy.behaviours.results import Ok, Stop
 from otpy.crdt.values import loaded_or_cause
 from otpy.distribution.codec import decode_exact
@@ -56,7 +58,7 @@ from otpy.terms.messages import Down, Exit
 from otpy.terms.names import local_key
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.plain import reason_text
-from otpy.terms.reasons import KILL, NORMAL
+from otpy.terms.reasons import KILL, NORMAL, is_demotion
 from otpy.terms.texts import shown
 from otpy.terms.values import is_hashable, is_tuple
 
@@ -184,9 +186,12 @@ class Runner(InternalServer[Running]):
             return  # the child does not run, or has moved
         if longest is not None and not process.alive(state.parent):
             process.spawn(_kill_after, pid, longest)
-        for child, why in stop_children([state.child]):
+        dropped: DroppedCasts = []
+        for child, why in stop_children([state.child], dropped):
             report(child, "shutdown_error", why, "shut down abnormally")
             state.local.report_left_behind()
+        if dropped:
+            report_stopped(dropped)
 
     def _end(self, state: Running, outcome: Outcome, value: Any = None) -> Any:
         state.report(outcome, value)

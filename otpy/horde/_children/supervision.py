@@ -530,10 +530,12 @@ class Supervision:
 
     def forget(self, key: Key) -> None:
         """Forget a child that has stopped, and its runner."""
-        runner = self.local_children.pop(key).runner
-        if runner is not None:
-            del self.by_runner[runner]
+        local = self.local_children.pop(key)
+        if local.runner is not None:
+            del self.by_runner[local.runner]
         self.moves.pop(key)
+        if local.is_dismissed and local.pid in self.node.counts.dropped:
+            self.reports.stopped(local)
         if key in self.children.entries:
             self.changed[key] = None
 
@@ -664,6 +666,7 @@ class Supervision:
                 self._serve(None if left == inf else left)
         finally:
             self.reports.flush()
+            self.reports.flush_dropped_casts()
             shutdown.report(self.moves.all.values(), total)
         # Kill the children that have not stopped by the deadline.
         for move in self.moves.all.values():

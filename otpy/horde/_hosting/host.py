@@ -28,7 +28,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from otpy import process
-from otpy.behaviours._machines.supervision import Child, is_demotion
+from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._supervision.children import ended_badly, note_end, note_start, report
 from otpy.crdt._machines.replicated_map import Key
 from otpy.distribution.codec import DecodeError, decode, decode_exact
@@ -52,7 +52,7 @@ from otpy.terms.errors import ReceiveTimeout, StartError
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.plain import class_name
-from otpy.terms.reasons import KILL, SHUTDOWN
+from otpy.terms.reasons import KILL, SHUTDOWN, is_demotion
 from otpy.terms.values import same
 
 AT_ONCE = 50  # keys that get a process or an entry before the horde server reads its mailbox again

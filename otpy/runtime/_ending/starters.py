@@ -1,0 +1,55 @@
+"""The warning about a supervisor that stops because the plain code that started it has returned.
+
+A plain thread or asyncio task becomes a process when it first uses otpy, and a supervisor stops
+with the process that started it. That is OTP's rule, but the user has not asked for a process.
+"""
+
+import threading
+from typing import TYPE_CHECKING
+
+from otpy.runtime._current import THREAD, current_or_none
+from otpy.runtime._mistakes import warn_once
+from otpy.runtime._test_program import is_test_program
+from otpy.runtime.logger import logger
+from otpy.runtime.process_state import is_task
+
+if TYPE_CHECKING:
+    from otpy.runtime.node import Node
+
+LOG = logger("otpy.supervisor")
+# Seconds for which the program must go on. Most programs end right after ``asyncio.run(main())``.
+DELAY = 1.0
+WARNING = (
+    "{supervisor} has stopped, because {starter}, which started it with start_link, has returned. "
+    "To keep it running, start it from code that lasts as long as the program, or call "
+    "process.unlink(pid) after start_link. If it is meant to end there, stop it before returning, "
+    "as with supervisor.stop(pid)"
+)
+
+
+def plain_starter() -> str | None:
+    """Describe the calling thread or task, or return None if it is a process on purpose."""
+    me = current_or_none() or THREAD.implicit
+    if me is not None and is_task(me):
+        coroutine = me.task.get_coro() if me.implicit and me.task is not None else None
+        name = getattr(coroutine, "__qualname__", "?")
+        return None if coroutine is None else f"the asyncio task {name}()"
+    thread = threading.current_thread()
+    if me is not THREAD.implicit or thread is threading.main_thread():
+        return None
+    return f"the thread {thread.name!r}"
+
+
+def note_returned_starter(node: "Node", supervisor: str, starter: str) -> None:
+    """Warn a moment later that a supervisor has stopped, if the program still goes on then."""
+
+    def warn() -> None:
+        # The main thread no longer counts as alive while the program runs its exit handlers.
+        goes_on = any(one.is_alive() and not one.daemon for one in threading.enumerate())
+        if goes_on and node.readiness.phase != "stopping":
+            text = WARNING.format(supervisor=supervisor, starter=starter)
+            warn_once(node, "returned starter", text, LOG, subject=supervisor)
+
+    # In a test program, the warning would land in the next test.
+    if not node.simulated and not is_test_program():
+        node.timers.call_later(DELAY, warn)
