@@ -12,6 +12,15 @@ from tests.tools.running import RUN
 
 # Most programs of the manual import these modules.
 PRELOAD = (*RUN, "otpy.cron", "otpy.election", "otpy.horde.dynamic_supervisor", "psycopg")
+# The warnings about plain workers. A reader who follows the manual must never see one of them.
+MISTAKES = re.compile(
+    r".*(has backoff=, but|has stopped .*, dropping \d+ unhandled cast|which it created with "
+    r"asyncio|with start_link, has returned|was never iterated|callback_mode as a method).*"
+)
+
+
+def assert_no_mistake(log):
+    assert not (found := MISTAKES.search(log or "")), found[0]
 
 
 class OtpyRun(Terminal):
@@ -27,6 +36,10 @@ class OtpyRun(Terminal):
         """Wait until the log has the block of output with this name."""
         eventually(lambda: shows(name, self.text), TIMEOUT)
 
+    def close(self):
+        super().close()
+        assert_no_mistake(self.text)
+
 
 def uvicorn(app, env):
     """Serve an application from the home directory, and return the server's terminal."""
@@ -41,7 +54,9 @@ def address_of(server):
 
 def run_python(*words, env, preload=PRELOAD, **options):
     """Run Python in the home directory. For the options, see ``programs.run``."""
-    return programs.run([PYTHON, *words], preload=preload, cwd=env["HOME"], env=env, **options)
+    done = programs.run([PYTHON, *words], preload=preload, cwd=env["HOME"], env=env, **options)
+    assert_no_mistake(done.stderr)
+    return done
 
 
 def run_pytest(*words, env, code=0):

@@ -3,12 +3,21 @@
 import json
 import os
 import re
+import socket
 
 import pytest
 from websockets.sync.client import connect
 
-from tests.across.docs.terminal import address_of, run_python, uvicorn
+from tests.across.docs.terminal import (
+    address_of,
+    assert_no_mistake,
+    run_pytest,
+    run_python,
+    uvicorn,
+)
 from tests.helpers.paths import DOCS
+from tests.helpers.programs import PYTHON
+from tests.helpers.terminal import Terminal
 
 TIMEOUT = 180.0  # seconds; for a busy machine
 
@@ -172,3 +181,33 @@ def test_the_async_server_of_the_guide_runs_on_the_loop_of_its_caller(own_cluste
     program = re.sub(r"(?m)^( *)async def .*$", rf"\g<0>\n\1    {show_loop}", program)
     caller, server = output_of(program, own_cluster).split()
     assert caller == server
+
+
+def test_the_test_of_the_coroutine_that_reconnects_passes(tmp_path, own_cluster):
+    (tmp_path / "feed.py").write_text(block("outages.md", "feed"))
+    (tmp_path / "test_feed.py").write_text(block("outages.md", "feed_test"))
+    assert "1 passed" in run_pytest("test_feed.py", env=own_cluster)
+
+
+@pytest.mark.skipif(os.name != "posix", reason="sends SIGTERM")
+def test_the_coroutine_outlasts_an_outage_counts_its_crashes_and_says_goodbye(
+    tmp_path, own_cluster
+):
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))  # the port refuses connections until the test listens
+        program = block("outages.md", "feed").replace("9001, 9002", f"{server.getsockname()[1]},")
+        (tmp_path / "feed.py").write_text(program)
+        with Terminal([PYTHON, "-u", "feed.py"], cwd=tmp_path, env=own_cluster) as feed:
+            feed.prints("__main__.listen raised ConnectionRefusedError")
+            server.listen()
+            server.settimeout(TIMEOUT)
+            with server.accept()[0] as connection, connection.makefile("rb") as lines:
+                connection.sendall(b"21 degrees\n")
+                feed.prints("21 degrees")
+                listing = run_python("-m", "otpy.tools.cli", "ls", "--json", env=own_cluster).stdout
+                feed.process.terminate()
+                assert lines.read() == b"goodbye\n"
+            log = feed.ends(0)
+    crashes = log.count("listen raised ConnectionRefusedError")
+    assert re.findall(r'"crashes_last_hour": (\d+)', listing) == [str(crashes)]
+    assert_no_mistake(log)
