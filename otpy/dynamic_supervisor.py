@@ -249,10 +249,12 @@ class Driver(InternalServer[Dynamic]):
 
     def _stop(self, children: list[Child]) -> None:
         dropped: DroppedCasts = []
-        for child, reason in stop_children(children, dropped):
-            self._report(child, "shutdown_error", reason, "shut down abnormally")
-        if dropped:
-            report_stopped(dropped)
+        try:
+            for child, reason in stop_children(children, dropped):
+                self._report(child, "shutdown_error", reason, "shut down abnormally")
+        finally:
+            if dropped:
+                report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: Any, state: Dynamic) -> Any:
         match as_request(request):

@@ -418,15 +418,11 @@ class Driver(InternalServer[Restarts]):
     def terminate(self, reason: Any, state: Restarts) -> None:
         self.is_stopping = True
         dropped: DroppedCasts = []
-        if has_lost_term(current()):  # a successor may work already, so no child waits for long
-            for child, why in stop_children(reversed(state.running()), dropped, LOST_TERM_PAUSE):
-                report(child, "shutdown_error", why, "shut down abnormally")
-        else:
-            for child in reversed(state.running()):
-                _stop(child, dropped)
-                child.pid = None
-        if dropped:
-            report_stopped(dropped)
+        try:
+            _stop_all(state, dropped)
+        finally:
+            if dropped:
+                report_stopped(dropped)
 
     def handle_call(self, request: Any, from_: Any, state: Restarts) -> Any:
         match as_request(request):
@@ -502,6 +498,16 @@ def _start(
 def _began(child: Child, pid: Pid | None, state: Restarts) -> None:
     state.started(child, pid)
     progress(child)
+
+
+def _stop_all(state: Restarts, dropped: DroppedCasts) -> None:
+    if has_lost_term(current()):  # a successor may work already, so no child waits for long
+        for child, why in stop_children(reversed(state.running()), dropped, LOST_TERM_PAUSE):
+            report(child, "shutdown_error", why, "shut down abnormally")
+        return
+    for child in reversed(state.running()):
+        _stop(child, dropped)
+        child.pid = None
 
 
 def _stop(child: Child, dropped: DroppedCasts) -> None:

@@ -50,7 +50,7 @@ class InternalServer(GenServer[S], NotesStop, kernel=True):
 
     def _otpy_parent_has_returned(self, proc: Process) -> None:
         loop: Any = proc.server
-        if self._plain_starter is not None and loop.standby is None:
+        if self._plain_starter is not None:
             note_returned_starter(proc.node, self._described(proc, loop.state), self._plain_starter)
 
     def _described(self, proc: Process, state: S) -> str:

@@ -198,6 +198,26 @@ def test_other_ways_to_stop_a_child_count_too(caplog, start, stop):
     assert len(caplog.records) == 1
 
 
+@pytest.mark.parametrize("is_dynamic", [False, True])
+def test_a_supervisor_that_is_killed_in_its_stop_still_logs_its_line(caplog, is_dynamic):
+    def start(_):
+        children = [(TrappingMailer, "slow"), Mailer]
+        if not is_dynamic:
+            return supervisor.start_link(children)
+        tree = dynamic_supervisor.start_link()
+        for child in children:
+            dynamic_supervisor.start_child(tree, child)
+        return tree
+
+    def stop_and_kill(tree):
+        process.exit(tree, "shutdown")
+        process.sleep(3)
+        process.exit(tree, "kill")
+
+    simulate(start, None, lambda _: (fill("slow", casts=10), fill()), stop_and_kill)
+    assert counts_in(caplog) == [5]
+
+
 def test_the_restart_of_a_sibling_counts_the_casts(caplog):
     def start(cls):
         return supervisor.start_link([cls, (GreenMailer, "other")], strategy="one_for_all")

@@ -32,7 +32,7 @@ from otpy.behaviours._ticker import HEALTHY_TICKS, UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
 from otpy.behaviours.results import Ignore
 from otpy.process import Dest
-from otpy.runtime._current import current, current_for_blocking, ends_caller
+from otpy.runtime._current import current, current_for_blocking, current_or_none, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import dropped_text, end_position, take_all
 from otpy.runtime.node import Node
@@ -157,8 +157,13 @@ def note_stopped(me: Process, child: Child, dropped: DroppedCasts) -> None:
 
 
 def report_stopped(dropped: DroppedCasts) -> None:
-    """Log the casts that were dropped with the children that this supervisor has just stopped."""
-    report_dropped_casts(_shown_name(current()), dropped)
+    """Log the casts that were dropped with the children that this supervisor has just stopped.
+
+    This also works in a supervisor that has been killed while it waited for a later child.
+    """
+    me = current_or_none()
+    assert me is not None
+    report_dropped_casts(_shown_name(me), dropped)
 
 
 def progress(child: Child) -> None:
