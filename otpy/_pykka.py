@@ -24,7 +24,7 @@ from otpy.behaviours._callback_module import CodeChangeRefused
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
 from otpy.gen_server import GenServer
-from otpy.runtime._current import current
+from otpy.runtime._current import THREAD, current
 from otpy.runtime._default import default_or_none
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.actor_refs import actor_ref as actor_ref
@@ -146,6 +146,8 @@ class Inbox:
         if not self._expect(envelope):
             return
         proc = self._proc
+        if THREAD.proc is proc:
+            proc.own_cast = (envelope,)
         if proc.limit is None:
             send_to(proc, envelope)
         elif isinstance(envelope.message, _ActorStop):

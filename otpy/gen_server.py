@@ -626,7 +626,9 @@ def cast(server: Dest, request: Any) -> None:
     If the server crashes, or its supervisor stops it, the casts in its mailbox are dropped too, and
     the log says how many. After a crash, the number is part of the report. After an orderly stop,
     the supervisor logs one warning for all its children, which under pytest has the level INFO. To
-    handle those casts before it stops, let the server call ``process.flag(trap_exit=True)``.
+    handle those casts before it stops, let the server call ``process.flag(trap_exit=True)``. The
+    log does not mention a single cast that the server has sent to itself, as the next step of a
+    loop.
     """
     # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
     me = THREAD.proc
@@ -642,6 +644,8 @@ def cast(server: Dest, request: Any) -> None:
     if type(server) is Pid:
         target = node.procs.get(server)
         if target is not None:
+            if target is me:
+                me.own_cast = (request,)
             if sched is not None and target.sched is sched and target.limit is None:
                 target.append(Cast(request))
             elif sched is None and target.sched is None and target.limit is None:
@@ -681,6 +685,8 @@ def _traced_cast(
             dest = server if isinstance(server, (Pid, At)) else where(me, server)
         except NotRegistered:
             return
+        if dest == me.pid:
+            me.own_cast = (request,)
         if dest is not None:
             signal = CastSignal(me.pid, dest, request, sending.to(dest))
             me.node.delivery.send_signal(me, signal)

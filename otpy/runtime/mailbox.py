@@ -49,8 +49,17 @@ def count_messages(proc: Process | None) -> int:
 
 
 def count_casts(proc: Process) -> int:
-    """Return how many of the user's casts the end of a server would drop."""
-    return sum(map(behaviour_of(proc).is_cast, queued(proc)))
+    """Return how many of the user's casts the end of a server would drop.
+
+    A server that keeps itself going by casting to itself always has one cast waiting, like the next
+    tick of a timer. So such a cast does not count if it is the only one.
+    """
+    casts = list(filter(behaviour_of(proc).is_cast, queued(proc)))
+    if len(casts) == 1 and (own := proc.own_cast) is not None:
+        request = casts[0].request if issubclass(type_of(casts[0]), Cast) else casts[0]
+        if own[0] is (request.value if type_of(request) is Sealed else request):
+            return 0
+    return len(casts)
 
 
 def dropped_text(count: int, what: str = "message") -> str:

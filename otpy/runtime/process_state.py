@@ -414,6 +414,7 @@ class Process:
         "name",
         "node",
         "offload_tag",
+        "own_cast",
         "part_of",
         "peers",
         "pid",
@@ -458,6 +459,7 @@ class Process:
         self.started_in: tuple[Term, ...] = ()
         self.mailbox: deque[Any] = deque()
         self.held: deque[Any] | None = None  # while it holds its messages: see ``mailbox.py``
+        self.own_cast: tuple[Any] | None = None  # the latest request that it has cast to itself
         self.limit: Limit | None = None
         self.dropped = 0  # messages that the limit has removed from the mailbox
         self.waiting = RUNNING
@@ -1074,7 +1076,7 @@ class Process:
         """Drop the references to the code and the state of a process whose body is over."""
         self.server = self.fn = None
         self.args = ()
-        self.dictionary = None
+        self.dictionary = self.own_cast = None
 
     def _fail_calls(self, reason: Any, effects: list[Signal]) -> None:
         if not (self.mailbox or self.held or self.deferred) and self.handling is None:

@@ -116,7 +116,8 @@ def test_the_count_joins_a_report_of_the_crash(caplog, start, cls):
 def test_a_failed_start_counts_the_casts_that_came_during_init(caplog):
     class Failing(GenServer):
         def init(self, arg):
-            gen_server.cast(self_pid(), "early")
+            for mail in range(2):
+                gen_server.cast(self_pid(), mail)
             raise ConnectionError
 
     def start(child):
@@ -124,7 +125,7 @@ def test_a_failed_start_counts_the_casts_that_came_during_init(caplog):
             static(child)
 
     simulate(start, Failing)
-    assert counts_in(caplog) == [1]
+    assert counts_in(caplog) == [2]
 
 
 @pytest.mark.parametrize("cls", [Mailer, GreenMailer, AsyncMailer])
@@ -292,6 +293,59 @@ def test_calls_and_plain_messages_are_not_counted(caplog, start):
 
     simulate(start, Mailer, lambda _: fill(casts=0), call, supervisor.stop)
     assert caplog.text == ""
+
+
+class Poller(GenServer):
+    def init(self, arg):
+        process.register(self_pid(), "mailer")
+        gen_server.cast(self_pid(), "poll")
+        return Ok(None)
+
+    def handle_cast(self, request, state):
+        gen_server.cast("mailer", "poll")
+        process.sleep(3600)
+
+
+class IsolatedPoller(Poller, isolated=True):
+    pass
+
+
+@pytest.mark.parametrize(("others", "counts"), [(0, []), (2, [3])])
+def test_the_next_step_of_a_loop_is_no_loss_by_itself(caplog, others, counts):
+    def cast(_):
+        for mail in range(others):
+            gen_server.cast("mailer", mail)
+
+    simulate(static, Poller, cast, supervisor.stop)
+    assert counts_in(caplog) == counts
+
+
+def test_one_cast_of_another_process_counts(caplog):
+    class Starting(Mailer):
+        def init(self, name):
+            gen_server.cast(self_pid(), "warm up")
+            return super().init(name)
+
+    simulate(static, Starting, lambda _: fill(casts=1), supervisor.stop)
+    assert counts_in(caplog) == [1]
+
+
+class Ticking(pykka.ThreadingActor):
+    def on_start(self):
+        self.actor_ref.tell("tick")
+
+    def on_receive(self, message):
+        self.actor_ref.tell("tick")
+
+
+@pytest.mark.parametrize("child", [pykka_child(Ticking), IsolatedPoller])
+def test_nor_is_that_of_a_pykka_actor_or_an_isolated_server(node, caplog, child):
+    tree = supervisor.start_link([child])
+    (row,) = supervisor.which_children(tree)
+    proc = node.procs[row.pid]
+    eventually(lambda: proc.handled and proc.mailbox, 60)
+    supervisor.stop(tree)
+    assert "dropping" not in caplog.text
 
 
 class Cart(GenServer):

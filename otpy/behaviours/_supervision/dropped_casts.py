@@ -18,7 +18,7 @@ LOG = logger("otpy.supervisor")
 MAX_NAMED = 5  # kinds of children that one line lists at most
 REMEDY = (
     "To handle the casts that arrive before its stop, a server must call "
-    "process.flag(trap_exit=True) in init, and have enough shutdown time. Later casts are still "
+    "process.flag(trap_exit=True) in init, and have enough time (shutdown=). Later casts are still "
     "dropped, so list their senders after the server, or use calls"
 )
 
