@@ -18,7 +18,7 @@ from otpy.runtime._watch.sampling import Sampling
 from otpy.runtime.mailbox import queued
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, Cast, Process, System
-from otpy.runtime.reports import initial_call
+from otpy.runtime.reports import first_function
 from otpy.terms.errors import CallExit
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
@@ -58,7 +58,7 @@ def details(
         "messages_handled": proc.handled if proc.server is not None else None,
         "messages": _messages(proc),
         "ends": [] if child is None else [list(end) for end in child.ends],
-        "initial_call": plain(initial_call(proc)),
+        "initial_call": plain(first_function(proc)),
         "cluster_names": [name_text(name) for name in node.cluster_names(proc.pid)],
         "trap_exit": proc.trap_exit,
         "gil": _gil(proc),

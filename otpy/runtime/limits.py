@@ -32,7 +32,7 @@ from otpy.runtime.process_state import (
     behaviour_of,
     failed_call,
 )
-from otpy.runtime.reports import called, class_of, initial_call, name_of, note_crash
+from otpy.runtime.reports import called, class_of, first_function, name_of, note_crash
 from otpy.runtime.threads import NOTHING, LockedProcess
 from otpy.terms._overflow import admission
 from otpy.terms.errors import BadArgument, Busy
@@ -375,7 +375,7 @@ class Limit:
             lost = self._lost
             if lost == before:
                 self._lost = 0
-        subject = name_text(name_of(proc)) or initial_call(proc) or "a process"
+        subject = name_text(name_of(proc)) or first_function(proc) or "a process"
         if proc.name is None and behaviour_of(proc).instance_name is not None:
             # Report under the class's name, because there are too many instances for a metric.
             subject = class_name(class_of(proc))
@@ -488,4 +488,4 @@ def _remove(items: deque[Any], item: Any) -> bool:
 
 def described(proc: Process) -> str:
     """Return a process with its code, because a pid alone does not say what is overloaded."""
-    return f"{called(proc)} ({initial_call(proc) or proc.kind})"
+    return f"{called(proc)} ({first_function(proc) or proc.kind})"

@@ -198,6 +198,18 @@ def called(proc: Process) -> str:
 
 
 def initial_call(proc: Process) -> str | None:
+    """Return the value of ``process.info`` for the function that a process began with.
+
+    Programs may compare this with an id, so a ``partial`` keeps its arguments. For a text, use
+    ``first_function``.
+    """
+    if (server := proc.server) is not None:
+        return server.initial_call
+    fn = proc.fn
+    return exact_name(getattr(fn, "__wrapped__", fn)) if fn is not None else None
+
+
+def first_function(proc: Process) -> str | None:
     """Return the name of the function that a process began with; a behaviour's is its ``init``."""
     if (server := proc.server) is not None:
         return server.initial_call
@@ -315,7 +327,7 @@ def report_crash(proc: Process, error: BaseException) -> None:
                 "crash_reason": error,
             }
             lines = [
-                f"Process {called(proc)} raised an exception in {report['initial_call']}: "
+                f"Process {called(proc)} raised an exception in {first_function(proc)}: "
                 f"{exception_line(report['error'], error)}",
                 *lost_terms(proc, error),
                 f"    Ancestors: {shown(list(proc.ancestors))}",

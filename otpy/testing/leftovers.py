@@ -11,7 +11,7 @@ from otpy.runtime._watch.frames import frames
 from otpy.runtime._watch.interrupt import is_own
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import initial_call
+from otpy.runtime.reports import first_function
 from otpy.runtime.threads import ThreadProcess
 
 T = TypeVar("T")
@@ -95,7 +95,7 @@ def _failure_text(found: list[Process]) -> str:
 
 def _shown(proc: Process) -> str:
     name = f" registered as {proc.name!r}" if proc.name is not None else ""
-    begun = initial_call(proc)
+    begun = first_function(proc)
     beginning = f", started as {begun}" if begun is not None else ""
     return f"{proc.pid!r}{name}{beginning}, {_place(proc)}"
 

@@ -20,6 +20,7 @@ from otpy import (
     task_supervisor,
 )
 from otpy.election.memory import Memory, MemoryServer
+from otpy.runtime.limits import described
 from otpy.runtime.logger import LOG_THREAD
 from otpy.testing import eventually
 from tests.helpers import programs
@@ -157,7 +158,8 @@ def test_reports_name_a_partial_after_its_function_and_show_its_arguments(node, 
 def test_a_running_partial_is_named_after_its_function(node):
     running = task.async_(partial(process.sleep, 3600))
     assert running.function.endswith(".sleep")
-    assert process.info(running.pid, "initial_call") == {"initial_call": running.function}
+    assert described(node.procs[running.pid]).endswith(f"({running.function})")
+    assert "partial(" in process.info(running.pid, "initial_call")["initial_call"]  # as released
     task.shutdown(running)
 
 

@@ -18,7 +18,7 @@ from otpy.runtime.logger import Logger, logger
 from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process, behaviour_of
-from otpy.runtime.reports import function_name, initial_call, name_of
+from otpy.runtime.reports import first_function, function_name, name_of
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
@@ -138,7 +138,7 @@ def code_of(proc: Process) -> str:
     """Return what a process runs. ``Mailer.init`` would read as the place where it hangs."""
     if (child := proc.os_process) is not None and child.command is not None:
         return child.command
-    return str(initial_call(proc)).removesuffix(".init")
+    return str(first_function(proc)).removesuffix(".init")
 
 
 def in_init(node: Node) -> list[Process]:

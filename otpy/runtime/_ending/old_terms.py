@@ -28,7 +28,7 @@ from otpy.runtime._watch.interrupt import frames_of
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
 from otpy.runtime.process_state import Process, is_task
-from otpy.runtime.reports import initial_call
+from otpy.runtime.reports import first_function
 from otpy.terms.plain import pid_text
 from otpy.terms.texts import shown
 
@@ -83,7 +83,7 @@ class OldTerms:
     def watch(self, proc: Process, terms: list[Term], runs: Callable[[], bool]) -> None:
         """Watch the code of a process from now on, until ``runs()`` is False."""
         node = self._node
-        subject = str(initial_call(proc)).removesuffix(".init")
+        subject = str(first_function(proc)).removesuffix(".init")
         code = _Code(proc, terms, runs, subject, node.clock.now() + node.orphan_grace)
         node.kernel.post(None, partial(self._add, code))
 

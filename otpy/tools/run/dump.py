@@ -8,7 +8,7 @@ from otpy.runtime._watch.interrupt import shown_stack
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
-from otpy.runtime.reports import initial_call
+from otpy.runtime.reports import first_function
 from otpy.runtime.source_lines import OTPY
 from otpy.tools.run.log_formats import escaped
 
@@ -37,7 +37,7 @@ def _lines(node: Node) -> Iterator[str]:
 
 def _process(proc: Process) -> Iterator[str]:
     name = f" {proc.name!r}" if proc.name is not None else ""
-    begun = initial_call(proc)
+    begun = first_function(proc)
     started = f", started as {begun}" if begun is not None else ""
     doing = "waits" if proc.waiting else "runs"
     yield f"{proc.pid!r}{name} {doing}, {queue_length(proc)} messages{started}"

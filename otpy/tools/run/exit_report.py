@@ -6,7 +6,7 @@ from typing import Any
 from otpy.behaviours._supervision.stop_limits import shown_child, shown_process
 from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
-from otpy.runtime.reports import initial_call, name_of, shown_reason
+from otpy.runtime.reports import first_function, name_of, shown_reason
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILLED, SHUTDOWN, Crash, is_shutdown, is_word, start_failure
 from otpy.terms.texts import shown, text_of, type_name
@@ -75,5 +75,5 @@ def user_processes(node: Node) -> dict[Pid, str]:
     return {
         proc.pid: shown_process(proc) + dropped_text(count_messages(proc))
         for proc in list(node.procs.values())
-        if proc.alive and (begun := initial_call(proc)) and not begun.startswith("otpy.")
+        if proc.alive and (begun := first_function(proc)) and not begun.startswith("otpy.")
     }
