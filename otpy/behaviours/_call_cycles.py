@@ -9,7 +9,7 @@ snapshots, so that they name the cycle too, and the node is not searched for eac
 from collections import Counter, deque
 from typing import NamedTuple
 
-from otpy.runtime.limits import described
+from otpy.behaviours._supervision.stop_limits import shown_process
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -64,7 +64,7 @@ class Snapshots:
         examined = len(node.procs) + sum(map(queue_length, waiters))
         steps = _towards_cycles(waiters)
         waits_for = {waiter.pid: proc.pid for waiter, proc in steps.items()}
-        titles = {proc.pid: described(proc) for proc in dict.fromkeys(steps.values())}
+        titles = {proc.pid: shown_process(proc) for proc in dict.fromkeys(steps.values())}
         now = node.clock.now()
         self.latest.append(Snapshot(now, waits_for, titles))
         self.paused_until = now + PAUSE_PER_ITEM * examined

@@ -200,3 +200,16 @@ def test_only_a_program_that_goes_on_is_warned(tmp_path, ending, is_warned):
     done = programs.run(command, env=own_home(tmp_path), preload=forking.NODE)
     assert ("The supervisor 'tree' has stopped" in done.stdout) == is_warned
     assert done.stderr == ""
+
+
+def test_a_program_that_dies_of_noproc_is_warned_before_it_ends(tmp_path):
+    ending = """
+from otpy import process, supervisor, Down
+process.monitor("tree")
+process.receive(Down)
+supervisor.which_children("tree")
+"""
+    command = [PYTHON, "-c", PROGRAM + ending]
+    done = programs.run(command, code=1, env=own_home(tmp_path), preload=forking.NODE)
+    assert "noproc" in done.stderr
+    assert "The supervisor 'tree' has stopped" in done.stdout

@@ -5,13 +5,14 @@ with the process that started it. That is OTP's rule, but the user has not asked
 """
 
 import threading
+from functools import partial
 from typing import TYPE_CHECKING
 
 from otpy.runtime._current import THREAD, current_or_none
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime._test_program import is_test_program
 from otpy.runtime.logger import logger
-from otpy.runtime.process_state import is_task
+from otpy.runtime.process_state import Process, is_task
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
@@ -40,16 +41,29 @@ def plain_starter() -> str | None:
     return f"the thread {thread.name!r}"
 
 
+class Pending(dict[str, str]):
+    """The starter of each supervisor that has just stopped, until the warning is due."""
+
+
 def note_returned_starter(node: "Node", supervisor: str, starter: str) -> None:
     """Warn a moment later that a supervisor has stopped, if the program still goes on then."""
-
-    def warn() -> None:
-        # The main thread no longer counts as alive while the program runs its exit handlers.
-        goes_on = any(one.is_alive() and not one.daemon for one in threading.enumerate())
-        if goes_on and node.readiness.phase != "stopping":
-            text = WARNING.format(supervisor=supervisor, starter=starter)
-            warn_once(node, "returned starter", text, LOG, subject=supervisor)
-
     # In a test program, the warning would land in the next test.
     if not node.simulated and not is_test_program():
-        node.timers.call_later(DELAY, warn)
+        node.own(Pending).setdefault(supervisor, starter)
+        node.timers.call_later(DELAY, partial(_warn, node, supervisor))
+
+
+def note_missing_server(caller: Process) -> None:
+    """Give the pending warnings at once if plain code finds no server, since that may end it."""
+    if caller.fn is None and caller.server is None:
+        for supervisor in list(caller.node.own(Pending)):
+            _warn(caller.node, supervisor)
+
+
+def _warn(node: "Node", supervisor: str) -> None:
+    starter = node.own(Pending).pop(supervisor, None)
+    # The main thread no longer counts as alive while the program runs its exit handlers.
+    goes_on = any(one.is_alive() and not one.daemon for one in threading.enumerate())
+    if starter is not None and goes_on and node.readiness.phase != "stopping":
+        text = WARNING.format(supervisor=supervisor, starter=starter)
+        warn_once(node, "returned starter", text, LOG, subject=supervisor)
