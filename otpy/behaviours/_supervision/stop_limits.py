@@ -138,7 +138,7 @@ def code_of(proc: Process) -> str:
     """Return what a process runs. ``Mailer.init`` would read as the place where it hangs."""
     if (child := proc.os_process) is not None and child.command is not None:
         return child.command
-    return str(first_function(proc)).removesuffix(".init")
+    return (first_function(proc) or proc.kind).removesuffix(".init")
 
 
 def in_init(node: Node) -> list[Process]:
