@@ -147,7 +147,7 @@ class Inbox:
             return
         proc = self._proc
         if THREAD.proc is proc:
-            proc.own_cast = (envelope,)
+            proc.own_cast = envelope
         if proc.limit is None:
             send_to(proc, envelope)
         elif isinstance(envelope.message, _ActorStop):

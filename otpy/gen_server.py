@@ -626,9 +626,9 @@ def cast(server: Dest, request: Any) -> None:
     If the server crashes, or its supervisor stops it, the casts in its mailbox are dropped too, and
     the log says how many. After a crash, the number is part of the report. After an orderly stop,
     the supervisor logs one warning for all its children, which under pytest has the level INFO. To
-    handle those casts before it stops, let the server call ``process.flag(trap_exit=True)``. The
-    log does not mention a single cast that the server has sent to itself, as the next step of a
-    loop.
+    handle those casts before it stops, let the server call ``process.flag(trap_exit=True)``. A
+    stop draws no warning if the only dropped cast is one that the server has sent to itself,
+    because that is usually the next step of a loop.
     """
     # As in ``call``, the usual cases are written out. ``_traced_cast`` is the same in short.
     me = THREAD.proc
@@ -644,14 +644,15 @@ def cast(server: Dest, request: Any) -> None:
     if type(server) is Pid:
         target = node.procs.get(server)
         if target is not None:
+            item = Cast(request)
             if target is me:
-                me.own_cast = (request,)
+                me.own_cast = item
             if sched is not None and target.sched is sched and target.limit is None:
-                target.append(Cast(request))
+                target.append(item)
             elif sched is None and target.sched is None and target.limit is None:
-                put_from(me, target, Cast(request))  # type: ignore[arg-type]  # neither is green
+                put_from(me, target, item)  # type: ignore[arg-type]  # neither is green
             else:
-                node.delivery.put(me, target, Cast(request))
+                node.delivery.put(me, target, item)
         elif server.node != node.name and server.node != node.original_identity.node:
             router = node.router
             waits = node.connections.busy or server.node in node.delivery.limiting
@@ -686,7 +687,7 @@ def _traced_cast(
         except NotRegistered:
             return
         if dest == me.pid:
-            me.own_cast = (request,)
+            me.own_cast = Cast(request)
         if dest is not None:
             signal = CastSignal(me.pid, dest, request, sending.to(dest))
             me.node.delivery.send_signal(me, signal)

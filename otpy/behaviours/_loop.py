@@ -155,7 +155,7 @@ def _log_termination(
         lines.append(f"Last message{by}: {shown(last, MAX_TEXT)}")
     own = {key: status[key] for key in loop.shown()}
     lines += [f"{key.capitalize()}: {shown(value, MAX_TEXT)}" for key, value in own.items()]
-    casts = 0 if _has_supervisor_that_counts(loop) else count_casts(proc)
+    casts = 0 if _has_supervisor_that_counts(loop) else count_casts(proc, has_crashed=True)
     if casts:
         lines.append(f"Mailbox: the process ends{dropped_text(casts, 'cast')}")
     if _restarts_with_same_state(loop):

@@ -7,6 +7,7 @@ from otpy._system.thread_locks import RLock
 from otpy.runtime.mailbox import count_casts, count_messages
 from otpy.runtime.reports import class_of
 from otpy.terms.pid import Pid
+from otpy.terms.reasons import is_shutdown
 
 if TYPE_CHECKING:
     from otpy.runtime.process_state import Process
@@ -70,7 +71,8 @@ class Counts:
         # A process without links or monitors has no supervisor that could report the count.
         if proc.links or proc.monitored_by:
             messages = count_messages(proc) if may_be_killed else 0
-            self.keep_dropped(proc.pid, Dropped(messages, count_casts(proc)))
+            has_crashed = not (may_be_killed or is_shutdown(proc.reason))
+            self.keep_dropped(proc.pid, Dropped(messages, count_casts(proc, has_crashed)))
 
     def keep_dropped(self, pid: Pid, dropped: Dropped) -> None:
         """Record what a dead process left unhandled, for its supervisor's report."""

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Any
 
-from otpy.runtime.process_state import Call, Cast, Process, System, Timed, behaviour_of
+from otpy.runtime.process_state import Call, Cast, Process, System, Timed, TracedCast, behaviour_of
 from otpy.terms.messages import NOTICES
 from otpy.terms.plain import class_name
 from otpy.terms.texts import shown
@@ -48,18 +48,24 @@ def count_messages(proc: Process | None) -> int:
     return sum(not issubclass(type_of(item), BYPASSING) for item in items)
 
 
-def count_casts(proc: Process) -> int:
+def count_casts(proc: Process, has_crashed: bool) -> int:
     """Return how many of the user's casts the end of a server would drop.
 
     A server that keeps itself going by casting to itself always has one cast waiting, like the next
-    tick of a timer. So such a cast does not count if it is the only one.
+    tick of a timer. So when a server is stopped, such a cast does not count if it is the only one.
     """
     casts = list(filter(behaviour_of(proc).is_cast, queued(proc)))
-    if len(casts) == 1 and (own := proc.own_cast) is not None:
-        request = casts[0].request if issubclass(type_of(casts[0]), Cast) else casts[0]
-        if own[0] is (request.value if type_of(request) is Sealed else request):
-            return 0
-    return len(casts)
+    is_next_step = not has_crashed and len(casts) == 1 and _is_copy_of(casts[0], proc.own_cast)
+    return 0 if is_next_step else len(casts)
+
+
+def _is_copy_of(item: Any, sent: Any) -> bool:
+    """Return whether an item is the one that was sent, or its traced or packed form."""
+    if item is sent or type_of(sent) is not Cast or not issubclass(type_of(item), Cast):
+        return item is sent
+    if type_of(item.request) is Sealed:
+        return item.request.value is sent.request
+    return type_of(item) is TracedCast and item.request is sent.request
 
 
 def dropped_text(count: int, what: str = "message") -> str:

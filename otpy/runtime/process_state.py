@@ -459,7 +459,7 @@ class Process:
         self.started_in: tuple[Term, ...] = ()
         self.mailbox: deque[Any] = deque()
         self.held: deque[Any] | None = None  # while it holds its messages: see ``mailbox.py``
-        self.own_cast: tuple[Any] | None = None  # the latest request that it has cast to itself
+        self.own_cast: Any = None  # the latest cast that it has sent to itself, as a mailbox item
         self.limit: Limit | None = None
         self.dropped = 0  # messages that the limit has removed from the mailbox
         self.waiting = RUNNING

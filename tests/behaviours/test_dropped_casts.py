@@ -320,10 +320,22 @@ def test_the_next_step_of_a_loop_is_no_loss_by_itself(caplog, others, counts):
     assert counts_in(caplog) == counts
 
 
-def test_one_cast_of_another_process_counts(caplog):
+@pytest.mark.parametrize("start", [static, unsupervised])
+def test_a_crash_counts_even_a_single_cast_to_itself(caplog, start):
+    class Failing(Mailer):
+        def handle_cast(self, mail, state):
+            gen_server.cast(self_pid(), "send the mail")
+            raise ConnectionError
+
+    simulate(start, Failing, lambda _: gen_server.cast("mailer", "first"))
+    assert counts_in(caplog) == [1]
+
+
+@pytest.mark.parametrize("own", ["warm up", 0])  # the other process casts the same object 0
+def test_one_cast_of_another_process_counts(caplog, own):
     class Starting(Mailer):
         def init(self, name):
-            gen_server.cast(self_pid(), "warm up")
+            gen_server.cast(self_pid(), own)
             return super().init(name)
 
     simulate(static, Starting, lambda _: fill(casts=1), supervisor.stop)

@@ -17,6 +17,7 @@ from otpy import (
     gen_statem,
     process,
     self_pid,
+    supervisor,
     task,
     timer,
 )
@@ -180,6 +181,21 @@ def test_the_timeout_of_a_traced_call_names_a_cycle_too(node):
     with TRACER.start_as_current_span("order"):
         gen_server.call("a", [("b", 60), ("a", 0.2)], 60)
     assert chain_in(errors[0]) == "aba"
+
+
+def test_the_next_step_of_a_traced_loop_is_no_dropped_cast(node, caplog, as_in_production):
+    class Poller(GenServer):
+        def handle_cast(self, test, state):
+            with TRACER.start_as_current_span("poll"):
+                gen_server.cast(self_pid(), test)
+            process.send(test, "polled")
+            process.sleep(3600)
+
+    tree = supervisor.start_link([Poller])
+    gen_server.cast(supervisor.which_children(tree)[0].pid, self_pid())
+    assert process.receive(str, timeout=60) == "polled"
+    supervisor.stop(tree)
+    assert "dropping" not in caplog.text
 
 
 def test_trace_03_the_span_of_the_server_begins_with_the_callback(node):
