@@ -29,7 +29,7 @@ WARNING = (
 
 
 def plain_starter() -> str | None:
-    """Describe the calling thread or task, or return None if it is a process on purpose."""
+    """Describe the calling plain thread or task; return None in any other kind of process."""
     me = current_or_none() or THREAD.implicit
     if me is not None and is_task(me):
         coroutine = me.task.get_coro() if me.implicit and me.task is not None else None
