@@ -12,12 +12,12 @@
 ``Node.stop`` stops the trees that have no host, with the same functions of ``behaviours``.
 """
 
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
 
 from otpy import gen_server, process
+from otpy._system import clocks
 from otpy._system.siblings import is_running, siblings
 from otpy.behaviours._singleton.claims import Claims, leave
 from otpy.behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, stop_in_time
@@ -61,7 +61,7 @@ class Host:
 
     def time_left(self) -> float:
         """Return the seconds that are left for the stop. The first call starts the countdown."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         self.until = min(self.until, now + self.shutdown)
         return max(0.0, self.until - now)
 

@@ -11,7 +11,6 @@ Each read replaces the roster as a whole, so the I/O thread needs no lock.
 """
 
 import threading
-import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -21,6 +20,7 @@ from msgspec.structs import asdict, replace
 from otpy._joining.meeting import Meeting
 from otpy._joining.roster import KEPT_TIME, Apart, Roster, Row, proof_of
 from otpy._joining.table import NodeTable, patiently
+from otpy._system import clocks
 from otpy.distribution._listing import KEY_REFUSED
 from otpy.distribution._machines.dialing import Entry
 from otpy.distribution.cookie import signing_key
@@ -160,16 +160,16 @@ class TableListing:
     # Renewing the row and reading the table, on the listing's thread.
 
     def _keep_row(self) -> None:
-        due = time.monotonic() + self.mesh.timings.row_interval
+        due = clocks.monotonic() + self.mesh.timings.row_interval
         with closing(self.table):
             while True:
-                self._wanted.wait(due - time.monotonic())
+                self._wanted.wait(due - clocks.monotonic())
                 self._wanted.clear()
                 if self._ending.is_set():
                     break
-                is_due = time.monotonic() >= due
+                is_due = clocks.monotonic() >= due
                 if is_due:
-                    due = time.monotonic() + self.mesh.timings.row_interval
+                    due = clocks.monotonic() + self.mesh.timings.row_interval
                 self._refresh(is_due)
                 self._ending.wait(READ_PAUSE)
             self.table.creates = False
@@ -221,7 +221,7 @@ class TableListing:
 
     def _read(self) -> list[Row]:
         rows = self.table.read()
-        self.roster = Roster(self._me, rows, self._proof, time.monotonic())
+        self.roster = Roster(self._me, rows, self._proof, clocks.monotonic())
         return rows
 
     # Checking public keys, on the I/O thread.
@@ -279,7 +279,7 @@ class TableListing:
         self.mesh.membership.set_scripts(self.roster.scripts())
         problem = self._problem("cluster_apart")
         if overdue := self._apart.overdue(
-            self._unconnected(), self.roster.read_at, time.monotonic()
+            self._unconnected(), self.roster.read_at, clocks.monotonic()
         ):
             problem.report(self._apart_text(overdue))
         else:

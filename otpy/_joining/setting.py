@@ -5,7 +5,6 @@ import ipaddress
 import os
 import re
 import secrets
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -18,6 +17,7 @@ from otpy._joining.listing import TableListing
 from otpy._joining.table import TIMEOUT, MySQLTable, NodeTable, PostgresTable, patiently
 from otpy._stores import address, mysql, postgres
 from otpy._stores.owner import without_node
+from otpy._system import clocks
 from otpy._system.sockets import plain_host, source_address
 from otpy.cluster.options import NodeOptions
 from otpy.distribution._listing import NoDatabase, is_none
@@ -104,7 +104,7 @@ def applied(
     """Yield the node's name and options. This implements ``distribution.start.joining``."""
     check_setting(options)
     _check_rest(name, options)
-    until = time.monotonic() + seconds
+    until = clocks.monotonic() + seconds
     database, cluster = database_of(options.cluster), address.unquoted(options.cluster_name)
     kind = patiently(partial(_present_kind, database), until)
     if kind not in TABLES:
@@ -141,7 +141,7 @@ def _present_kind(database: object) -> Kind:
     if not address.is_function(database):
         return kind_of(database)
     with without_node({}):
-        return address.Changing[Kind](database, kind_of).read(time.monotonic() + TIMEOUT)
+        return address.Changing[Kind](database, kind_of).read(clocks.monotonic() + TIMEOUT)
 
 
 def unique_name(short: str) -> str:

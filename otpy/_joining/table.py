@@ -5,7 +5,6 @@ database's clock is read. A later format may add columns with defaults. A later 
 ``format`` only in rows that this release must not use.
 """
 
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from threading import Event
@@ -17,6 +16,7 @@ from otpy._joining.roster import KEPT_TIME, Row
 from otpy._stores import api_roles, mysql, postgres
 from otpy._stores.dialer import Dialer
 from otpy._stores.owner import without_node
+from otpy._system import clocks
 from otpy.distribution._listing import STOP_ASKED, NoDatabase
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused
@@ -64,7 +64,7 @@ def patiently(work: Callable[[], T], until: float) -> T:
                 "the cluster's database cannot be used; check the URL in OTPY_CLUSTER or "
                 f"cluster=, and the password and the rights of its role: {why}"
             )
-        if time.monotonic() >= until:
+        if clocks.monotonic() >= until:
             raise NoDatabase(
                 "the cluster's database is not available; check the server, and the URL in "
                 f"OTPY_CLUSTER or cluster=: {why}"
@@ -117,7 +117,7 @@ class NodeTable(ABC):
     def local_address(self) -> str | None:
         """Return the local IP address of the database connection, or None for a Unix socket."""
         with without_node(self._state):
-            self.dialer.connected(time.monotonic() + TIMEOUT)
+            self.dialer.connected(clocks.monotonic() + TIMEOUT)
         return self.dialer.local_address
 
     def warn_if_exposed(self) -> None:  # noqa: B027 - only PostgreSQL has such roles
@@ -231,7 +231,7 @@ class MySQLTable(NodeTable):
         super().__init__(self.primary.dialer, cluster, creates)
 
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
-        return self.primary.ask(sql, values, time.monotonic() + TIMEOUT)[-1].rows
+        return self.primary.ask(sql, values, clocks.monotonic() + TIMEOUT)[-1].rows
 
     def _lacks_table(self, error: StoreError) -> bool:
         return mysql.code_of(error) == mysql.NO_TABLE

@@ -7,7 +7,6 @@ connections of a node share a call that is under way, so one that hangs costs fe
 import os
 import re
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
 from otpy._stores.owner import shared_state
+from otpy._system import clocks
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import BadArgument, StoreError, StoreRefused
@@ -102,7 +102,7 @@ class _Call(Future[Any]):
 
     def __init__(self, function: Callable[[], object], wait: float) -> None:
         super().__init__()
-        self.function, self.wait, self.expires = function, wait, time.monotonic() + wait
+        self.function, self.wait, self.expires = function, wait, clocks.monotonic() + wait
         threading.Thread(target=self._run, name="otpy-address", daemon=True).start()
 
     def _run(self) -> None:
@@ -128,11 +128,11 @@ class Changing(Generic[A]):
         calls = shared_state(_Calls)
         key = function_key(self.function)
         call = calls.get(key)
-        if call is None or time.monotonic() > call.expires:
+        if call is None or clocks.monotonic() > call.expires:
             wait = WAITS.first if call is None else WAITS.after(call.wait)
             call = calls[key] = _Call(self.function, wait)
         try:
-            error = call.exception(min(until - time.monotonic(), WAITS.longest))
+            error = call.exception(min(until - clocks.monotonic(), WAITS.longest))
         except TimeoutError:
             raise StoreError(f"{SOURCE} has not returned in time") from None
         calls.pop(key, None)

@@ -2,7 +2,6 @@
 
 import selectors
 import socket
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from ssl import SSLContext
@@ -11,6 +10,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from otpy._stores.address import Changing
 from otpy._stores.owner import own_socket
 from otpy._stores.route import Host, Route, is_socket_path, route_to
+from otpy._system import clocks
 from otpy._system.polling import READABLE, new_poll
 from otpy._system.sockets import set_tcp_option, unix_socket
 from otpy.terms.errors import StoreError, StoreRefused
@@ -104,7 +104,7 @@ class Dialer(Generic[A, C]):
         route, kind, failures = self.route, StoreError, list[str]()
 
         def share() -> float:
-            now, servers = time.monotonic(), max(1, route.servers - len(failures))
+            now, servers = clocks.monotonic(), max(1, route.servers - len(failures))
             return min(until, now + max(MIN_CONNECT_TIME, (until - now) / servers))
 
         for index in route.hosts():
@@ -124,9 +124,9 @@ class Dialer(Generic[A, C]):
                 else:
                     route.works(index, address)
                     return connection
-                if time.monotonic() >= until:
+                if clocks.monotonic() >= until:
                     break
-            if time.monotonic() >= until:
+            if clocks.monotonic() >= until:
                 break
         raise kind("; ".join(failures))
 
@@ -185,7 +185,7 @@ class Dialer(Generic[A, C]):
 
 def seconds_until(until: float) -> float:
     """Return the timeout of a socket for a deadline by the monotonic clock."""
-    return max(LEAST_TIMEOUT, until - time.monotonic())
+    return max(LEAST_TIMEOUT, until - clocks.monotonic())
 
 
 def _tune(plain: socket.socket) -> None:

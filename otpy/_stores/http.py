@@ -7,7 +7,6 @@ A request goes to one server: the first that takes the connection. If that gives
 import json
 import re
 import ssl
-import time
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -19,6 +18,7 @@ from otpy._stores.address import Changing, checked_address, is_function
 from otpy._stores.credentials import TlsFiles
 from otpy._stores.dialer import Dialer
 from otpy._stores.route import Host, is_socket_path
+from otpy._system import clocks
 from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.secrets import trimmed
 from otpy.terms.texts import shown, shown_address
@@ -146,7 +146,7 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
         self, method: str, path: str, timeout: float, body: Any = None, headers: Headers = None
     ) -> Answer:
         """Make a request, with ``body`` as JSON. Raises ``StoreError`` without an answer."""
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         if self.connection is not None and self._context is not self._tls():
             self.close()  # a server judges a certificate at each request, and it has been replaced
         while True:
@@ -179,21 +179,21 @@ class Http(Dialer[tuple[Endpoint, ...], HTTPConnection]):
         The first item is the status as bytes. Raises ``StoreError`` as ``ask``, also if the answer
         has not begun after ``first`` seconds, or if nothing comes for ``silence`` seconds.
         """
-        until = time.monotonic() + seconds
-        begun = time.monotonic() + first
+        until = clocks.monotonic() + seconds
+        begun = clocks.monotonic() + first
         self.close()
         connection, response = self.connected(begun), None
         try:
             response = self._send(connection, method, path, body, headers, begun)
             yield str(response.status).encode()
             rest = b""
-            while piece := _piece(connection, response, min(until, time.monotonic() + silence)):
+            while piece := _piece(connection, response, min(until, clocks.monotonic() + silence)):
                 *lines, rest = (rest + piece).split(b"\n")
                 yield from lines
             if rest:
                 yield rest
         except (OSError, HTTPException) as error:
-            if not (response and isinstance(error, TimeoutError) and time.monotonic() >= until):
+            if not (response and isinstance(error, TimeoutError) and clocks.monotonic() >= until):
                 raise StoreError(self.failed(error)) from None
         finally:
             if self.connection is connection:  # a generator may be closed late
@@ -263,6 +263,6 @@ def _piece(connection: HTTPConnection, response: HTTPResponse, until: float) -> 
 def _limit(connection: HTTPConnection, until: float) -> None:
     # After the last byte of an answer the connection may have closed its socket already.
     if connection.sock is not None:
-        if (left := until - time.monotonic()) <= 0:
+        if (left := until - clocks.monotonic()) <= 0:
             raise TimeoutError
         connection.sock.settimeout(left)

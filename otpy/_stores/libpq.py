@@ -11,7 +11,6 @@ import re
 import selectors
 import socket
 import sys
-import time
 from collections.abc import Callable
 
 import psycopg
@@ -22,6 +21,7 @@ from psycopg.pq.misc import find_libpq_full_path
 from otpy._stores.conninfo import Params
 from otpy._stores.dialer import wait
 from otpy._stores.owner import own_socket
+from otpy._system import clocks
 from otpy._system.libraries import linked_library
 
 # Relies on internals of psycopg: ``find_libpq_full_path``, libpq's ``PQsetErrorVerbosity`` through
@@ -62,7 +62,7 @@ def connect(params: Params, until: float) -> pq.abc.PGconn:
             event = selectors.EVENT_READ if reading else selectors.EVENT_WRITE
             with socket.socket(fileno=socket.dup(connection.socket)) as guard:
                 own_socket(guard)  # libpq may switch to a new socket at each step
-                left = until - time.monotonic()
+                left = until - clocks.monotonic()
                 if reading and connection.ssl_in_use and left > LONGEST_POLL:
                     wait(guard.fileno(), event, LONGEST_POLL)
                 elif not wait(guard.fileno(), event, left):

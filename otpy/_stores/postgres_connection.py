@@ -9,7 +9,6 @@ another connection to the server.
 
 import selectors
 import socket
-import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property
@@ -30,6 +29,7 @@ from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, READ_COMMITTED, 
 from otpy._stores.postgres_query import Query
 from otpy._stores.postgres_query import Row as Row
 from otpy._stores.route import is_socket_path
+from otpy._system import clocks
 from otpy.terms.errors import StoreError, StoreRefused
 from otpy.terms.secrets import without
 from otpy.terms.values import INFINITE
@@ -136,7 +136,7 @@ class Connection(psycopg.Connection[Row]):
             wanted = next(gen)
             while True:
                 ready = yield wanted
-                if time.monotonic() >= self.until:
+                if clocks.monotonic() >= self.until:
                     raise TimeoutError("no answer in time")
                 # Let libpq try even if the socket is not ready; see ``libpq.LONGEST_POLL``.
                 wanted = gen.send(ready or wanted)
@@ -183,7 +183,7 @@ class Connection(psycopg.Connection[Row]):
             # Also collect the notifications that libpq queued during ``ask``.
             while (notice := self.pgconn.notifies()) is not None:
                 payloads.append(notice.extra.decode(self.info.encoding))
-            left = until - time.monotonic()
+            left = until - clocks.monotonic()
             if payloads or left <= 0:
                 return payloads
             wait(self.fileno(), selectors.EVENT_READ, left)
@@ -236,7 +236,7 @@ class Database(Dialer[Conninfo, Connection]):
         retry would fail too. If the server has reported an error, that error is the exception's
         cause.
         """
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         while True:
             kept = self.connection
             connection = self.connected(until)

@@ -4,7 +4,6 @@ This module uses libpq directly, because psycopg's cursor cannot pause a query. 
 the cursor also takes more time than the server does.
 """
 
-import time
 from typing import Any
 
 import psycopg
@@ -14,6 +13,7 @@ from psycopg.pq import ExecStatus
 from psycopg.pq.abc import PGconn, PGresult
 
 from otpy._stores.libpq import LONGEST_POLL
+from otpy._system import clocks
 from otpy._system.polling import READABLE, WRITABLE, new_poll
 
 # Relies on internals of psycopg: ``error_from_result``, and ``set_pgresult`` and ``load_rows`` of a
@@ -61,7 +61,7 @@ class Query:
         pgconn = self._pgconn
         poll = new_poll()
         while True:
-            left = max(0.0, until - time.monotonic())
+            left = max(0.0, until - clocks.monotonic())
             poll.register(pgconn.socket, READABLE | WRITABLE if pgconn.flush() else READABLE)
             poll.poll(min(left, LONGEST_POLL) * 1000)
             pgconn.consume_input()

@@ -7,7 +7,6 @@ repeated unseen could outlast its deadline.
 import re
 import socket
 import ssl
-import time
 from typing import Any, cast
 
 import redis
@@ -17,6 +16,7 @@ from otpy._stores.address import Changing
 from otpy._stores.dialer import Dialer, seconds_until
 from otpy._stores.redis import RedisUrl
 from otpy._stores.route import Host
+from otpy._system import clocks
 from otpy.terms.errors import StoreError, StoreRefused
 
 # Relies on internals of redis-py: a connection's ``_connect``, ``_host_error`` and ``_parser``. If
@@ -204,7 +204,7 @@ class Primary(Dialer[RedisUrl, Connection]):
     def _follow(self, until: float) -> list[Host]:
         """Return the primary that the sentinels name within half of the time, or else the last."""
         try:
-            self._named = [self._ask_sentinel((time.monotonic() + until) / 2)]
+            self._named = [self._ask_sentinel((clocks.monotonic() + until) / 2)]
         except StoreError:
             if not self._named:
                 raise

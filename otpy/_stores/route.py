@@ -12,10 +12,10 @@ import ipaddress
 import itertools
 import socket
 import threading
-import time
 from collections.abc import Hashable, Sequence
 
 from otpy._stores.owner import shared_state
+from otpy._system import clocks
 
 REFRESH_WAIT = 0.1  # seconds for which a name with known addresses waits for the resolver
 ASSUMED_ADDRESSES = 2  # addresses of a name that has not been resolved yet
@@ -44,7 +44,7 @@ class Name:
                 lookup = threading.Thread(target=self._resolve, name="otpy-resolver", daemon=True)
                 lookup.start()
                 self._lookup = lookup
-        left = max(0.0, until - time.monotonic())
+        left = max(0.0, until - clocks.monotonic())
         lookup.join(min(left / 2, REFRESH_WAIT) if self.known else left)
         if known := self.known:
             return known

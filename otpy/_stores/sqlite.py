@@ -6,6 +6,7 @@ import time
 from abc import ABC
 from contextlib import suppress
 
+from otpy._system import clocks
 from otpy._system.kernel import lock_holders
 from otpy.runtime import resources
 from otpy.runtime._current import current_or_none
@@ -69,7 +70,7 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
 
         SQLite's own waiting tries too seldom to find the gaps that a busy node leaves.
         """
-        until = time.monotonic() + self.request_timeout
+        until = clocks.monotonic() + self.request_timeout
         self._wait_for_locks(connection, 0.0)
         try:
             while True:
@@ -77,7 +78,7 @@ class SqliteFile(ABC):  # cron's UnknownDatabase can only become a class with th
                     connection.execute(statement)
                     return
                 except sqlite3.OperationalError as error:
-                    if not is_locked(error) or time.monotonic() > until:
+                    if not is_locked(error) or clocks.monotonic() > until:
                         raise
                 time.sleep(LOCK_PAUSE)
         finally:

@@ -71,6 +71,7 @@ connection to your server, which passes it to ``task.start_link``.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from otpy._system.frozen_time import dir_hidden_from_freezes
 from otpy.aio import (
     agent,
     dynamic_supervisor,
@@ -205,4 +206,4 @@ __all__ = [
     "view",
     "wait_response",
 ]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+__dir__ = dir_hidden_from_freezes(__all__)  # ``dir()`` lists only the public names

@@ -22,6 +22,7 @@ from otpy.gen_statem import Actions, GenStatem, Ok
 from otpy.gen_statem._loop import StatemLoop
 from otpy.process import Dest
 from otpy.runtime._default import check_node
+from otpy.runtime._loop_timers import call_later
 from otpy.runtime.arguments import check_function, check_number, check_timeout, check_wanted
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
@@ -291,9 +292,13 @@ async def wait_for_node(node: Node, /, timeout: Seconds | None = None) -> Any:
         with suppress(RuntimeError):  # the loop is closed, so no task waits any more
             loop.call_soon_threadsafe(stopped.set)
 
-    with node.stopping.waking(wake), suppress(TimeoutError):
-        async with asyncio.timeout(timeout):
+    timer = None if timeout is None else call_later(node, loop, timeout, stopped.set)
+    try:
+        with node.stopping.waking(wake):
             await stopped.wait()
+    finally:
+        if timer is not None:
+            timer.cancel()
     return node.wait(0)
 
 

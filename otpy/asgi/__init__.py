@@ -18,7 +18,6 @@ import asyncio
 import signal
 import sys
 import threading
-import time
 from collections.abc import (
     AsyncGenerator,
     Awaitable,
@@ -43,6 +42,7 @@ from typing import Any, Unpack
 from otpy import process
 from otpy import supervisor as plain
 from otpy._host import LEAST_STEP_TIME, WebHost
+from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
 from otpy.aio import _run, receive, supervisor
@@ -512,7 +512,7 @@ class Lifespan:
 
     def _complain(self) -> None:
         """Log that requests arrive without a lifespan: at the first one, then ever more rarely."""
-        self._next_complaint = time.monotonic() + self._interval
+        self._next_complaint = clocks.monotonic() + self._interval
         self._interval = REPEATS.after(self._interval)
         program = Path(sys.argv[0] if sys.argv else "")
         LOG.error(
@@ -525,7 +525,7 @@ class Lifespan:
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if scope["type"] != "lifespan":
-            if time.monotonic() >= self._next_complaint:
+            if clocks.monotonic() >= self._next_complaint:
                 self._complain()
             await self._app(scope, receive, send)
             return

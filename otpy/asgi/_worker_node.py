@@ -7,6 +7,7 @@ from copy import copy
 from pathlib import Path
 from typing import Any
 
+from otpy._system import clocks
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import start_with
 from otpy.discovery import Dns, LocalDirectory
@@ -96,14 +97,14 @@ def worker_node(
         own = f"{short}-{os.getpid()}@{host}"
         if not port:
             return start(own)
-        until = time.monotonic() + PORT_TIME
+        until = clocks.monotonic() + PORT_TIME
         while True:
             try:
                 return start(first, port)
             except (AddressInUse, NodeNameTaken) as error:
                 if _port_of(first, directory) == port:
                     return start(own)  # another worker of this host has them
-                if time.monotonic() >= until:
+                if clocks.monotonic() >= until:
                     return _start_elsewhere(start, first, own, port, error)
             time.sleep(PORT_POLL)
 

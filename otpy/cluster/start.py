@@ -4,13 +4,13 @@ import errno
 import os
 import queue
 import threading
-import time
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 from otpy import gen_server, global_
+from otpy._system import clocks
 from otpy._system.clocks import LONGEST_WAIT
 from otpy.cluster.options import NodeOptions
 from otpy.discovery import Opens, Strategy
@@ -51,7 +51,7 @@ MEET_TIME = 15.0
 
 def meet(node: Node, mesh: Mesh, seconds: float) -> None:
     """Connect to the nodes that discovery finds and learn their names, within ``seconds``."""
-    deadline = time.monotonic() + min(seconds, LONGEST_WAIT)
+    deadline = clocks.monotonic() + min(seconds, LONGEST_WAIT)
     _learn_names(node, _reach(mesh, deadline), deadline)
 
 
@@ -66,7 +66,7 @@ def _learn_names(node: Node, met: list[str], deadline: float) -> None:
 
 
 def _reach(mesh: Mesh, deadline: float) -> list[str]:
-    found = mesh.discovery.first(max(0.0, deadline - time.monotonic()))
+    found = mesh.discovery.first(max(0.0, deadline - clocks.monotonic()))
     addresses = {entry.address for entry in found}
     answers: queue.SimpleQueue[tuple[str, bool]] = queue.SimpleQueue()
     results: dict[str, bool] = {}
@@ -84,7 +84,7 @@ def _reach(mesh: Mesh, deadline: float) -> list[str]:
         if len(results) == len(tried):
             break
         try:
-            name, connected = answers.get(timeout=max(0.0, deadline - time.monotonic()))
+            name, connected = answers.get(timeout=max(0.0, deadline - clocks.monotonic()))
         except queue.Empty:
             break
         results[name] = connected
@@ -98,7 +98,7 @@ def _learn(node: Node, met: list[str], deadline: float) -> None:
     with node.attached():
         for name in met:
             try:
-                left = max(0.0, deadline - time.monotonic())
+                left = max(0.0, deadline - clocks.monotonic())
                 gen_server.call(SERVER, ("sync", name), timeout=left)
             except CallExit:
                 continue  # the node is gone, has no name server, or takes too long
@@ -290,6 +290,6 @@ def start_global_names(node: Node, mesh: Mesh, options: NodeOptions, folder: Fol
             MEET_TIME if seconds == SYNC_NODES_TIMEOUT else min(seconds, LONGEST_WAIT)
         )
         if seconds > 0:
-            _learn_names(node, mesh.nodes(), time.monotonic() + mesh.tick)
+            _learn_names(node, mesh.nodes(), clocks.monotonic() + mesh.tick)
     elif options.network is None and seconds > 0:
         meet(node, mesh, seconds)

@@ -15,9 +15,11 @@ during a commit. In a coroutine, write ``await aio.cron.add(...)`` and so on.
 
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Any, Unpack
 
+from otpy._system.dates import datetime
+from otpy._system.frozen_time import unfrozen
 from otpy.cron import client
 from otpy.cron._machines.expressions import BadExpression
 from otpy.cron._machines.raft_ledger import RaftLedger
@@ -233,7 +235,7 @@ def backfill(
         given: object = at
         if not isinstance(given, datetime) or given.tzinfo is None:
             raise BadArgument(f"{what}={shown(at)}; expected a datetime with a time zone")
-    found: int = _ask(cron, ledger, "backfill", name, since, until)
+    found: int = _ask(cron, ledger, "backfill", name, unfrozen(since), unfrozen(until))
     return found
 
 

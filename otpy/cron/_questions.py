@@ -2,11 +2,11 @@
 
 import secrets
 from collections.abc import Iterator
-from datetime import datetime
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from otpy import gen_server
+from otpy._system.dates import datetime
 from otpy.cron.ledger import SlotRow
 from otpy.cron.overview import EntryInfo, arguments_text, seconds_of
 from otpy.inspection.answers import Subjects

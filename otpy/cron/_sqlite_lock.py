@@ -6,11 +6,11 @@ another thread rolls its transaction back.
 
 import sqlite3
 import threading
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 
 from otpy._stores.sqlite import LOCKED
+from otpy._system import clocks
 from otpy.terms.errors import StoreError
 
 RUNNING_TIME = 0.5  # seconds after its last sign for which a statement may still be running
@@ -39,7 +39,7 @@ class JobLock:
         """Surround the statements of a job. Raises ``StoreError`` if ``revoke`` has undone them."""
         connection.set_trace_callback(self._note_activity)
         connection.set_progress_handler(self._note_activity, PROGRESS_STEPS)
-        self.since = self._active_at = time.monotonic()
+        self.since = self._active_at = clocks.monotonic()
         self._is_revoked, self._connection = False, connection
         try:
             yield
@@ -57,7 +57,7 @@ class JobLock:
             raise StoreError("slot.transaction() was rolled back: its job was killed")
 
     def _note_activity(self, *_: object) -> None:
-        self._active_at = time.monotonic()
+        self._active_at = clocks.monotonic()
 
     def revoke(self) -> None:
         """Roll the transaction back from another thread, or at least interrupt its statement."""
@@ -67,7 +67,7 @@ class JobLock:
                 return
             self._is_revoked = True
             with suppress(sqlite3.Error):  # the interrupted statement has not ended yet
-                if time.monotonic() - self._active_at < RUNNING_TIME:
+                if clocks.monotonic() - self._active_at < RUNNING_TIME:
                     connection.interrupt()
                 # Outside a transaction the job's next statements would commit one by one.
                 connection.execute("PRAGMA query_only = ON")

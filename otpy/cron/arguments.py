@@ -6,7 +6,7 @@ a row can make a node import or call nothing. JSON's objects are used for tags: 
 
 import base64
 from collections.abc import Callable, Mapping, Sequence
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -14,6 +14,8 @@ from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from otpy._system.dates import date, datetime
+from otpy._system.frozen_time import unfrozen
 from otpy.cron.callables import POSITIONAL
 from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument
@@ -51,6 +53,7 @@ SCALARS: Mapping[type, tuple[Callable[[Any], Any], Callable[[Any], Any]]] = {
         lambda parts: timedelta(*parts),
     ),
 }
+ZONED = (datetime, time)
 READERS = {kind.__name__: read for kind, (_, read) in SCALARS.items()}
 CONTAINERS: Mapping[str, Callable[[Any], Any]] = {
     "tuple": tuple,
@@ -62,12 +65,13 @@ CONTAINERS: Mapping[str, Callable[[Any], Any]] = {
 
 def encode(value: Any, path: str, depth: int = 0) -> Any:
     """Return a value as plain JSON data. Raises ``BadArgument``, which names it by ``path``."""
+    value = unfrozen(value)
     kind: Any = type(value)  # pyright: ignore[reportUnknownVariableType]
     if kind is int and value.bit_length() > MAX_INT_BITS:
         raise BadArgument(f"{path} cannot be stored: it has too many digits; pass it as bytes")
     if value is None or kind in (bool, int, float, str):
         return value
-    if kind in (datetime, time) and not _has_known_zone(value):
+    if kind in ZONED and not _has_known_zone(value):
         raise BadArgument(f"{path} cannot be stored with its kind of time zone; convert it to UTC")
     if kind in SCALARS:
         return {kind.__name__: SCALARS[kind][0](value)}

@@ -1,8 +1,10 @@
 """The life of a slot as a node sees it: due, claimed, ended."""
 
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Literal, NamedTuple
+
+from otpy._system.dates import datetime
 
 State = Literal["waiting", "claimed", "done", "failed", "skipped", "interrupted"]
 

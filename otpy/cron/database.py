@@ -7,10 +7,11 @@ tables. So the tables of format 1 never change, and further ones come from ``_mi
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, timedelta
 from itertools import chain
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
+from otpy._system.dates import datetime
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.texts import shown
 

@@ -14,8 +14,9 @@ has lost its rows. Transactions work the pending entries off in steps.
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import timedelta
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.deploy import renamed, renamed_beside
 from otpy.cron._machines.slots import MAX_ROWS, latest, plan_of
 from otpy.cron.claims import Due

@@ -5,7 +5,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, InitVar, dataclass, replace
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, timedelta, tzinfo
 from difflib import get_close_matches
 from pathlib import Path
 from types import MethodType
@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypedDict, Unpack, get_args
 from zoneinfo import ZoneInfo
 
 from otpy._stores.address import unquoted
+from otpy._system.dates import datetime
 from otpy.cron._machines.expressions import (
     REBOOT,
     BadExpression,

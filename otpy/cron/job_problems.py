@@ -8,9 +8,10 @@ does so for all its entries, because a job may have killed the node that knew.
 import logging
 from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, replace
-from datetime import datetime, timedelta
+from datetime import timedelta
 from itertools import islice
 
+from otpy._system.dates import datetime
 from otpy.cron.database import EPOCH, instant
 from otpy.cron.ledger import Claim, Turn
 from otpy.runtime.logger import logger

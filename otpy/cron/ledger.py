@@ -26,9 +26,9 @@ import threading
 from collections.abc import Collection, Generator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Any, NoReturn
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import DIED, Terms
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id

@@ -7,13 +7,13 @@ of a client that falls silent, and so frees its locks.
 
 import math
 import threading
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy._system import clocks
+from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron.database import (
     SCHEMA,
@@ -87,7 +87,7 @@ class MySQLTransaction:
     def send(self) -> "Result":
         """Run the statements that wait; return the result of the last one."""
         message, self.unsent = ";\n".join(self.unsent), []
-        until = time.monotonic() + self.timeout
+        until = clocks.monotonic() + self.timeout
         if self.unchecked is None:
             return self.connection.ask(message, until)[-1]
         *_, result, flags = self.connection.ask(f"{message};\n{IS_READ_ONLY}", until)
@@ -123,12 +123,12 @@ class JobTransaction(MySQLTransaction):
     def send(self) -> "Result":
         self.end_heartbeat()  # what the ledger writes locks the row of the slot, and others wait
         statements, self.unsent = self.unsent, []
-        until = time.monotonic() + self.timeout
+        until = clocks.monotonic() + self.timeout
         return [self.connection.ask(one, until) for one in statements][-1][-1]
 
     def _beat(self, idle_limit: float) -> None:
         while not self._stopped.wait(HEARTBEAT_INTERVAL) and self.connection.open:
-            self.connection.keep_alive(time.monotonic() + idle_limit)
+            self.connection.keep_alive(clocks.monotonic() + idle_limit)
 
 
 class MySQLDatabase(Database):
@@ -167,7 +167,7 @@ class MySQLDatabase(Database):
         if not all(map(self._migrate, ADDED_TABLES, added)) and not self._is_checked:
             LOG.warning(NOT_MIGRATED)
         if not self._is_checked:
-            for risk in self._primary.risks(time.monotonic() + self.request_timeout):
+            for risk in self._primary.risks(clocks.monotonic() + self.request_timeout):
                 where = self._primary.dialer.where
                 LOG.warning("cron may repeat or lose slots, because of %s: %s", where, risk)
             self._is_checked = True
@@ -260,7 +260,7 @@ class MySQLDatabase(Database):
         import pymysql
 
         primary = primary_of(self.url, for_jobs=True)
-        connection = primary.dialer.connected(time.monotonic() + self.request_timeout)
+        connection = primary.dialer.connected(clocks.monotonic() + self.request_timeout)
         made = JobTransaction(connection, self.request_timeout, self.idle_limit)
         self.is_lost = False
         try:
@@ -283,27 +283,27 @@ class MySQLDatabase(Database):
         return True  # at repeatable read, MariaDB refuses to change a row that is newer
 
     def _ask(self, statement: str) -> list[Row]:
-        return self._primary.ask(statement, {}, time.monotonic() + self.request_timeout)[0].rows
+        return self._primary.ask(statement, {}, clocks.monotonic() + self.request_timeout)[0].rows
 
     def _connected(self) -> "Connection":
         """Return a connection to a server that takes writes, and compare the clocks."""
         dialer = self._primary.dialer
-        if dialer.connection is None or time.monotonic() > self._checked_at + CHECK_INTERVAL:
+        if dialer.connection is None or clocks.monotonic() > self._checked_at + CHECK_INTERVAL:
             self._ask_with_time()
-        return dialer.connected(time.monotonic() + self.request_timeout)
+        return dialer.connected(clocks.monotonic() + self.request_timeout)
 
     def _ask_with_time(self, *queries: str) -> list[list[Row]]:
         """Return the rows of each query, and compare the clocks in the same round trip."""
         message = "; ".join([*queries, f"SELECT {NOW}"])
-        *results, clock = self._primary.ask(message, {}, time.monotonic() + self.request_timeout)
-        self._checked_at = time.monotonic()
+        *results, clock = self._primary.ask(message, {}, clocks.monotonic() + self.request_timeout)
+        self._checked_at = clocks.monotonic()
         self._ahead = clock.rows[0][0] / span(1.0) - self._checked_at
         return [result.rows for result in results]
 
     def now(self) -> datetime:
         if self._ahead is None:
             self._connected()
-        return datetime.fromtimestamp(time.monotonic() + (self._ahead or 0.0), UTC)
+        return utc_time(clocks.monotonic() + (self._ahead or 0.0))
 
     def again(self) -> "MySQLDatabase":
         other = MySQLDatabase(self.url)

@@ -2,9 +2,10 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Any, Literal
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.slots import STILL_RUNNING
 from otpy.cron.database import instant
 from otpy.cron.definition import Definition

@@ -11,16 +11,16 @@ here, and several statements travel as one message.
 
 import re
 import threading
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, nullcontext, suppress
-from datetime import UTC, datetime
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
 from otpy._stores.dialer import has_ended
 from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY, database_of
+from otpy._system import clocks
+from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
 from otpy.cron.database import (
     SCHEMA,
@@ -123,7 +123,7 @@ class PostgresTransaction(EncodedTransaction):
         """Make a change, and return the number of rows."""
         self.write(sql, *values)
         message, self._unsent = ";\n".join(self._unsent), []
-        self.connection.until = time.monotonic() + self.database.request_timeout
+        self.connection.until = clocks.monotonic() + self.database.request_timeout
         self._cursor.execute(message.encode(self.connection.info.encoding))
         while self._cursor.nextset():
             pass
@@ -418,7 +418,7 @@ class PostgresDatabase(Database):
 
         connection = self._connected()
         made = PostgresTransaction(self, connection)
-        connection.until = time.monotonic() + self.request_timeout
+        connection.until = clocks.monotonic() + self.request_timeout
         has_begun = has_timed_out = False
         try:
             with connection.transaction():
@@ -434,10 +434,12 @@ class PostgresDatabase(Database):
                 try:
                     yield made
                 finally:
-                    connection.until = time.monotonic() + self.request_timeout
+                    connection.until = clocks.monotonic() + self.request_timeout
                     self._heartbeat.stop()
         except (psycopg.Error, TimeoutError) as error:
-            has_timed_out = isinstance(error, TimeoutError) and time.monotonic() >= connection.until
+            has_timed_out = (
+                isinstance(error, TimeoutError) and clocks.monotonic() >= connection.until
+            )
             if has_begun:
                 raise
             raise self._error(error) from error
@@ -451,23 +453,23 @@ class PostgresDatabase(Database):
     def _connected(self) -> "Connection":
         """Return a connection that works, and compare the clocks."""
         kept = self._connections.connection
-        is_due = time.monotonic() > self._checked_at + CHECK_INTERVAL
+        is_due = clocks.monotonic() > self._checked_at + CHECK_INTERVAL
         if kept is None or is_due or kept.closed or has_ended(kept.guard):
             self._ask_with_time()
-        return self._connections.connected(time.monotonic() + self.request_timeout)
+        return self._connections.connected(clocks.monotonic() + self.request_timeout)
 
     def _ask_with_time(self, *statements: str) -> list[list[Row]]:
         """Return the rows of each query, and compare the clocks in the same round trip."""
         message: Any = "; ".join([*statements, CLOCK])
         *results, ((server,),) = self._connections.ask(message, {}, self.request_timeout)
-        self._checked_at = time.monotonic()
+        self._checked_at = clocks.monotonic()
         self._ahead = server - self._checked_at
         return results
 
     def now(self) -> datetime:
         if self._ahead is None:
             self._connected()
-        return datetime.fromtimestamp(time.monotonic() + (self._ahead or 0.0), UTC)
+        return utc_time(clocks.monotonic() + (self._ahead or 0.0))
 
     def again(self) -> "PostgresDatabase":
         # A job may change the search path of this connection.

@@ -9,11 +9,11 @@ a node has.
 import sqlite3
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from otpy import ra
+from otpy._system.dates import datetime, utc_time
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes, changes_since, whole
 from otpy.cron._raft_envelopes import Envelopes
 from otpy.cron.database import Database, check_format, stored_format
@@ -176,8 +176,8 @@ class RaftDatabase(Database):
 
     def now(self) -> datetime:
         if self._clock is None:
-            return datetime.fromtimestamp(current().node.clock.wall(), UTC)
-        return datetime.fromtimestamp(self._clock.now() + self._ahead, UTC)
+            return utc_time(current().node.clock.wall())
+        return utc_time(self._clock.now() + self._ahead)
 
     def again(self) -> "RaftDatabase":
         return RaftDatabase(self.cluster, self.nodes)

@@ -12,10 +12,11 @@ import sqlite3
 import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
 from typing import Any
 
 from otpy._stores.redis import primary_of
+from otpy._system import clocks
+from otpy._system.dates import datetime, utc_time
 from otpy.cron import row_copy
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes
 from otpy.cron._redis_history import History, as_json
@@ -62,7 +63,7 @@ class RedisDatabase(Database):
             self._is_checked = True
 
     def _risks(self) -> list[str]:
-        until = time.monotonic() + self.request_timeout
+        until = clocks.monotonic() + self.request_timeout
         connection = self._primary.connected(until)
         risks = self._primary.risks(connection, until)
         when = self._primary.setting(connection, "appendfsync", until)
@@ -136,7 +137,7 @@ class RedisDatabase(Database):
         """Bring the copy up to date, and take the lock for ``who`` unless that is empty."""
         locked_since: float | None = None
         while True:
-            until = time.monotonic() + self.request_timeout
+            until = clocks.monotonic() + self.request_timeout
             connection = self._primary.connected(until)
             server = connection.info.get("run_id", ""), secrets.token_hex(8)
             known = self._epoch, self._number, self._since
@@ -145,7 +146,7 @@ class RedisDatabase(Database):
             if answer is None:  # the server is still building its indexes
                 continue
             outcome, now, epoch, is_anew, number, since, page = answer
-            self._ahead = now / span(1.0) - time.monotonic()
+            self._ahead = now / span(1.0) - clocks.monotonic()
             if is_anew:
                 self._epoch = ""
                 row_copy.remove_rows(copy)
@@ -154,11 +155,11 @@ class RedisDatabase(Database):
             if outcome == "ready":
                 return
             if outcome == "locked":
-                locked_since = locked_since or time.monotonic()
-                if time.monotonic() > locked_since + LOCK_TIME + self.request_timeout:
+                locked_since = locked_since or clocks.monotonic()
+                if clocks.monotonic() > locked_since + LOCK_TIME + self.request_timeout:
                     where = self._primary.where
                     raise StoreError(f"{where}: other nodes keep the ledger locked")
-                time.sleep(LOCK_PAUSE + (time.monotonic() - locked_since) / 20)
+                time.sleep(LOCK_PAUSE + (clocks.monotonic() - locked_since) / 20)
 
     def _send(self, who: str, changes: Changes) -> Any:
         texts = [as_json(one) if one else "" for change in changes.items() for one in change]
@@ -174,14 +175,14 @@ class RedisDatabase(Database):
         self._number = number
 
     def _ask(self, *command: object) -> Any:
-        until = time.monotonic() + self.request_timeout
+        until = clocks.monotonic() + self.request_timeout
         return self._primary.ask(self._primary.connected(until), until, *command)
 
     def now(self) -> datetime:
         if self._ahead is None:
             seconds, microseconds = map(int, self._ask("TIME"))
-            self._ahead = seconds + microseconds / span(1.0) - time.monotonic()
-        return datetime.fromtimestamp(time.monotonic() + self._ahead, UTC)
+            self._ahead = seconds + microseconds / span(1.0) - clocks.monotonic()
+        return utc_time(clocks.monotonic() + self._ahead)
 
     def again(self) -> "RedisDatabase":
         return RedisDatabase(self.url)

@@ -15,15 +15,16 @@ The ledger has one lock, so a node uses the cheapest of these steps that can do 
 | a turn            | if there is something else to write               | for several round trips  |
 """
 
-import time
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import timedelta
 from logging import ERROR, WARNING
 from math import inf
 from typing import Any
 
 from otpy import gen_server, process
 from otpy._stores.tables import report_vanished
+from otpy._system import clocks
+from otpy._system.dates import datetime
 from otpy.behaviours._singleton.claims import is_leaving
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
@@ -385,7 +386,7 @@ class Scheduler:
             is_dead = pid is not None and pid not in self.node.procs
             database.enforce_limit(is_dead or self.jobs.has_ended(claim))
             since = database.locked_since
-            if since is not None and time.monotonic() - since >= self.database.request_timeout:
+            if since is not None and clocks.monotonic() - since >= self.database.request_timeout:
                 raise StoreError(
                     f"the job {claim.id} keeps it locked inside slot.transaction(). Do slow work "
                     "before that block; if the job may hang, give its entry a timeout"

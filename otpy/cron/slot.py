@@ -4,9 +4,10 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field, replace
-from datetime import datetime
 from typing import Any, NoReturn, TypeVar
 
+from otpy._system import clocks
+from otpy._system.dates import datetime
 from otpy.cron._sqlite_lock import is_locked_out
 from otpy.cron.ledger import Claim, End, Ledger, Turn
 from otpy.runtime._current import current_or_none
@@ -173,7 +174,7 @@ class SlotTransaction:
             return turn.is_done(self.claim)
 
     def _patiently(self, action: Callable[[], T]) -> T:
-        me, until = current_or_none(), time.monotonic() + self.database.idle_limit
+        me, until = current_or_none(), clocks.monotonic() + self.database.idle_limit
         while True:
             try:
                 return action()
@@ -182,7 +183,7 @@ class SlotTransaction:
                     raise
                 # While the file is locked, no node can take the claim away.
                 waits_for_lock = is_locked_out(error) and me is not None and me.alive
-                if time.monotonic() >= until + (LOCK_WAIT if waits_for_lock else 0.0):
+                if clocks.monotonic() >= until + (LOCK_WAIT if waits_for_lock else 0.0):
                     self.effect.is_cut_off = True
                     raise
             time.sleep(RETRY_INTERVAL)

@@ -12,10 +12,11 @@ import time
 import weakref
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
 from typing import Any
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
+from otpy._system import clocks
+from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron.database import (
@@ -70,7 +71,7 @@ class SqliteDatabase(SqliteFile, Database):
         was_emptied = is_small = False
         with suppress(OSError):
             found = os.stat(self.path)
-            was_emptied = not found.st_size and time.time() - found.st_mtime > CREATION_TIME
+            was_emptied = not found.st_size and clocks.unix_time() - found.st_mtime > CREATION_TIME
             is_small = found.st_size <= MAX_CHECKED_BYTES
         is_checked, is_new = self._connection is not None, self._create()
         if not is_new:
@@ -163,7 +164,8 @@ class SqliteDatabase(SqliteFile, Database):
             self._job_lock.revoke()
 
     def now(self) -> datetime:
-        return datetime.fromtimestamp(time.time(), UTC)
+        # Unlike otpy's own clock, this one follows a test that freezes or moves the time.
+        return utc_time(time.time())  # noqa: TID251
 
     def again(self) -> "SqliteDatabase":
         return SqliteDatabase(self.path)

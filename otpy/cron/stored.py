@@ -23,10 +23,11 @@ ledger loses changes. For that case a node also reads the time again when it ren
 import hashlib
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from datetime import UTC
 from itertools import pairwise
 from typing import Any
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.intervals import Interval, is_once, read_times
 from otpy.cron._machines.slots import REMOVED_REASON, own_key, split_key
 from otpy.cron._migrations import DEFINITIONS

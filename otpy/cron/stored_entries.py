@@ -7,11 +7,12 @@ replaced slot as an entry of its own, under ``own_key``. Entries that are not du
 
 from collections.abc import Collection, Container, Iterable, Mapping
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import timedelta
 from difflib import get_close_matches
 from functools import partial
 from logging import ERROR
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.slots import Terms, own_key, split_key
 from otpy.cron.claims import Claim, Due
 from otpy.cron.database import chunks

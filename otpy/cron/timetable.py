@@ -2,8 +2,9 @@
 
 import heapq
 from collections.abc import Iterable
-from datetime import datetime, timedelta
+from datetime import timedelta
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.slots import Plan, delay, plan
 from otpy.cron.claims import Due, slot_id
 from otpy.cron.entry import Planned

@@ -1,9 +1,7 @@
 """The ledger that a URL names, or that a crontab has without one."""
 
-import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from datetime import datetime
 from typing import Any
 
 from otpy._stores.address import (
@@ -17,6 +15,8 @@ from otpy._stores.address import (
 from otpy._stores.mysql import is_mysql_url
 from otpy._stores.postgres import CONNINFO, is_postgres_url
 from otpy._stores.redis import is_redis_url
+from otpy._system import clocks
+from otpy._system.dates import datetime
 from otpy.cron.database import Database, Transaction
 from otpy.cron.default_ledger import DefaultDatabase
 from otpy.cron.entry import Planned
@@ -93,7 +93,7 @@ class UnknownDatabase(Database):
         return found if self._schema is None else found.in_schema(self._schema)
 
     def _known(self) -> Database:
-        found = Changing(self._function, self._at).read(time.monotonic() + self.request_timeout)
+        found = Changing(self._function, self._at).read(clocks.monotonic() + self.request_timeout)
         vars(self).update(vars(found))
         object.__setattr__(self, "__class__", type(found))
         return self

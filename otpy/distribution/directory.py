@@ -20,7 +20,6 @@ import secrets
 import stat
 import sys
 import threading
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import quote
@@ -28,6 +27,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import asdict
 
+from otpy._system import clocks
 from otpy._system.files import remove_file, rename_to_new, replace_file, when_free
 from otpy._system.locks import is_locked
 from otpy._system.signals import process_exists
@@ -242,7 +242,7 @@ class Directory:
             read = [self._read(file) for file in sorted(self.path.glob("*.json"))]
             self._files = [held for held in read if held is not None]
             # Another change at nearly the same instant may not change the modification time.
-            settled = abs(time.time() - changed / 1e9) > MTIME_RESOLUTION
+            settled = abs(clocks.unix_time() - changed / 1e9) > MTIME_RESOLUTION
             self._read_at = changed if settled else None
         found = [
             held.entry if held.runs() else self._alive(held.file)  # a new node may have the name

@@ -17,13 +17,13 @@ session may arrive after that.
 
 import gc
 import threading
-import time
 from collections.abc import Callable, Generator
 from functools import partial
 from typing import Any, Protocol
 
 import msgspec
 
+from otpy._system import clocks
 from otpy.distribution._machines.interleaving import Entry, LargeMessage, SendQueue
 from otpy.distribution.codec import (
     PLAIN,
@@ -463,11 +463,11 @@ class Inbox:
 
     def close(self) -> None:
         """End the session. Messages that can be read in a moment are still delivered."""
-        last = time.monotonic() + LAST_WAIT
+        last = clocks.monotonic() + LAST_WAIT
         for _ in range(self.last_steps):
             self.was_read.clear()
             if self._step() and not (
-                self.lanes.lanes and self.was_read.wait(max(0.0, last - time.monotonic()))
+                self.lanes.lanes and self.was_read.wait(max(0.0, last - clocks.monotonic()))
             ):
                 break
         self.lanes = SendQueue()

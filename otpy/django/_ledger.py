@@ -3,13 +3,13 @@
 import re
 from collections.abc import Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from datetime import datetime
 from typing import Any
 
 from django import db
 from django.db import transaction
 
 from otpy._stores.tables import TABLES
+from otpy._system.dates import datetime
 from otpy.cron import mysql, postgres
 from otpy.cron._sqlite_lock import JobLock
 from otpy.cron.database import Database, Row, Transaction

@@ -12,6 +12,7 @@ from django.db.backends.signals import connection_created
 from django.dispatch import receiver
 
 from otpy._stores.sqlite import LOCK_PAUSE
+from otpy._system import clocks
 from otpy.django._settings import is_testing
 from otpy.horde._storage.sql import TIMEOUT, Change, UserRows
 from otpy.horde._storage.sqlite import Memory
@@ -49,12 +50,12 @@ def _when_unlocked(attempt: Callable[[], T]) -> T:
 
     SQLite itself waits for a lock only if the database is a file.
     """
-    until = time.monotonic() + TIMEOUT
+    until = clocks.monotonic() + TIMEOUT
     while True:
         try:
             return attempt()
         except (OperationalError, StoreError) as error:
             code = getattr(error.__context__, "sqlite_errorcode", None)
-            if code != sqlite3.SQLITE_LOCKED_SHAREDCACHE or time.monotonic() > until:
+            if code != sqlite3.SQLITE_LOCKED_SHAREDCACHE or clocks.monotonic() > until:
                 raise
         time.sleep(LOCK_PAUSE)

@@ -155,6 +155,7 @@ neither revokes nor reports them.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from otpy._system.frozen_time import dir_hidden_from_freezes
 from otpy.election._elector import LeaderChanged
 from otpy.election._fence.api import fence
 from otpy.election._in_database import in_database
@@ -210,4 +211,4 @@ __all__ = [
     "once",
     "resign",
 ]
-__dir__ = __all__.copy  # ``dir()`` lists only the public names
+__dir__ = dir_hidden_from_freezes(__all__)  # ``dir()`` lists only the public names

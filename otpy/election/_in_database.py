@@ -6,7 +6,6 @@ They are named after their databases, because listings and messages show an elec
 """
 
 import os
-import time
 from abc import abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -16,6 +15,7 @@ from typing import Any
 from otpy import process
 from otpy._stores.address import Changing, Url, UrlObject, is_function, plain_url, unquoted
 from otpy._stores.databases import database_at
+from otpy._system import clocks
 from otpy.election import mysql, postgres
 from otpy.election._lock import WithLock
 from otpy.election._machine import DEADLINES_PER_TTL
@@ -189,7 +189,7 @@ class Database(Replaceable, ServerElection):
         return LazyWatch(lambda: self._resolved().watch(candidate, now))
 
     def _real(self) -> StoreElection:
-        deadline = time.monotonic() + self.seconds / DEADLINES_PER_TTL
+        deadline = clocks.monotonic() + self.seconds / DEADLINES_PER_TTL
         return Changing(self.function, self._at).read(deadline)._real()
 
     def _at(self, url: object) -> Replaceable:

@@ -16,7 +16,6 @@ function also runs under a lock that lasts as long as a connection. The rules:
 import hashlib
 import socket
 import threading
-import time
 from abc import ABC, abstractmethod
 from contextlib import suppress
 from copy import copy
@@ -24,6 +23,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from otpy import process
+from otpy._system import clocks
 from otpy._system.sockets import set_tcp_option
 from otpy.election.store import Now, Watch
 from otpy.runtime._ending.term import Term
@@ -149,19 +149,19 @@ class LockKeeper:
         finally:
             if self._session is not None and self.term.has_lock:
                 with suppress(StoreError):  # the end of the session releases it, too
-                    self._session.unlock(time.monotonic() + REQUEST_TIMEOUT)
+                    self._session.unlock(clocks.monotonic() + REQUEST_TIMEOUT)
             self._close()
 
     def _acquire(self) -> None:
         """Poll until the lock is held, cannot be had, or is not needed any more."""
-        give_up_at = time.monotonic() + FAILURE_LIMIT
+        give_up_at = clocks.monotonic() + FAILURE_LIMIT
         holder = None
         while self._is_needed():
             try:
                 holder = self._try_lock()
             except StoreError as error:
                 cause = f"its lock cannot be taken: {error}"
-                is_lasting = isinstance(error, StoreRefused) or time.monotonic() > give_up_at
+                is_lasting = isinstance(error, StoreRefused) or clocks.monotonic() > give_up_at
                 if is_lasting and holder is None and self.term.is_valid():
                     self._warn("runs without a lock, so after a lost term", error)
                     return
@@ -177,7 +177,7 @@ class LockKeeper:
         while not self._released.wait(POLL_INTERVAL) and self._is_needed():
             if self._session is not None and self.term.has_lock:
                 try:
-                    self._session.ping(time.monotonic() + SILENCE_LIMIT)
+                    self._session.ping(clocks.monotonic() + SILENCE_LIMIT)
                 except StoreError as error:
                     self._close()
                     self._warn("has lost its lock, so until it has it again", error)
@@ -192,7 +192,7 @@ class LockKeeper:
             session = self._session or self._open()
             if session is None:
                 return None
-            holder = session.try_lock(time.monotonic() + REQUEST_TIMEOUT)
+            holder = session.try_lock(clocks.monotonic() + REQUEST_TIMEOUT)
         except (Exception, ProcessExit) as error:  # the node may have stopped
             self._close()
             if isinstance(error, StoreError):
@@ -206,10 +206,10 @@ class LockKeeper:
             session = self._session = self.election._lock_session()
             if session is None:
                 return None
-            guard = session.connect(time.monotonic() + REQUEST_TIMEOUT)
+            guard = session.connect(clocks.monotonic() + REQUEST_TIMEOUT)
             process.disown(guard)
         _outlast_cuts(guard)
-        session.prepare(time.monotonic() + REQUEST_TIMEOUT, SILENCE_LIMIT)
+        session.prepare(clocks.monotonic() + REQUEST_TIMEOUT, SILENCE_LIMIT)
         return session
 
     def _close(self) -> None:

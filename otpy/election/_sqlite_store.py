@@ -19,7 +19,6 @@ import hashlib
 import os
 import re
 import sqlite3
-import time
 from collections.abc import Generator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
@@ -27,6 +26,7 @@ from pathlib import Path
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory, is_locked
 from otpy._stores.tables import report_vanished
+from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken
 from otpy.terms.errors import StoreError
@@ -110,16 +110,16 @@ class SqliteStore(Store[int]):
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         sent = self.now()
-        deadline = time.monotonic() + timeout
+        deadline = clocks.monotonic() + timeout
         latest = self._read(timeout)
         if latest.holder not in (None, self.candidate):
             return Taken(POLL_INTERVAL, token=latest.token)
-        with self._transaction("BEGIN IMMEDIATE", deadline - time.monotonic()) as connection:
+        with self._transaction("BEGIN IMMEDIATE", deadline - clocks.monotonic()) as connection:
             connection.execute(SCHEMA)
             latest = self._latest(connection)
             if latest.holder not in (None, self.candidate):
                 return Taken(POLL_INTERVAL, token=latest.token)
-            token = max(latest.token + 1, _microseconds(time.time()))
+            token = max(latest.token + 1, _microseconds(clocks.unix_time()))
             connection.execute(HOLD, (self.name, self.candidate, token, self._next_end()))
         self._has_seen_table = True
         self._remove_extension(latest.token)
@@ -167,7 +167,7 @@ class SqliteStore(Store[int]):
             self._extensions.remove(token)
 
     def _next_end(self) -> int:
-        return _microseconds(time.time()) + self.ttl
+        return _microseconds(clocks.unix_time()) + self.ttl
 
     def _read(self, timeout: float) -> Latest:
         # In an in-memory database, a query fails instead of waiting for a lock. So the transaction
@@ -179,7 +179,7 @@ class SqliteStore(Store[int]):
         return latest
 
     def _latest(self, connection: sqlite3.Connection) -> Latest:
-        now = _microseconds(time.time())
+        now = _microseconds(clocks.unix_time())
         if not connection.execute(EXISTS).fetchall():
             if self._has_seen_table and self._keeps_table:
                 report_vanished("otpy_elections")
@@ -192,11 +192,11 @@ class SqliteStore(Store[int]):
 
     @contextmanager
     def _transaction(self, begin: str, timeout: float) -> Generator[sqlite3.Connection, None, None]:
-        deadline = time.monotonic() + timeout
+        deadline = clocks.monotonic() + timeout
         self.file.request_timeout = max(0.0, timeout)
         with self._store_errors(), closing(self.file):
             connection = self.file._connected()  # connecting may also wait for the lock
-            self.file.request_timeout = max(0.0, deadline - time.monotonic())
+            self.file.request_timeout = max(0.0, deadline - clocks.monotonic())
             self.file._begin(connection, begin)
             yield connection
             connection.execute("COMMIT")

@@ -21,7 +21,6 @@ In each ttl, a leader sends the server 10 requests, and a follower sends 1.8 on 
 import json
 import math
 import os
-import time
 from base64 import b64decode, b64encode
 from collections.abc import Iterator
 from contextlib import closing
@@ -39,6 +38,7 @@ from otpy._stores.credentials import (
     variable,
 )
 from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
+from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL
 from otpy.election.store import (
     TTL,
@@ -198,7 +198,7 @@ class Gateway:
 
     def messages(self, path: str, body: Any, seconds: float, first: float) -> Iterator[Any]:
         """Yield the messages of an answer that goes on for at most ``seconds``."""
-        headers = self._authorization(time.monotonic() + first)
+        headers = self._authorization(clocks.monotonic() + first)
         with closing(self.http.lines("POST", path, seconds, body, headers, first=first)) as lines:
             status = int(next(lines))
             for line in lines:
@@ -211,7 +211,7 @@ class Gateway:
     def _post(
         self, path: str, body: Any, until: float, headers: dict[str, str] | None = None
     ) -> Answer:
-        return self.http.ask("POST", path, until - time.monotonic(), body, headers)
+        return self.http.ask("POST", path, until - clocks.monotonic(), body, headers)
 
     def _authorization(self, until: float) -> dict[str, str]:
         if self.user is not None and self._token is None:
@@ -348,7 +348,7 @@ class EtcdStore(Store[Place]):
         self.seen: Queue | None = None  # what the last ``acquire`` read, if others come first
 
     def acquire(self, session: Place | None, timeout: float) -> Acquired[Place] | Taken[Place]:
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         sent: float | None = None
         queue: Queue | None = None
         lease = 0
@@ -373,17 +373,17 @@ class EtcdStore(Store[Place]):
         return Acquired(sent, own.revision, place) if queue.leads else Taken(self.waits, place)
 
     def renew(self, session: Place, timeout: float) -> float | Lost:
-        sent, queue = self._keep(session.lease, time.monotonic() + timeout)
+        sent, queue = self._keep(session.lease, clocks.monotonic() + timeout)
         first = queue.first
         if sent is not None and queue.leads and first and first.revision == session.revision:
             return sent
         return Lost("key_gone" if first in (None, queue.own) else "other_holder")
 
     def release(self, session: Place, timeout: float) -> None:
-        self._revoke(session.lease, time.monotonic() + timeout)
+        self._revoke(session.lease, clocks.monotonic() + timeout)
 
     def holder(self, timeout: float) -> Holder | None:
-        first = self._read(0, time.monotonic() + timeout).first
+        first = self._read(0, clocks.monotonic() + timeout).first
         return None if first is None else Holder(first.candidate, first.revision)
 
     def server_count(self) -> int:
@@ -506,8 +506,8 @@ class EtcdWatch(Watch):
         self.answers = False  # whether a member accepted the last watch
 
     def wait(self, seconds: float) -> bool:
-        until = time.monotonic() + seconds
-        while (left := until - time.monotonic()) > 0:
+        until = clocks.monotonic() + seconds
+        while (left := until - clocks.monotonic()) > 0:
             try:
                 if self._changed(left):
                     return True
@@ -520,7 +520,7 @@ class EtcdWatch(Watch):
 
     def _changed(self, seconds: float) -> bool:
         """Watch for some seconds. A watch that ends early counts as a change."""
-        until = time.monotonic() + seconds
+        until = clocks.monotonic() + seconds
         key, end = self.range
         create = {"key": key, "range_end": end, "filters": ["NOPUT"], "start_revision": self.since}
         covered = 0
@@ -540,7 +540,7 @@ class EtcdWatch(Watch):
             self.answers = True
             covered = int(result["header"]["revision"]) + 1
             self.since = self.since or covered
-        if time.monotonic() < until:
+        if clocks.monotonic() < until:
             raise StoreError("the member ended the watch")
         self.since = covered or self.since
         return False

@@ -21,7 +21,6 @@ In each ttl, a leader sends the server 5 requests, and a follower sends 0.1 on a
 import math
 import re
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import UTC, datetime
 from http.client import HTTPMessage
 from pathlib import Path
 from typing import Any, ClassVar, TypeAlias
@@ -37,6 +36,8 @@ from otpy._stores.credentials import (
     variable,
 )
 from otpy._stores.http import Answer, Endpoints, Http, Urls, endpoints_of, frozen_urls
+from otpy._system import clocks
+from otpy._system.dates import utc_time
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election.store import (
     Acquired,
@@ -484,7 +485,7 @@ def _token(lease: Lease) -> int:
 
 def _wall_time() -> str:
     """Return the time for ``renewTime``; the server accepts only six digits of a second."""
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    return utc_time(clocks.unix_time()).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
 def _message(answer: Answer) -> str:

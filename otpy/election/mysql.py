@@ -25,6 +25,7 @@ from otpy._stores.address import Url, plain_url
 from otpy._stores.databases import refuse_sqlite
 from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
 from otpy._stores.tables import report_vanished
+from otpy._system import clocks
 from otpy.election._lock import WithLock
 from otpy.election._lock_sessions import MySQLLockSession
 from otpy.election.store import (
@@ -134,7 +135,7 @@ class MySQLStore(Store[int]):
         self._is_checked = False
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         try:
             if not self._is_checked:
                 self._check(until)
@@ -153,7 +154,7 @@ class MySQLStore(Store[int]):
         return Taken(left / MICROSECONDS, token=token or None)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
-        sent, until = self.now(), time.monotonic() + timeout
+        sent, until = self.now(), clocks.monotonic() + timeout
         self.seen = max(self.seen, session)
         results = self.ask_unless_missing(RENEW, until, session)
         if results and results[0].count:
@@ -162,14 +163,14 @@ class MySQLStore(Store[int]):
         return Lost("other_holder" if _holder(results) else "key_gone")
 
     def release(self, session: int, timeout: float) -> None:
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         self.ask_unless_missing(RELEASE, until, session)
         if self._locked is not None:
             (_, token), self._locked = self._locked, None
             self._if_possible(UNLOCK, until, token)
 
     def holder(self, timeout: float) -> Holder | None:
-        return _holder(self.ask_unless_missing(HOLDER, time.monotonic() + timeout))
+        return _holder(self.ask_unless_missing(HOLDER, clocks.monotonic() + timeout))
 
     def server_count(self) -> int:
         return self.primary.dialer.route.servers
@@ -236,15 +237,15 @@ class MySQLWatch(Watch):
         self.seen: object = None  # the latest token, and whether its term lasted
 
     def wait(self, seconds: float) -> bool:
-        store, until = self.store, time.monotonic() + seconds
+        store, until = self.store, clocks.monotonic() + seconds
         is_unlocked = False
         while True:
-            found = store.ask_unless_missing(LATEST, time.monotonic() + store.ttl)
+            found = store.ask_unless_missing(LATEST, clocks.monotonic() + store.ttl)
             token, is_held = latest = found[0].rows[0] if found and found[0].rows else (0, False)
             is_news, self.seen = latest != self.seen, latest
             if is_news and not is_held:
                 return True
-            left = min(until - time.monotonic(), store.ttl)
+            left = min(until - clocks.monotonic(), store.ttl)
             if left <= 0:
                 return False
             if is_held and (is_news or not is_unlocked):
@@ -257,7 +258,7 @@ class MySQLWatch(Watch):
         """Return True as soon as the lock of a term is free, or if the server has no locks."""
         store, whole = self.store, max(1, round(seconds))
         try:
-            until = time.monotonic() + whole + store.ttl
+            until = clocks.monotonic() + whole + store.ttl
             found = store.ask(AWAIT_LOCK, until, token, seconds=whole)
         except StoreError:
             if store.primary.dialer.connection is None:

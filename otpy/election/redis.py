@@ -19,12 +19,12 @@ same effect, but needs Redis 7.
 In each ttl, a leader sends the server 5 requests, and a follower sends 2.
 """
 
-import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.redis import primary_of
+from otpy._system import clocks
 from otpy.election.store import (
     TTL,
     Acquired,
@@ -143,7 +143,7 @@ class RedisStore(Store[int]):
         self._is_checked = False
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         connection = self.primary.inspected(until)
         if not self._is_checked:
             for risk in self.primary.risks(connection, until):
@@ -159,17 +159,17 @@ class RedisStore(Store[int]):
         return Taken(again, token=token) if holder else Delayed(again)
 
     def renew(self, session: int, timeout: float) -> float | Lost:
-        sent, until = self.now(), time.monotonic() + timeout
+        sent, until = self.now(), clocks.monotonic() + timeout
         self.seen = max(self.seen, session)
         granted, holder, *_ = self.ask(self.primary.connected(until), "renew", session, until)
         return sent if granted else Lost("other_holder" if holder else "key_gone")
 
     def release(self, session: int, timeout: float) -> None:
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         self.ask(self.primary.connected(until), "release", session, until)
 
     def holder(self, timeout: float) -> Holder | None:
-        until = time.monotonic() + timeout
+        until = clocks.monotonic() + timeout
         _, holder, token, _ = self.ask(self.primary.inspected(until), "holder", 0, until)
         return Holder(holder, token) if holder else None
 
@@ -200,9 +200,9 @@ class RedisWatch(Watch):
         self._is_polling = False
 
     def wait(self, seconds: float) -> bool:
-        until, store = time.monotonic() + seconds, self.store
+        until, store = clocks.monotonic() + seconds, self.store
         if self.primary.connection is None or self._is_polling:
-            self._subscribe(time.monotonic() + store.ttl)
+            self._subscribe(clocks.monotonic() + store.ttl)
             try:
                 if store.holder(store.ttl) is None:  # the key may have been released already
                     return True
@@ -210,8 +210,8 @@ class RedisWatch(Watch):
                 if not self._is_polling:
                     store.primary.close()
         if self._is_polling:
-            until = min(until, time.monotonic() + POLL_INTERVAL)
-        while (connection := self.primary.connection) and time.monotonic() < until:
+            until = min(until, clocks.monotonic() + POLL_INTERVAL)
+        while (connection := self.primary.connection) and clocks.monotonic() < until:
             message = self.primary.ask(connection, until)
             if message is not None and message[-1] != store.candidate:
                 return True

@@ -5,12 +5,13 @@ or stuck task are called troubled. They have their own part of the index, so rea
 same however many other keys there are.
 """
 
-import time
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import TYPE_CHECKING, Any, NamedTuple
+
+from otpy._system import clocks
 
 if TYPE_CHECKING:
     from otpy.inspection.cluster import Cluster
@@ -77,7 +78,7 @@ def is_of(task: Item, function: str) -> bool:
 def _state(task: Item) -> str:
     if task["status"] != "pending":
         return str(task["status"])
-    if task["next_attempt"] <= time.time():
+    if task["next_attempt"] <= clocks.unix_time():
         return "waiting"
     return "retrying" if task["last_error"] else "scheduled"
 
@@ -167,7 +168,7 @@ class HordeTasks:
             sample.incomplete = STATES[len(TROUBLED) :]
             # Scan again from the current time on, because the index sorts the running and the
             # scheduled tasks after the whole backlog.
-            self._fill(sample, troubled=False, since=time.time())
+            self._fill(sample, troubled=False, since=clocks.unix_time())
         if not self._fill(sample, troubled=True):
             sample.incomplete = STATES
         return sample

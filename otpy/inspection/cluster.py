@@ -14,7 +14,6 @@ import os
 import queue
 import secrets
 import threading
-import time
 from collections.abc import Callable, Collection, Generator, Iterable, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -22,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from otpy import erpc, process
+from otpy._system import clocks
 from otpy._system.signals import interruptible_get
 from otpy._system.sockets import source_address
 from otpy.discovery import LocalDirectory, Opens, Strategy
@@ -75,12 +75,12 @@ class Cluster:
         to have another cookie, "unknown_question" for one of an earlier version that cannot tell.
         ``timeout`` is in seconds.
         """
-        if self.met is not None and time.monotonic() - self.met >= MEET_EVERY:
-            self.met = time.monotonic()
+        if self.met is not None and clocks.monotonic() - self.met >= MEET_EVERY:
+            self.met = clocks.monotonic()
             threading.Thread(target=_meet_meanwhile, args=(self,), daemon=True).start()
         with self.node.attached():
             asking = Asking(question, options)
-            deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
+            deadline = clocks.monotonic() + (self.timeout if timeout is None else timeout)
             if of is None:
                 others = self.node.connections.inspectors  # commands and observers, no members
                 connected = nodes.list_("connected")
@@ -138,7 +138,7 @@ class Asking:
 
     def next(self, deadline: float) -> list[str] | None:
         """Wait for the next answer; return the nodes that its node sees. None: all is over."""
-        left = max(0.0, deadline - time.monotonic())
+        left = max(0.0, deadline - clocks.monotonic())
         try:
             got: Any = erpc.receive_response(self._requests, left)
         except RemoteTimeout:
@@ -277,7 +277,7 @@ def inspecting(
             # because a node that cannot reach the database does not refresh its row.
             if names or mesh.listing is not None:
                 _meet(found, seconds)
-                found.met = time.monotonic()
+                found.met = clocks.monotonic()
             yield found
         finally:
             # Allow more time if the node has to delete its row from the cluster's table.
@@ -286,7 +286,7 @@ def inspecting(
 
 def _reach(mesh: Mesh, names: Sequence[str], seconds: float) -> None:
     """Connect to the named nodes, or to all that are found, and wait until that is done."""
-    until = time.monotonic() + seconds
+    until = clocks.monotonic() + seconds
     # Wait for discovery even if ``names`` is given, because discovery supplies the addresses.
     entries = mesh.discovery.first(seconds)
     found = names or [entry.name for entry in entries if not entry.hidden]
@@ -294,7 +294,7 @@ def _reach(mesh: Mesh, names: Sequence[str], seconds: float) -> None:
     for name in found:
         mesh.reach(name, lambda _: tried.release(), True)
     for _ in found:
-        if not tried.acquire(timeout=max(0.0, until - time.monotonic())):
+        if not tried.acquire(timeout=max(0.0, until - clocks.monotonic())):
             return
 
 

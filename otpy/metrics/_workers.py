@@ -5,7 +5,6 @@ for their metrics, and gives each series the label ``worker``. The series are no
 a sum of counters would fall whenever a worker is replaced.
 """
 
-import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -13,6 +12,7 @@ from typing import Any
 from prometheus_client import Metric as Family
 
 from otpy import erpc
+from otpy._system import clocks
 from otpy.inspection.cluster import Cluster
 from otpy.metrics._collector import LOG
 from otpy.runtime.node import Node
@@ -67,10 +67,10 @@ class Workers:
         with suppress(NodeError), node.attached():  # this node may have stopped
             names = self._find(node, server)
             requests = {name: erpc.send_request(name, answer, *args) for name in names}
-            until = time.monotonic() + ANSWER_TIMEOUT
+            until = clocks.monotonic() + ANSWER_TIMEOUT
             for name, request in requests.items():
                 try:
-                    got: Any = erpc.receive_response(request, max(0.0, until - time.monotonic()))
+                    got: Any = erpc.receive_response(request, max(0.0, until - clocks.monotonic()))
                     found[name] = got
                 except (RemoteError, RemoteTimeout) as error:
                     LOG.warning("the metrics of the worker %s are left out: %s", name, error)

@@ -14,7 +14,6 @@ import hmac
 import ipaddress
 import secrets
 import socket
-import time
 from collections.abc import Iterable
 from html import escape
 from urllib.parse import urlencode
@@ -24,6 +23,7 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, PlainTextResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from otpy._system import clocks
 from otpy._system.users import user_id
 from otpy.observer.headers import SAFE
 
@@ -80,14 +80,14 @@ class TokenCheck:
         until = cookie.partition(".")[0]
         if not hmac.compare_digest(cookie.encode(), self._signed(until).encode()):
             return False
-        return int(until) > time.time()
+        return int(until) > clocks.unix_time()
 
     def _welcome(self, request: Request) -> Response:
         query = [(key, one) for key, one in request.query_params.multi_items() if key != "token"]
         where = request.url.path.rpartition("/")[2] or "."
         answer = RedirectResponse(f"{where}?{urlencode(query)}" if query else where, 303, SAFE)
         answer.set_cookie(
-            *(self.cookie, self._signed(str(int(time.time()) + VALID_TIME)), VALID_TIME),
+            *(self.cookie, self._signed(str(int(clocks.unix_time()) + VALID_TIME)), VALID_TIME),
             httponly=True,
             samesite="strict",
             secure=request.url.scheme == "https",

@@ -4,11 +4,11 @@ A page is a function of the shared poller and the query in the page's address. `
 the answer with which a page opens: it comes without the rates, for which a node needs a second.
 """
 
-import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from otpy._system import clocks
 from otpy.inspection._stored import merged_stored
 from otpy.inspection.merging import merged_names, merged_processes
 from otpy.inspection.processes import SORTS
@@ -43,7 +43,7 @@ def cluster(poller: ClusterPoller, query: Query, first: bool) -> Data:
     asked = begin(lambda: poller.ask("names", costly=True, match="", kind=None))
     history, events = begin(poller.history), begin(poller.events)
     branches = tree(poller, query, first)
-    names, now = merged_names(asked.result()), time.time()
+    names, now = merged_names(asked.result()), clocks.unix_time()
     span = _span(history.result().values(), now)
     items = list_problems(rows, names, events.result(), now)
     return {
@@ -258,7 +258,7 @@ def show(poller: ClusterPoller, name: str, query: Query, first: bool) -> Data:
     data = PAGES[name](poller, query, first)
     rows = poller.nodes()
     return {
-        "at": time.time(),
+        "at": clocks.unix_time(),
         "nodes": [{key: row[key] for key in ("node", "silent_since")} for row in rows],
         "page": data,
     }

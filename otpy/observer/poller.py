@@ -9,7 +9,6 @@ Answers are forgotten after ``ANSWER_KEPT_TIME`` seconds, and all of them when t
 """
 
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
@@ -18,6 +17,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
+from otpy._system import clocks
 from otpy.distribution.mesh import Mesh
 from otpy.inspection.cluster import Answer, Cluster
 from otpy.observer.threads import begin
@@ -159,7 +159,7 @@ class ClusterPoller:
         self, key: Any, ask: Callable[[], Any], share: int = 0, age: float = MAX_ANSWER_AGE
     ) -> Any:
         """Return what ``ask`` returns, or what it returned a moment ago."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         with self._lock:
             asked = self._asked.get(key)
             if asked is not None and (
@@ -178,7 +178,7 @@ class ClusterPoller:
             except BaseException as error:
                 asked.answers.set_exception(error)
                 raise
-            asked.seconds = time.monotonic() - now
+            asked.seconds = clocks.monotonic() - now
             asked.answers.set_result(answers)
         return asked.answers.result()
 
@@ -201,7 +201,7 @@ class ClusterPoller:
         cluster, members = self.cluster, self._members()
         cluster.known.update(dict.fromkeys(members))
         for name, since in list(self._silent.items()):
-            if name in members or time.time() - since < LOST_NODE_TIME:
+            if name in members or clocks.unix_time() - since < LOST_NODE_TIME:
                 self._probe(name)
             else:
                 for kept in (cluster.known, self._silent, self._rows):
@@ -250,12 +250,12 @@ class ClusterPoller:
     def _note(self, row: Answer) -> None:
         name = row["node"]
         if row["error"] is None:
-            self._rows[name] = {**row, "at": time.time()}
+            self._rows[name] = {**row, "at": clocks.unix_time()}
             self._silent.pop(name, None)
             self._probes.pop(name, None)
         elif name not in self._silent:
             last = self._rows.get(name)
-            self._silent[name] = time.time() if last is None else last["at"]
+            self._silent[name] = clocks.unix_time() if last is None else last["at"]
 
     def _forget_others(self) -> None:
         """Forget what is kept of nodes that are no longer shown."""

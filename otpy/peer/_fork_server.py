@@ -26,7 +26,7 @@ from contextlib import suppress
 from math import inf
 from typing import Any, NoReturn
 
-from otpy._system import processes
+from otpy._system import clocks, processes
 from otpy._system.signals import spare_signals
 from otpy.peer._fork_client import Cause
 from otpy.peer._wire import Frame, Wire
@@ -142,8 +142,8 @@ class Server:
                     self._reap()
                 if self.control.sock.fileno() in ready:
                     self._obey()
-                if self.contains and time.monotonic() >= due:
-                    due = time.monotonic() + MEMORY_INTERVAL
+                if self.contains and clocks.monotonic() >= due:
+                    due = clocks.monotonic() + MEMORY_INTERVAL
                     self._check_memory()
 
     def end_children(self) -> None:
@@ -267,11 +267,11 @@ class Server:
             if number is None:
                 child.expires = seconds
             else:
-                child.alarms.append((time.monotonic() + seconds, number))
+                child.alarms.append((clocks.monotonic() + seconds, number))
 
     def _ring(self, wait: float) -> float:
         """Send the signals that are due; return the seconds to the next, or at most ``wait``."""
-        now = time.monotonic()
+        now = clocks.monotonic()
         for child in self.children.values():
             if child.expires > now:
                 wait = min(wait, child.expires - now)
@@ -301,9 +301,9 @@ class Server:
             if child.cause is None and child.max_memory is not None:
                 used = processes.usage(child.pid)
                 if used is not None and used.memory > child.max_memory:
-                    child.cause, now = "max_memory", time.monotonic()
+                    child.cause, now = "max_memory", clocks.monotonic()
                     child.alarms += [(now, DUMP_SIGNAL), (now + DUMP_TIMEOUT, signal.SIGKILL)]
-        self.oom_kills.age(time.monotonic())
+        self.oom_kills.age(clocks.monotonic())
 
     def _reap(self, options: int = os.WNOHANG) -> None:
         """Report the children that have ended. Without ``WNOHANG``, wait for the first."""
@@ -332,10 +332,10 @@ class Server:
 
     def _kill_strays(self) -> None:
         """Kill the descendants of children that have ended, and wait for them."""
-        until = time.monotonic() + STRAY_TIMEOUT
+        until = clocks.monotonic() + STRAY_TIMEOUT
         # An orphan without a mark may be any child's, so it ends with the last of them.
         spared: set[int | None] = {*self.children, None} if self.children else set()
-        while time.monotonic() < until:
+        while clocks.monotonic() < until:
             orphans = processes.children_of(os.getpid()) - self.children.keys()
             strays = [pid for pid in orphans if processes.marked_by(pid) not in spared]
             if not strays:

@@ -15,6 +15,8 @@ from operator import getitem
 from types import FunctionType, MappingProxyType
 from typing import Any
 
+from otpy._system.dates import date, datetime
+from otpy._system.frozen_time import may_be_frozen, original, unfrozen
 from otpy.distribution.codec import MIN_SEPARATE_BYTES, Form, Packing, Unpacking, refusal
 from otpy.distribution.codec.format import PART, Unfit, read
 from otpy.distribution.codec.layouts import Layout
@@ -152,6 +154,8 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
     bases = kind.__mro__
     if type in bases:
         return _reduced_class
+    if _is_date_class(kind):
+        return _reduced_date
     if kind is MappingProxyType:
         return lambda value: (_read_only, ({**value},))
     if enum.Enum in bases:
@@ -168,7 +172,18 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
     return None
 
 
+def _reduced_date(value: Any) -> Any:
+    """Keep the classes of a frozen time out of a pickle, because they fail outside the freeze."""
+    return unfrozen(value).__reduce_ex__(5) if may_be_frozen() else NotImplemented
+
+
+def _is_date_class(kind: type) -> bool:
+    return original(kind) in (original(date), original(datetime))
+
+
 def _reduced_class(kind: Any) -> Any:
+    if may_be_frozen() and _is_date_class(kind):
+        return imported, ("datetime", original(kind).__name__)
     generic = kind.__dict__.get("__pydantic_generic_metadata__")
     is_generic = generic and generic["origin"]
     return (getitem, (generic["origin"], generic["args"])) if is_generic else NotImplemented

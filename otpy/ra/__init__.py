@@ -93,13 +93,13 @@ with different hash seeds.
   survivor. You lose the commands that had not reached the survivor.
 """
 
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, get_args
 
 from otpy import gen_server, process
+from otpy._system import clocks
 from otpy._system.files import write_new
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.distribution.codec import encode_stored
@@ -853,7 +853,9 @@ def restore(
             raise RaftStoreError(f"{data_dir} has data of {cluster!r}, which no restore replaces")
         if copy.checkpoint is not None:
             store.checkpoints.keep(cluster, copy.config.uid, copy.checkpoint)
-        copy.begin_epoch(store, cluster, node, time.time() if me is None else me.node.clock.wall())
+        copy.begin_epoch(
+            store, cluster, node, clocks.unix_time() if me is None else me.node.clock.wall()
+        )
     return cluster
 
 

@@ -1,7 +1,7 @@
 """Recognizes the states that ``apply`` cannot have changed in place."""
 
-import datetime
 from dataclasses import fields
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any
@@ -9,13 +9,15 @@ from uuid import UUID
 
 import msgspec
 
+from otpy._system.dates import date, datetime
+from otpy._system.frozen_time import frozen_classes
 from otpy.terms.values import type_of
 
 # Relies on internals of CPython: the attributes that describe a dataclass, such as
 # ``__dataclass_params__``. If these change, Raft rebuilds a frozen state needlessly. Check with
 # tests/ra/test_immutable.py.
 
-TIMES = (datetime.date, datetime.datetime, datetime.time, datetime.timedelta)
+TIMES = (date, datetime, time, timedelta)
 SCALARS = frozenset((int, str, bytes, float, bool, type(None), Decimal, UUID, *TIMES))
 
 
@@ -36,6 +38,6 @@ def is_immutable(state: object) -> bool:
         elif getattr(getattr(value, "__dataclass_params__", None), "frozen", False):
             waiting += [getattr(value, field.name, None) for field in fields(value)]
             waiting += getattr(value, "__dict__", {}).values()
-        else:
+        elif kind not in frozen_classes():
             return False
     return True

@@ -13,6 +13,7 @@ import time
 from collections import deque
 from typing import Any
 
+from otpy._system import clocks
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.values import is_exactly
 
@@ -38,7 +39,7 @@ class Disposal:
         self._simulated = simulated  # a simulation has one thread, so it frees objects at once
         self._values: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self._ready: deque[Any] = deque()
-        self._since: float | None = None  # when the present destructor began, by time.monotonic
+        self._since: float | None = None  # when the present destructor began, by clocks.monotonic
         self._thread: threading.Thread | None = None  # not one that hangs and was replaced
         self._idle = idle
         self._hold_limit = hold_limit
@@ -58,7 +59,7 @@ class Disposal:
     def _ensure_thread(self) -> None:
         since = self._since
         if self._thread is None or (
-            since is not None and time.monotonic() - since > self._hold_limit
+            since is not None and clocks.monotonic() - since > self._hold_limit
         ):
             self._begin()
 
@@ -107,7 +108,7 @@ class Disposal:
     def _free_ready(self) -> None:
         """Free the values that no function refers to any more."""
         while self._ready:
-            self._since = mine = time.monotonic()
+            self._since = mine = clocks.monotonic()
             try:
                 self._ready.popleft()
             except IndexError:  # another thread has taken it

@@ -8,11 +8,11 @@ that a handler that blocks delays later events only.
 """
 
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from otpy._system import clocks
 from otpy._system.thread_locks import RLock
 from otpy.runtime._current import ends_caller
 from otpy.runtime.handlers import HandlerThread
@@ -125,9 +125,9 @@ class EventHistory:
         with self._lock:
             self._waiting.append(news)
         try:
-            until = time.monotonic() + seconds
+            until = clocks.monotonic() + seconds
             while not (found := self.since(number, event)):
-                if not news.wait(max(0.0, until - time.monotonic())):
+                if not news.wait(max(0.0, until - clocks.monotonic())):
                     return []
                 news.clear()
             return found
@@ -147,7 +147,7 @@ class EventHistory:
 class Events:
     """The telemetry events of one node."""
 
-    def __init__(self, node: str = "", wall: Callable[[], float] = time.time) -> None:
+    def __init__(self, node: str = "", wall: Callable[[], float] = clocks.unix_time) -> None:
         self.handlers: Table = {}
         self.of_kept: Table = {}  # handlers of kept events only
         self.handler_thread = HandlerThread(f"otpy-telemetry-{node}")

@@ -10,11 +10,11 @@ a simulation, handlers are called directly.
 import contextvars
 import queue
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from otpy._system import clocks
 from otpy._system.thread_locks import RLock
 from otpy.runtime._current import THREAD, shares_thread
 from otpy.runtime.offload import wait_until
@@ -47,7 +47,7 @@ class HandlerThread:
         self._unfinished: deque[None] = deque()  # one entry for each call queued or under way
         self._starting = RLock()
         self._thread: threading.Thread | None = None
-        self._since: float | None = None  # when the call under way began, by time.monotonic
+        self._since: float | None = None  # when the call under way began, by clocks.monotonic
         self.dropped = 0
 
     def call(self, fn: Callable[[], None]) -> None:
@@ -97,7 +97,7 @@ class HandlerThread:
                 return
             if fn is None:
                 return
-            self._since = time.monotonic()
+            self._since = clocks.monotonic()
             try:
                 fn()
             finally:
@@ -109,7 +109,7 @@ class HandlerThread:
     def hangs(self) -> bool:
         """True if the current call has run for longer than a process waits."""
         since = self._since
-        return since is not None and time.monotonic() - since > HANDLERS_TIMEOUT
+        return since is not None and clocks.monotonic() - since > HANDLERS_TIMEOUT
 
     @property
     def _quiet(self) -> bool:

@@ -14,10 +14,13 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeAlias, TypeVar, cast
 
 import greenlet
 
+from otpy._system import clocks
+from otpy._system.frozen_time import may_be_frozen
 from otpy._system.thread_locks import recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
 from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._ending.stray_tasks import StrayTasks
+from otpy.runtime._loop_timers import LoopTimer, call_later
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
@@ -187,6 +190,8 @@ class LoopWaits:
     def add(self, proc: "TaskProcess") -> None:
         """Check a process's deadline soon, unless it has left ``waiting`` by then."""
         if not self._armed:
+            if may_be_frozen():  # the loop's own timer might never fire
+                return proc.check_wait()
             self._armed = True
             proc.loop.call_later(ARM_DELAY, self._fire, context=contextvars.Context())
         self.waiting[proc] = None
@@ -221,7 +226,7 @@ class TaskProcess(LockedProcess):
         self._waits: LoopWaits  # set together with ``_future``
         # The timer for ``deadline``. It may be due earlier and belong to a wait that is over: a
         # timer for each wait would take as long as the rest of it.
-        self._alarm: asyncio.TimerHandle | None = None
+        self._alarm: LoopTimer | None = None
         self._due = FOREVER  # when it is due, by the node's clock
         self.task: asyncio.Task[Any] | None = None
         self.jobs: list[concurrent.futures.Future[Any]] = []  # awaited when it was cancelled
@@ -357,7 +362,7 @@ class TaskProcess(LockedProcess):
         if self._alarm is not None:
             self._alarm.cancel()
         left = max(0.0, deadline - self.node.clock.now())
-        self._alarm, self._due = self.loop.call_later(left, self._ring), deadline
+        self._alarm, self._due = call_later(self.node, self.loop, left, self._ring), deadline
 
     def _ring(self) -> None:
         self._alarm, self._due = None, FOREVER
@@ -672,6 +677,8 @@ class LoopThread:
     def __init__(self, node: "Node") -> None:
         self.node = node
         self.loop = asyncio.new_event_loop()
+        if isinstance(self.loop, asyncio.BaseEventLoop):
+            vars(self.loop)["time"] = clocks.monotonic  # servers go on while the time is frozen
         self._over = False
         name = f"otpy-loop-{node.name}"
         self.thread = threading.Thread(target=self._main, name=name, daemon=True)

@@ -15,6 +15,7 @@ import uuid
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from otpy._system import clocks, dates
 from otpy.runtime.waiting import sleep_until
 from otpy.simulation.sandbox import Sandbox, here, refuse
 from otpy.simulation.sandbox_threads import (
@@ -71,9 +72,9 @@ def _sleep(sandbox: Sandbox, seconds: float) -> None:
 
 
 def _clocks() -> Iterator[Replacement]:
-    clocks: dict[str, Callable[..., float]] = dict.fromkeys(CLOCKS, Sandbox.now)
-    clocks.update(time=_wall, clock_gettime=_clock_gettime)
-    for name, read in clocks.items():
+    readers: dict[str, Callable[..., float]] = dict.fromkeys(CLOCKS, Sandbox.now)
+    readers.update(time=_wall, clock_gettime=_clock_gettime)
+    for name, read in readers.items():
         if hasattr(time, name):
             yield time, name, _instead(getattr(time, name), read)
             yield time, f"{name}_ns", _instead(getattr(time, f"{name}_ns"), _in_nanoseconds(read))
@@ -87,10 +88,12 @@ def _clocks() -> Iterator[Replacement]:
         return strftime(form, localtime(_wall(sandbox)) if t is None else t)
 
     yield time, "strftime", _instead(strftime, formatted)
-    # Modules of the standard library that have imported the clock by name.
-    monotonic = _instead(time.monotonic, Sandbox.now)
+    # Modules that have imported the clock by name.
+    monotonic = _instead(clocks.monotonic, Sandbox.now)
     yield threading, "_time", monotonic
     yield queue, "time", monotonic
+    yield clocks, "monotonic", monotonic
+    yield clocks, "unix_time", _instead(clocks.unix_time, _wall)
 
 
 def _now_as_default(real: Any) -> Callable[..., Any]:
@@ -163,7 +166,7 @@ class _Kind(type):
 
 
 def _dates() -> Iterator[Replacement]:
-    real, real_date = datetime.datetime, datetime.date
+    real, real_date = dates.datetime, dates.date
 
     class Datetime(real, metaclass=_Kind):  # type: ignore[valid-type,misc]  # a variable
         """``datetime.datetime`` with the time of the simulation."""

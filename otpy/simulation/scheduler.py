@@ -12,9 +12,9 @@ import math
 import random
 from collections import deque
 from collections.abc import Callable
-from datetime import datetime
 from typing import Any
 
+from otpy._system.dates import datetime
 from otpy.runtime._current import THREAD
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process

@@ -3,6 +3,7 @@
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.frozen_time import dir_hidden_from_freezes
 from otpy.simulation.disk import Disk, disk
 from otpy.simulation.scheduler import Simulation
 from otpy.testing.assertions import (
@@ -82,5 +83,4 @@ def __getattr__(name: str) -> Any:
     return getattr(import_module(_LAZY[name]), name)
 
 
-def __dir__() -> list[str]:
-    return __all__
+__dir__ = dir_hidden_from_freezes(__all__)

@@ -6,9 +6,9 @@ There is no reader thread. A thread that waits for an answer reads, also for oth
 import select
 import socket
 import threading
-import time
 from typing import Any
 
+from otpy._system import clocks
 from otpy.distribution.codec import decode, encode
 
 HEAD_BYTES = 4  # bytes, the length of what follows
@@ -36,9 +36,9 @@ class Channel:
 
         Raises ``EOFError`` when no frame can come any more.
         """
-        until = None if timeout is None else time.monotonic() + timeout
+        until = None if timeout is None else clocks.monotonic() + timeout
         while (frame := self._whole()) is None:
-            left = None if until is None else max(0.0, until - time.monotonic())
+            left = None if until is None else max(0.0, until - clocks.monotonic())
             if not self._readable(left):
                 return None
             try:
@@ -104,9 +104,9 @@ class RequestClient:
 
         An answer can be taken once. Raises ``EOFError`` when it cannot come any more.
         """
-        until = None if timeout is None else time.monotonic() + timeout
+        until = None if timeout is None else clocks.monotonic() + timeout
         while True:
-            left = None if until is None else until - time.monotonic()
+            left = None if until is None else until - clocks.monotonic()
             with self._changed:
                 if self._wanted.get(number) is not None:
                     return self._wanted.pop(number)

@@ -2,12 +2,12 @@
 
 import socket
 import sys
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from types import ModuleType
 from typing import Any
 
+from otpy._system import clocks
 from otpy.distribution.codec import decode, encode, function_text
 from otpy.erpc import LOST, TIMEOUT, Outcome
 from otpy.runtime.arguments import check_function
@@ -187,22 +187,22 @@ class Expected:
 
 def await_views(expected: list[Expected], timeout: float) -> None:
     """Wait until every node sees the nodes that it should. Raises ``ClusterFailed``."""
-    until = time.monotonic() + timeout
+    until = clocks.monotonic() + timeout
     while True:
-        wrong = _views(expected, max(0.0, until - time.monotonic()))
+        wrong = _views(expected, max(0.0, until - clocks.monotonic()))
         # Check all again, because a session may have ended after its node's answer.
         if not wrong and not (wrong := _views(expected, 0.0)):
             return
-        if time.monotonic() >= until:
+        if clocks.monotonic() >= until:
             raise ClusterFailed("\n".join([f"not so within {timeout} s:", *wrong]))
 
 
 def await_noticed(ended: str, programs: list[Program]) -> None:
     """Wait until these nodes have lost the node ``ended``. One that hangs is no error."""
-    until = time.monotonic() + NOTICE_TIMEOUT
+    until = clocks.monotonic() + NOTICE_TIMEOUT
     asked = [Expected(program, [], [ended]).ask(NOTICE_TIMEOUT) for program in programs]
     for program, number in zip(programs, asked, strict=True):
-        program.answer(number, max(0.0, until - time.monotonic()))
+        program.answer(number, max(0.0, until - clocks.monotonic()))
 
 
 def _views(expected: list[Expected], timeout: float) -> list[str]:

@@ -9,7 +9,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 from otpy import aio
-from otpy.runtime._current import current_or_none, running_loop
+from otpy._system import clocks
+from otpy.runtime._current import current_or_none
 from otpy.runtime.arguments import check_function, check_seconds
 from otpy.terms.errors import BadArgument, ReceiveTimeout
 from otpy.terms.texts import shown
@@ -95,9 +96,7 @@ async def eventually(
     timeout = TIMEOUTS.eventually if timeout is None else timeout
     check_seconds("timeout", timeout)
     me = current_or_none()
-    loop = running_loop()
-    assert loop is not None
-    probing: Probing[T] = Probing(timeout, loop.time if me is None else me.node.clock.now)
+    probing: Probing[T] = Probing(timeout, clocks.monotonic if me is None else me.node.clock.now)
     while True:
         try:
             result: Any = probe()

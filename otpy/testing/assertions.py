@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Generic, Self, TypeVar
 
 from otpy import process
+from otpy._system import clocks
 from otpy.runtime import waiting
 from otpy.runtime._current import check_may_wait, current, current_or_none, may_wait
 from otpy.runtime.arguments import check_function, check_seconds
@@ -107,7 +108,7 @@ def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:
 def probed(probe: Callable[[], T], timeout: float) -> T:
     """Run ``eventually``, even in a coroutine, where it blocks the event loop."""
     me = current_or_none() if may_wait() else None
-    probing: Probing[T] = Probing(timeout, time.monotonic if me is None else me.node.clock.now)
+    probing: Probing[T] = Probing(timeout, clocks.monotonic if me is None else me.node.clock.now)
     while True:
         try:
             probing.saw(probe())

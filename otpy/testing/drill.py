@@ -20,6 +20,7 @@ from pathlib import Path
 from subprocess import CompletedProcess
 from typing import Any
 
+from otpy._system import clocks
 from otpy.distribution._listing import CLUSTER_VARIABLE, cluster_options
 from otpy.runtime.arguments import check_seconds
 from otpy.terms.errors import BadArgument
@@ -289,7 +290,7 @@ class Drill:
         clients = Clients(self._witness, function, count, interval, timeout, refusals)
         self._witness.traffic.append(clients)
         clients.settle(self.timeout)
-        clients.began = time.monotonic()
+        clients.began = clocks.monotonic()
         return clients
 
     def watch(self, kind: str) -> Work:

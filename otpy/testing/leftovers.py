@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from otpy._system import clocks
 from otpy.application._controller import NAME as APPLICATIONS
 from otpy.rpc import NAME as REX
 from otpy.runtime._watch.frames import frames
@@ -79,10 +80,10 @@ class Processes:
 
 def _remaining(find: Callable[[], list[T]]) -> list[T]:
     """Return what ``find`` still finds after it has had the time to end."""
-    left, before = END_TIMEOUT, time.monotonic()
+    left, before = END_TIMEOUT, clocks.monotonic()
     while (found := find()) and left > 0:
         time.sleep(POLL_INTERVAL)
-        now = time.monotonic()
+        now = clocks.monotonic()
         left, before = left - min(now - before, LONGEST_POLL), now
     return found
 

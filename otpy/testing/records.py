@@ -9,13 +9,13 @@ import json
 import os
 import secrets
 import threading
-import time
 from collections.abc import Generator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from otpy._system import clocks
 from otpy.terms.texts import text_of, type_name
 
 VARIABLE = "OTPY_DRILL"  # a node's variable with the file, the host and the node, as JSON
@@ -53,7 +53,7 @@ def record(kind: str, key: object = None, /, **details: Any) -> None:
     the piece of work, such as one run of a cron job, so that the drill can notice if it is lost or
     done twice. ``details`` are stored as JSON if possible, and otherwise as their ``repr``.
     """
-    now = time.monotonic()
+    now = clocks.monotonic()
     _write({"kind": kind, "key": key_of(key), "at": now, "ended": now, "details": details})
 
 
@@ -97,7 +97,7 @@ def recording(kind: str, key: object = None, /, **details: Any) -> Generator[Non
     three more reports. For recorded work, ``check`` also fails if two runs ever overlapped.
     """
     block = secrets.token_hex(8)
-    begin = {"kind": kind, "key": key_of(key), "at": time.monotonic(), "details": details}
+    begin = {"kind": kind, "key": key_of(key), "at": clocks.monotonic(), "details": details}
     _write({"begins": block, **begin})
     error = None
     try:
@@ -106,7 +106,7 @@ def recording(kind: str, key: object = None, /, **details: Any) -> Generator[Non
         error = f"{type_name(raised)}: {text_of(raised)}"
         raise
     finally:
-        _write({"ends": block, "ended": time.monotonic(), "error": error})
+        _write({"ends": block, "ended": clocks.monotonic(), "error": error})
 
 
 def _write(fields: dict[str, Any]) -> None:

@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import Any, Literal
 
+from otpy._system import clocks
 from otpy._system.signals import process_exists
 from otpy.distribution.codec import DecodeError
 from otpy.erpc import _value_of
@@ -57,7 +58,7 @@ class Witness:
     def _watch(self) -> None:
         looked = float("-inf")
         while not self._closed.wait(WATCH_INTERVAL):
-            now = time.monotonic()
+            now = clocks.monotonic()
             for last in [one.last_success() for one in self.traffic if one.stopped is None]:
                 if now - last > max(self.stall / 2, (looked - last) * 1.5):
                     looked = now
@@ -66,7 +67,7 @@ class Witness:
     def problems(self) -> list[str]:
         """Return what ``otpy ls`` shows now, and keep it as notices."""
         with self._listing:
-            at = time.monotonic()
+            at = clocks.monotonic()
             found = self.hosts.problems()
             self._listed += [Notice(at, "otpy ls", text) for text in found]
             return found
@@ -103,7 +104,7 @@ class Traffic(ABC):
 
     def __init__(self, witness: Witness, subject: str) -> None:
         self.subject = subject
-        self.began = time.monotonic()
+        self.began = clocks.monotonic()
         self.stopped: float | None = None
         self._witness = witness
 
@@ -117,9 +118,9 @@ class Traffic(ABC):
 
     def wait(self, count: int = 1, timeout: Seconds = WAIT_TIMEOUT) -> None:
         """Wait for ``count`` successes that begin from now on. Raises ``DrillFailed``."""
-        since, timeout = time.monotonic(), in_seconds(timeout)
+        since, timeout = clocks.monotonic(), in_seconds(timeout)
         while (missing := self._missing(count, since)) is not None:
-            if time.monotonic() > since + timeout:
+            if clocks.monotonic() > since + timeout:
                 raise self._witness.failure(f"{self.subject}: {missing} within {timeout} s")
             time.sleep(POLL_INTERVAL)
 
@@ -130,7 +131,7 @@ class Traffic(ABC):
     def stop(self) -> float:
         """End the time in which pauses count, and return that instant."""
         if self.stopped is None:
-            self.stopped = time.monotonic()
+            self.stopped = clocks.monotonic()
         return self.stopped
 
 
@@ -167,9 +168,9 @@ class Clients(Traffic):
         own = client % len(hosts)
         preferred = hosts[own:] + hosts[:own]
         while not self._stopping.is_set():
-            number, sent = next(self._witness.numbers), time.monotonic()
+            number, sent = next(self._witness.numbers), clocks.monotonic()
             host, outcome, answer = self._ask(preferred, number)
-            request = Request(number, client, host, sent, time.monotonic(), outcome, answer)
+            request = Request(number, client, host, sent, clocks.monotonic(), outcome, answer)
             self.requests.append(request)
             self._latest[client] = request
             if outcome == "answered":
@@ -209,12 +210,12 @@ class Clients(Traffic):
 
     def settle(self, timeout: Seconds) -> None:
         """Wait until each client has an answer to a new request. Raises ``DrillFailed``."""
-        since, timeout = time.monotonic(), in_seconds(timeout)
+        since, timeout = clocks.monotonic(), in_seconds(timeout)
         for client in range(len(self._latest)):
             while (one := self._latest[client]) is None or (
                 one.sent < since or one.outcome != "answered"
             ):
-                if time.monotonic() > since + timeout:
+                if clocks.monotonic() > since + timeout:
                     text = f"client {client} got no answer within {timeout} s; its latest: {one}"
                     raise self._witness.failure(f"{self.subject}: {text}")
                 time.sleep(POLL_INTERVAL)

@@ -9,12 +9,12 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, TextIO
 
+from otpy._system import clocks
 from otpy._system.signals import KILL_COMMAND, OWN_GROUP, existing, interruptible_get
 from otpy._system.terminal import takes_escapes
 
@@ -77,11 +77,11 @@ class Timeline:
     def __init__(self, plain: bool, out: TextIO) -> None:
         self.plain = plain
         self.out = out
-        self.start = time.monotonic()
+        self.start = clocks.monotonic()
 
     def show(self, members: "dict[str, Member]", text: str) -> None:
         """Print the time, the state of each member and a text."""
-        at = time.monotonic() - self.start
+        at = clocks.monotonic() - self.start
         cells = [self._cell(name, member.state) for name, member in members.items()]
         self.write(f"{at:8.3f} s  {'  '.join(cells)}  {text}")
 
@@ -145,10 +145,10 @@ class Demo:
 
         Raises ``DemoFailed`` after ``STEP_TIMEOUT`` seconds.
         """
-        limit = time.monotonic() + STEP_TIMEOUT
-        at = time.monotonic()
+        limit = clocks.monotonic() + STEP_TIMEOUT
+        at = clocks.monotonic()
         while not condition():
-            left = limit - time.monotonic()
+            left = limit - clocks.monotonic()
             try:
                 event = self.events.get(timeout=max(0.0, left))
             except queue.Empty:
@@ -204,7 +204,7 @@ class Demo:
         return all(len(self.members[name].nodes) == len(names) - 1 for name in names)
 
     def _kill(self, victim: str, survivors: list[str]) -> None:
-        before = time.monotonic()
+        before = clocks.monotonic()
         self.members[victim].child.kill()
         self.timeline.show(self.members, f"kill -9 {victim}")
         old = self.leaders(survivors)
@@ -225,7 +225,7 @@ class Demo:
             self.send_command(one, f"cut {other}")
         self.until(lambda: self.agreed([a, b]) and self.agreed([c]), "a leader on either side")
         show(self.members, "the network is split, {a, b | c}: a leader on either side")
-        before = time.monotonic()
+        before = clocks.monotonic()
         for one, other in ((a, c), (b, c), (c, a), (c, b)):
             self.send_command(one, f"heal {other}")
         done = self.until(

@@ -9,10 +9,10 @@ import json
 import os
 import sys
 import threading
-import time
 from typing import Any
 
 from otpy import global_, supervisor
+from otpy._system import clocks
 from otpy.cluster.start import start_node
 from otpy.distribution.mesh import Mesh
 from otpy.runtime.node import Node
@@ -27,7 +27,7 @@ _out = threading.Lock()
 
 def emit(node: Node, event: str, **data: Any) -> None:
     """Write an event to stdout."""
-    line = json.dumps({"at": time.monotonic(), "node": node.name, "event": event, **data})
+    line = json.dumps({"at": clocks.monotonic(), "node": node.name, "event": event, **data})
     with _out:
         sys.stdout.write(line + "\n")
         sys.stdout.flush()

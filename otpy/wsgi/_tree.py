@@ -3,7 +3,6 @@
 import logging
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -11,6 +10,7 @@ from typing import Any
 
 from otpy import process, supervisor
 from otpy._host import PendingStart, WebHost
+from otpy._system import clocks
 from otpy.behaviours._singleton.claims import leave
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import local_node
@@ -70,13 +70,13 @@ class Host:
         """Begin to start the node and the tree, unless that has begun."""
         with self._lock:
             if self._thread.ident is None:
-                self._wait_until = time.monotonic() + self.plan.start_wait
+                self._wait_until = clocks.monotonic() + self.plan.start_wait
                 self._thread.start()
 
     def wait(self) -> None:
         """Before a request, wait for the first start of the tree, until ``start_wait`` is over."""
         leave_node(self._replaced)
-        if self.plan.children and not self._tried.wait(self._wait_until - time.monotonic()):
+        if self.plan.children and not self._tried.wait(self._wait_until - clocks.monotonic()):
             self.node(grace=0.0)  # this reports a node that is still opening
 
     def node(self, grace: float = OPEN_TIME) -> Node:
@@ -84,7 +84,7 @@ class Host:
         if os.getpid() != self.pid:
             return Node().start()
         self.start()
-        self._opened.wait(self._wait_until + grace - time.monotonic())
+        self._opened.wait(self._wait_until + grace - clocks.monotonic())
         return self._node or self._stand_in("its node is still opening", NOT_JOINED)
 
     def tree_runs(self) -> bool:
@@ -174,7 +174,7 @@ class Tree(WebHost, Owner):
         self._plan, self._node, self._tried = plan, node, tried
         self._serves_from = serves_from
         self._was_running = False  # True if the tree was running when the stop began
-        self._boots_until = time.monotonic() + BOOT_TIME
+        self._boots_until = clocks.monotonic() + BOOT_TIME
         self._starting, self._stopping = threading.Lock(), threading.Event()
         self._problem = Problem(node, LOG, "worker_tree", "web", outlives=True)
 
@@ -187,8 +187,8 @@ class Tree(WebHost, Owner):
     def wait_for_tree(self) -> None:
         # Do not wait during ``start_wait``. No view runs that early, so the caller may be a thread
         # for which a starting child is waiting. To wait for the tree would then be a deadlock.
-        if not self._tried.is_set() and time.monotonic() >= self._serves_from:
-            self._tried.wait(self._boots_until - time.monotonic())
+        if not self._tried.is_set() and clocks.monotonic() >= self._serves_from:
+            self._tried.wait(self._boots_until - clocks.monotonic())
 
     def _report(self, what: str, **options: Any) -> None:
         if not self._stopping.is_set():
@@ -198,7 +198,7 @@ class Tree(WebHost, Owner):
     def _run(self) -> None:
         pause = 0.0
         while not self._stopping.wait(pause) and self._node.state == "running":
-            began = time.monotonic()
+            began = clocks.monotonic()
             try:
                 self._node.run(self._attempt)
             except BaseException as error:  # noqa: BLE001 - nothing may end the worker
@@ -206,7 +206,7 @@ class Tree(WebHost, Owner):
                 self._report(f"cannot start, and is tried again: {why}", exc_info=error)
             self.top = None
             self._tried.set()
-            pause = PAUSES.after(pause if time.monotonic() - began < PAUSES.longest else 0.0)
+            pause = PAUSES.after(pause if clocks.monotonic() - began < PAUSES.longest else 0.0)
 
     def _attempt(self) -> None:
         node, children = self._node, self._plan.children
@@ -246,5 +246,5 @@ class Tree(WebHost, Owner):
     def stop_children(self, node: Node, seconds: float) -> bool:
         if self.top is None and not self._was_running:
             # The node must not wait long for the thread of a killed ``init``.
-            self.until = min(self.until, time.monotonic() + INIT_GRACE)
+            self.until = min(self.until, clocks.monotonic() + INIT_GRACE)
         return super().stop_children(node, seconds)

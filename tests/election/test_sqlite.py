@@ -48,14 +48,14 @@ class TestStore(suites.ElectionSuite):
 @pytest.fixture
 def clock(monkeypatch):
     """The wall clock of the stores, which only the test advances."""
-    made = SimpleNamespace(now=1000.0, time=lambda: made.now, monotonic=time.monotonic)
-    monkeypatch.setattr(_sqlite_store, "time", made)
+    made = SimpleNamespace(now=1000.0, unix_time=lambda: made.now, monotonic=time.monotonic)
+    monkeypatch.setattr(_sqlite_store, "clocks", made)
     return made
 
 
 @pytest.fixture
 def stores(file, clock):
-    return [in_database("job", file, TTL).store(name, clock.time) for name in ("one", "two")]
+    return [in_database("job", file, TTL).store(name, clock.unix_time) for name in ("one", "two")]
 
 
 @pytest.fixture

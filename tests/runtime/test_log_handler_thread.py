@@ -20,7 +20,7 @@ def test_a_call_that_was_taken_but_has_not_begun_is_waited_for(monkeypatch):
                 go.wait(5)
             return time.monotonic()
 
-    monkeypatch.setattr(handlers, "time", Time)
+    monkeypatch.setattr(handlers, "clocks", Time)
     thread = HandlerThread("handlers")
     thread._put(done.set)
     assert taken.wait(5)

@@ -65,6 +65,7 @@ def problems_after(monkeypatch, periods):
     clock = SimpleNamespace(now=0.0, cpu=0.0)
     times = SimpleNamespace(monotonic=lambda: clock.now, process_time=lambda: clock.cpu)
     monkeypatch.setattr(switch_interval, "time", times)
+    monkeypatch.setattr(switch_interval, "clocks", times)
     with Node(watchdog=False) as started:
         lateness = Lateness(started, lambda job: job())
         for delay, cpu in periods:

@@ -18,10 +18,12 @@ from bisect import bisect_left, bisect_right
 from calendar import monthrange
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, date, datetime, time, timedelta, tzinfo
+from datetime import UTC, time, timedelta, tzinfo
 from functools import lru_cache
 from itertools import pairwise
 from typing import Literal
+
+from otpy._system.dates import combined, date, datetime
 
 Days = Literal["either", "both"]
 
@@ -200,7 +202,7 @@ class Expression:
         while (found := self._day_from(day)) is not None:
             at = self._time_from(clock) if found == wall.date() else self._time_from(time())
             if at is not None:
-                return datetime.combine(found, at)
+                return combined(found, at)
             day = found + DAY
         return None
 
@@ -268,7 +270,7 @@ class _Times(Sequence[datetime]):
         number, second = divmod(number, len(of.seconds))
         hour, minute = divmod(number, len(of.minutes))
         at = time(of.hours[hour], of.minutes[minute], of.seconds[second])
-        return _shown_first(datetime.combine(self.day, at), self.zone)
+        return _shown_first(combined(self.day, at), self.zone)
 
 
 # Time zones.

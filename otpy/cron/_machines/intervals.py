@@ -12,8 +12,9 @@ identified by its second, so intervals and times are whole seconds.
 
 import re
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import UTC, timedelta, tzinfo
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.expressions import (
     LAST_YEAR,
     SECOND,

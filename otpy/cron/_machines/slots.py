@@ -34,9 +34,10 @@ left out behind a punctual run, after waiting beyond ``grace``, or when two fres
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta, tzinfo
+from datetime import timedelta, tzinfo
 from typing import Literal
 
+from otpy._system.dates import datetime
 from otpy.cron._machines.intervals import Times
 
 CatchUp = Literal["skip", "once", "all"]

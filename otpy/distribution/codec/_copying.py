@@ -14,6 +14,7 @@ from typing import Any, cast
 
 from msgspec import Struct
 
+from otpy._system.frozen_time import frozen_classes
 from otpy.distribution.codec.arrays import is_array
 from otpy.distribution.codec.format import PLAIN, Unfit
 from otpy.distribution.codec.layouts import ConvertedLayout, Layout, StructLayout, layout_of
@@ -103,7 +104,7 @@ class _Copying:
             return value if is_constant else cast(Any, kind(items))
         if kind in MAPPINGS:
             return self._mapping(value, kind)
-        if is_named(value) or issubclass(kind, (enum.Enum, OtpyError)):
+        if is_named(value) or issubclass(kind, (enum.Enum, OtpyError)) or kind in frozen_classes():
             return value
         if (layout := layout_of(kind)) is not None:
             return self._instance(value, layout)

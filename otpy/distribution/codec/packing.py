@@ -21,6 +21,7 @@ from typing import Any
 
 import msgspec
 
+from otpy._system.frozen_time import frozen_classes, unfrozen
 from otpy.distribution.codec import format as tags
 from otpy.distribution.codec.arrays import array_items, is_array
 from otpy.distribution.codec.format import (
@@ -628,6 +629,8 @@ def _put_other(out: Packing, value: Any, depth: int) -> None:
     elif layout_of(kind) is not None:
         _PACKERS[kind] = _put_record
         _put_record(out, value, depth)
+    elif kind in frozen_classes():
+        _put_text(out, unfrozen(value), depth)
     elif is_array(kind):
         _put_array(out, value, depth)
     elif isinstance(value, (OtpyError, ProcessExit)):

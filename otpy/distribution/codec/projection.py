@@ -20,6 +20,7 @@ from typing import Any
 from msgspec import Raw
 from msgspec.msgpack import Ext
 
+from otpy._system.frozen_time import frozen_classes
 from otpy.distribution.codec.format import ITEMS_PER_STEP, PLAIN, Form, write
 from otpy.distribution.codec.layouts import Layout, layout_of
 from otpy.distribution.codec.naming import names_of, oldest
@@ -46,6 +47,7 @@ class Projection(Packing):
     def __init__(self, leave_out: Collection[str]) -> None:
         super().__init__(Form.STORED)
         self.leave_out = frozenset(leave_out)
+        self.scalars = SCALARS | frozen_classes()
         self.used: set[str] = set()  # what was kept, as "module:Class" and "module:Class.field"
         self.tokens: dict[int, Raw | Ext | None] = {}  # by the id of an object
         self.nested: dict[int, tuple[str, Sequence[Any]]] = {}  # containers that need other tokens
@@ -106,13 +108,13 @@ class Projection(Packing):
     def _columns(self, values: Sequence[Any], room: int = MAX_COLUMNS) -> Sequence[Any]:
         """Return what stands for many values: one token for each field that has only scalars."""
         kind, *others = kinds = set(map(type_of, values))
-        if kinds <= SCALARS and sum(map(length_hint, values)) <= SHORT_TEXT * len(values):
+        if kinds <= self.scalars and sum(map(length_hint, values)) <= SHORT_TEXT * len(values):
             atoms_as_text = (str(one) if type_of(one) is Atom else one for one in values)
             return [Ext(2, write(self._packed([*(atoms_as_text if Atom in kinds else values)])))]
-        if others and not kinds <= SCALARS:  # each class gets columns of its own
+        if others and not kinds <= self.scalars:  # each class gets columns of its own
             places: dict[type | None, list[int]] = defaultdict(list)
             for at, kind in enumerate(map(type_of, values)):
-                places[None if kind in SCALARS else kind].append(at)
+                places[None if kind in self.scalars else kind].append(at)
             groups = (self._columns([values[at] for at in one], room) for one in places.values())
             return [Ext(4, write([*places.values()])), *chain.from_iterable(groups)]
         name, members_of = self.kinds.get(kind) or self._describe(kind)

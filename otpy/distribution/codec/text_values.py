@@ -7,11 +7,12 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
+from otpy._system.dates import date, datetime
 from otpy.distribution.codec.format import Unfit
 from otpy.terms.texts import shown
 
 
-def _offset(value: dt.datetime | dt.time) -> list[Any]:
+def _offset(value: datetime | dt.time) -> list[Any]:
     """The fields that follow a time's ISO text: its ``fold``, and the key or name of its zone.
 
     Nodes of the first release ignore them and read the time with its UTC offset only.
@@ -54,8 +55,8 @@ def _timedelta(text: str) -> dt.timedelta:
 
 
 TEXTS: dict[type, tuple[str, Callable[[Any], str], Callable[..., Any]]] = {
-    dt.datetime: ("datetime", dt.datetime.isoformat, _zoned(dt.datetime)),
-    dt.date: ("date", dt.date.isoformat, dt.date.fromisoformat),
+    datetime: ("datetime", datetime.isoformat, _zoned(datetime)),
+    date: ("date", date.isoformat, date.fromisoformat),
     dt.time: ("time", dt.time.isoformat, _zoned(dt.time)),
     dt.timedelta: (
         "timedelta",
@@ -72,5 +73,5 @@ FROM_TEXT = {name: parse for name, _, parse in TEXTS.values()}
 def text_items(value: Any, kind: type) -> list[Any]:
     """The items of a ``TEXT`` for a value of one of the classes in ``TEXTS``."""
     name, show, _ = TEXTS[kind]
-    more = _offset(value) if kind is dt.datetime or kind is dt.time else []
+    more = _offset(value) if name in ("datetime", "time") else []
     return [name, show(value), *more]

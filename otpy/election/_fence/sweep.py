@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from otpy._stores.postgres import is_lasting
+from otpy._system import clocks
 from otpy.election._fence.mark import Mark
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import StoreError
@@ -68,7 +69,7 @@ def sweep(ask: Ask, mark: Mark, until: float) -> Mark | None:
                 "it is prepared for a two-phase commit. Find it in pg_prepared_xacts, and end it "
                 "with ROLLBACK PREPARED"
             )
-        if pause and time.monotonic() >= until:
+        if pause and clocks.monotonic() >= until:
             raise StillOpen(
                 f"the server's process {pids[0]} has been told to end, but has not done so yet. "
                 "Look for it in pg_stat_activity"

@@ -15,6 +15,7 @@ from functools import partial
 from importlib import import_module
 from math import inf
 
+from otpy._system import clocks
 from otpy.horde._api.stored_keys import stored_keys
 from otpy.horde._hosting.reports import NAMED_KEYS
 from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, saved_loops
@@ -57,7 +58,7 @@ class _Progress:
 
 
 def _finish(is_last: bool) -> None:
-    began = time.monotonic()
+    began = clocks.monotonic()
     for node in running_nodes():
         progress = node.own(_Progress)
         if ROUTER not in node.names.table or node.owner is not None or progress.is_reported:
@@ -68,7 +69,7 @@ def _finish(is_last: bool) -> None:
             is_done = work.wait(began + min(EXIT_TIME, began - progress.timed_out_at))
         finally:  # report the losses even if Ctrl-C interrupts the wait
             if not is_done:
-                progress.timed_out_at = time.monotonic()
+                progress.timed_out_at = clocks.monotonic()
             if is_last and node.state == "running":
                 progress.is_reported = True
                 work.report()
@@ -92,7 +93,7 @@ class _WorkBeforeExit:
         pause = POLL_INTERVAL
         while self.node.state == "running":
             time.sleep(pause)  # sleep first, so that the last messages reach their mailboxes
-            began = time.monotonic()
+            began = clocks.monotonic()
             self.casts = UnfinishedCasts(self.node, self._may_arrive)
             self._save_changes()
             if not (self.casts or self.unsaved):
@@ -100,7 +101,7 @@ class _WorkBeforeExit:
             if began >= until:
                 return False
             # Sleep at least as long as the poll took, to leave CPU time for the servers.
-            pause = max(POLL_INTERVAL, time.monotonic() - began)
+            pause = max(POLL_INTERVAL, clocks.monotonic() - began)
         return True
 
     def _is_stored(self, horde: str, child: KeyedChild) -> bool:

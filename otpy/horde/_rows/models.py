@@ -8,11 +8,11 @@ import re
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import closing
-from datetime import datetime
 from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from otpy._system.dates import datetime
 from otpy.runtime.offload import blocking
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name

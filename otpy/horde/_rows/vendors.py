@@ -6,12 +6,13 @@ which is the table's full name in quotes.
 
 import re
 from abc import ABC, abstractmethod
-from datetime import date, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from math import isfinite, isnan
 from typing import Any
 from uuid import UUID
 
+from otpy._system.dates import date
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown, type_name
 

@@ -16,6 +16,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from otpy._system import clocks
 from otpy.horde._storage._machines.books import Receipt, Sender
 from otpy.horde._storage.batches import by_halves
 from otpy.horde._storage.sql import TIMEOUT, Change, Dialect, RowRefused, listed
@@ -101,10 +102,10 @@ def _unsaved(sql: Dialect, changes: list[Change]) -> dict[str, StoreError]:
     A write skips rows that another program is archiving at the same moment. Those rows are tried
     again for up to ``LOCK_WAIT``, which gives the other program time to commit.
     """
-    until = time.monotonic() + TIMEOUT
+    until = clocks.monotonic() + TIMEOUT
     written, rest = _attempt(sql, changes, until)
-    locked_until = time.monotonic() + LOCK_WAIT
-    while any(one.id not in written for one in rest) and time.monotonic() < locked_until:
+    locked_until = clocks.monotonic() + LOCK_WAIT
+    while any(one.id not in written for one in rest) and clocks.monotonic() < locked_until:
         time.sleep(LOCK_PAUSE)
         written, rest = _attempt(sql, rest, until)
     return {

@@ -8,11 +8,11 @@ A trigger can raise any error, so for a user's table no error code tells whether
 An error counts against all saves only if the database, or the table, also fails without their rows.
 """
 
-import time
 from collections import defaultdict, deque
 from itertools import chain
 from math import ceil
 
+from otpy._system import clocks
 from otpy.horde._storage.setbacks import Setbacks
 from otpy.horde._storage.sql import (
     FORMAT,
@@ -49,7 +49,7 @@ def written(sql: Dialect, changes: list[Change], rows: UserRows, setbacks: Setba
     ``StoreError``.
     """
     plain = [one for one in changes if one.id not in rows] if rows else changes
-    outcomes = by_halves(sql, plain, time.monotonic() + TIMEOUT, setbacks)
+    outcomes = by_halves(sql, plain, clocks.monotonic() + TIMEOUT, setbacks)
     if rows:
         for group in _shapes(changes, rows):
             outcomes |= _UserTableBatch(sql, group, rows, setbacks).write()
@@ -91,7 +91,7 @@ def by_halves(
     """
     if not changes:
         return {}
-    if time.monotonic() > until:
+    if clocks.monotonic() > until:
         return {one.id: StoreError(TOO_SLOW.format("otpy_keys")) for one in changes}
     try:
         return _commit(sql, changes, {}, setbacks or Setbacks())
@@ -113,7 +113,7 @@ class _UserTableBatch:
         self.setbacks = setbacks
         self.sample = rows[changes[0].id]
         self.waiting = deque(setbacks.groups(changes))  # the transactions that are still to run
-        self.until = time.monotonic() + USER_TABLE_TIME
+        self.until = clocks.monotonic() + USER_TABLE_TIME
         self.first_error: StoreError | None = None  # not counting refused and locked rows
 
     def write(self) -> Outcomes:
@@ -127,7 +127,7 @@ class _UserTableBatch:
         return outcomes
 
     def _has_time(self) -> bool:
-        return time.monotonic() <= self.until
+        return clocks.monotonic() <= self.until
 
     def _attempt(self, changes: list[Change]) -> Outcomes:
         try:

@@ -1,10 +1,9 @@
 """``StoredKey`` and ``StoredTask``: a durable server's row, decoded for users and tools."""
 
 from dataclasses import dataclass, field
-from datetime import datetime
 from typing import Any, Literal
 
-from otpy._system.dates import utc_time
+from otpy._system.dates import datetime, utc_time
 from otpy.distribution.codec import DecodeError, decode, decode_exact
 from otpy.horde._storage._machines.books import Task
 from otpy.horde._storage.browsing import Columns

@@ -22,6 +22,7 @@ import time
 from math import inf
 from typing import TYPE_CHECKING, Any
 
+from otpy._system import clocks
 from otpy._system.clocks import clock_seconds
 from otpy.runtime._watch.interrupt import (
     INTERRUPT_INTERVAL,
@@ -68,7 +69,7 @@ class _Case:
         self.died = died
         # The time of death on the real clock. ``join`` needs this, because threads run in real time
         # even if the node's clock does not.
-        self.really_died = time.monotonic()
+        self.really_died = clocks.monotonic()
         self.at = at
         self.pause = PAUSES.first
         self.cpu: float | None = None  # seconds
@@ -127,13 +128,13 @@ class Orphans(dict[Pid, "ThreadProcess"]):
 
         Afterwards the node could not see which processes have the names.
         """
-        until = time.monotonic() + LAST_SUCCESSION
+        until = clocks.monotonic() + LAST_SUCCESSION
         with self._checking:
             for pid, case in list(self._cases.items()):
                 proc = self.get(pid)
                 if proc is None or not case.names or case.is_reported:
                     continue
-                while not (found := self._successors(proc, case)) and time.monotonic() < until:
+                while not (found := self._successors(proc, case)) and clocks.monotonic() < until:
                     time.sleep(POLL_INTERVAL)
                 case.is_reported = True
                 self._report(proc, self._node.clock.now() - case.died, case.names, found)
@@ -173,7 +174,7 @@ class Orphans(dict[Pid, "ThreadProcess"]):
         """Wait for each thread to end, until ``seconds`` after its process's death."""
         for pid, proc in self.awaited().items():
             if (case := self._cases.get(pid)) is not None:
-                proc.join_body(max(0.0, case.really_died + seconds - time.monotonic()))
+                proc.join_body(max(0.0, case.really_died + seconds - clocks.monotonic()))
 
     def check(self, now: float) -> None:
         """Report orphans whose time has expired, and interrupt those that still compute."""

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from otpy._system import clocks
 from otpy.runtime._current import has_gil
 from otpy.runtime.logger import logger
 from otpy.runtime.problems import Problem
@@ -53,7 +54,7 @@ class Lateness:
         self._problem = Problem(node, LOG, "late_threads", "node", outlives=True)
         self._submit = submit  # runs a job on another thread, because log handlers may block
         self._score = 0
-        self._begin(time.monotonic(), time.process_time())
+        self._begin(clocks.monotonic(), time.process_time())
 
     def _begin(self, now: float, cpu: float) -> None:
         self._since, self._cpu, self._delays, self._count = now, cpu, 0.0, 0

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from otpy._system import clocks
 from otpy._system.kernel import own_memory
 from otpy.runtime.limits import UNBOUNDED, described
 from otpy.runtime.logger import logger
@@ -72,7 +73,7 @@ class Vitals:
         self._walk: Iterator[None] | None = None
         self._next_check = 0.0
         self._next_record = 0.0
-        self._cpu = (time.monotonic(), time.process_time())
+        self._cpu = (clocks.monotonic(), time.process_time())
         self._counted = (node.clock.now(), 0)
         self.checked_at = 0.0  # when the last check ended, by the node's clock
         self.queued = 0
@@ -177,7 +178,7 @@ class Vitals:
             queued=self.queued,
             longest_queue=self.longest,
             messages_per_second=(self.handled - handled) / max(now - since, 0.001),
-            busy_ratio=(time.process_time() - cpu) / max(time.monotonic() - clock, 0.001),
+            busy_ratio=(time.process_time() - cpu) / max(clocks.monotonic() - clock, 0.001),
             memory_bytes=own_memory(),
             threads=threading.active_count(),
             peers=len(node.peers),
@@ -188,5 +189,5 @@ class Vitals:
 
     def _record(self, now: float) -> None:
         self.records.append(self.read(now))
-        self._cpu = (time.monotonic(), time.process_time())
+        self._cpu = (clocks.monotonic(), time.process_time())
         self._counted = (now, self.handled)

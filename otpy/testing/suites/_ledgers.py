@@ -5,12 +5,13 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, timedelta
 from typing import Any, TypeVar
 
 import pytest
 
 from otpy import cron, process
+from otpy._system.dates import datetime
 from otpy.cron import Cron, Slot, SlotLost, SlotRow
 from otpy.cron._machines.slots import Terms
 from otpy.cron.database import Database, instant, micros

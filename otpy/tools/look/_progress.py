@@ -2,8 +2,8 @@
 
 import shutil
 import sys
-import time
 
+from otpy._system import clocks
 from otpy._system.terminal import takes_escapes
 from otpy.tools.look.text import cut, period, plural
 
@@ -17,7 +17,7 @@ class Progress:
         self.label = label
         self.thing = thing
         self.total = total
-        self.began = time.monotonic()
+        self.began = clocks.monotonic()
         self.columns = 0  # of the text on the screen
 
     def show(self, done: int) -> None:
@@ -28,7 +28,7 @@ class Progress:
             bar = "#" * (WIDTH * done // total)
             text = f"[{bar:-<{WIDTH}}] {done / total:4.0%}  {done:,} of {plural(total, self.thing)}"
             if 0 < done < total:
-                text += f", {period((time.monotonic() - self.began) * (total / done - 1))} left"
+                text += f", {period((clocks.monotonic() - self.began) * (total / done - 1))} left"
         self._draw(cut(self.label + text, shutil.get_terminal_size().columns - 1))
 
     def clear(self) -> None:

@@ -1,9 +1,9 @@
 """The lines about a stored key, for ``otpy inspect`` and ``otpy keys``."""
 
-import time
 from collections.abc import Iterator
 from typing import Any
 
+from otpy._system import clocks
 from otpy._system.dates import utc_time
 from otpy.tools.look.text import MAX_KEY_WIDTH, UNKNOWN, ago, clean, cut, period, plural, size
 
@@ -72,5 +72,5 @@ def _tasks(key: Item) -> Iterator[Part]:
 def _alarm(at: float | None) -> str:
     if at is None:
         return "none"
-    left = at - time.time()
+    left = at - clocks.unix_time()
     return f"{moment(at)}, {'in' if left >= 0 else 'overdue by'} {period(abs(left))}"

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from otpy._system import clocks
 from otpy.discovery import Static
 from otpy.distribution._listing import NoDatabase, cluster_options
 from otpy.distribution.cookie import cookie_of
@@ -58,7 +59,7 @@ def connected(
         with inspecting(**given, cookie=cookie, timeout=timeout) as cluster:
             found = members(cluster)
             tried = given.get("names", found)
-            if not _connects(cluster, tried, refusals, time.monotonic() + timeout):
+            if not _connects(cluster, tried, refusals, clocks.monotonic() + timeout):
                 raise Unreached(
                     _why_not_listed(cluster)
                     or _why(refusals.refused, found, given.get("directory"))
@@ -99,7 +100,7 @@ def _connects(
         router = cluster.node.router
         if router is not None and any(not OTHERS.match(name) for name in router.nodes("all")):
             return True
-        if refusals.refused.issuperset(tried) or time.monotonic() > deadline:
+        if refusals.refused.issuperset(tried) or clocks.monotonic() > deadline:
             return False
         time.sleep(POLL_INTERVAL)
 

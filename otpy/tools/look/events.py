@@ -4,10 +4,10 @@ import argparse
 import queue
 import re
 import threading
-import time
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from otpy._system import clocks
 from otpy.terms.values import is_list
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
 from otpy.tools.look.finding import Short
@@ -144,14 +144,14 @@ class Following:
         """Yield the events, without an end."""
         from otpy.tools.look.connecting import members
 
-        polled_at = time.monotonic()
+        polled_at = clocks.monotonic()
         while True:
             try:
                 yield self._news.get(timeout=EVENT_WAIT)
             except queue.Empty:
                 pass
-            if time.monotonic() - polled_at >= EVENT_WAIT:
-                polled_at = time.monotonic()
+            if clocks.monotonic() - polled_at >= EVENT_WAIT:
+                polled_at = clocks.monotonic()
                 for node in members(self.cluster):
                     self._follow(node, 0, None)
 

@@ -1,9 +1,9 @@
 """``otpy names``: who has each name, lease and election; groups, tables and others."""
 
 import argparse
-from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from otpy._system.dates import datetime
 from otpy.inspection.merging import disputed, has_problem, is_led, merged_names, unconnected_pairs
 from otpy.tools.look.errors import PROBLEM, SUCCESS
 from otpy.tools.look.finding import Short

@@ -8,10 +8,10 @@ import json
 import os
 import shutil
 import sys
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TextIO
 
+from otpy._system import clocks
 from otpy._system.terminal import takes_escapes
 from otpy.tools.look.text import cut
 
@@ -64,7 +64,9 @@ class Output:
     ) -> None:
         """Print the one JSON document of a command, with the nodes that were asked."""
         nodes = [{"node": one["node"], "error": one.get("error")} for one in answers]
-        self.object({"version": 1, "at": time.time(), "nodes": nodes, "items": items, **more})
+        self.object(
+            {"version": 1, "at": clocks.unix_time(), "nodes": nodes, "items": items, **more}
+        )
 
 
 def complain(command: str, text: str) -> None:

@@ -10,6 +10,8 @@ import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from otpy._system import clocks
+
 MINUTE, HOUR, DAY = 60, 3600, 86400  # seconds
 UNITS = ("B", "kB", "MB", "GB", "TB")
 UNKNOWN = "-"
@@ -171,7 +173,7 @@ def uptime(seconds: float | None) -> str:
 
 def ago(at: float | None) -> str:
     """Return how long ago something happened."""
-    return UNKNOWN if at is None else f"{period(time.time() - at)} ago"
+    return UNKNOWN if at is None else f"{period(clocks.unix_time() - at)} ago"
 
 
 def clock(at: float) -> str:

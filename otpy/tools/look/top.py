@@ -3,11 +3,11 @@
 import argparse
 import sys
 import threading
-import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
+from otpy._system import clocks
 from otpy._system.terminal import HAS_FULL_SCREEN
 from otpy.inspection.merging import merged_processes
 from otpy.tools.look.errors import PROBLEM, SUCCESS, CommandError, unanswered
@@ -155,7 +155,7 @@ def _stream(
     pause = threading.Event()
     while True:
         snapshot = _take_once(cluster, of, options.once and options.all, MAX_ROWS)
-        at = time.time()
+        at = clocks.unix_time()
         for one in (
             *snapshot.rows,
             *({"node": one["node"], "error": one["error"]} for one in snapshot.silent),

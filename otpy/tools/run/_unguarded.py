@@ -9,13 +9,13 @@ import signal
 import socket
 import sys
 import threading
-import time
 from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from math import inf
 from types import FrameType
 from typing import NoReturn
 
+from otpy._system import clocks
 from otpy._system.signals import QUIT, existing
 from otpy.tools.run.pipe import (
     END_GRACE,
@@ -75,7 +75,7 @@ class Unguarded(Pipe):
             # An ``atexit`` handler would resume the deadline too late, because Python waits for all
             # non-daemon threads before it calls those handlers.
             if deadline:
-                left = max(0.0, deadline - END_GRACE - time.monotonic())
+                left = max(0.0, deadline - END_GRACE - clocks.monotonic())
                 threading._register_atexit(self._resume, left)  # type: ignore[attr-defined]
 
     def _resume(self, seconds: float) -> None:
@@ -94,14 +94,14 @@ class Unguarded(Pipe):
             case "ends", int():
                 self._code = value
                 if value == ORPHANED:  # Python may wait for the orphan's thread
-                    self._deadline = time.monotonic() + ORPHANED_EXIT_TIME
+                    self._deadline = clocks.monotonic() + ORPHANED_EXIT_TIME
 
     def _allow(self, seconds: float) -> None:
         """End the program after this time, unless it asks for more."""
-        self._deadline = max(self._deadline, time.monotonic() + seconds + END_GRACE)
+        self._deadline = max(self._deadline, clocks.monotonic() + seconds + END_GRACE)
 
     def _guard(self) -> None:
-        while time.monotonic() < (self._deadline or inf):
+        while clocks.monotonic() < (self._deadline or inf):
             try:
                 (number,) = self._signals.recv(1)
             except TimeoutError:
@@ -109,7 +109,7 @@ class Unguarded(Pipe):
             if number == QUIT:
                 _exit(128 + number, "killed at once because of SIGQUIT")
             if number in STOPS:
-                self._asked.add(number, time.monotonic())
+                self._asked.add(number, clocks.monotonic())
                 self._allow(self._budget)
             if self._asked.count > 1:
                 name = signal.Signals(number).name

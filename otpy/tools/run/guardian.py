@@ -20,9 +20,9 @@ import select
 import signal
 import socket
 import sys
-import time
 from typing import Any
 
+from otpy._system import clocks
 from otpy._system.terminal import discard_failing_output
 from otpy.tools.run.pipe import (
     END_GRACE,
@@ -132,7 +132,7 @@ class Guardian:
         """
         while True:
             for member in self.members:
-                if member.due is not None and member.due <= time.monotonic():
+                if member.due is not None and member.due <= clocks.monotonic():
                     pipe = self._start(member)
                     if pipe is not None:
                         return pipe
@@ -178,7 +178,7 @@ class Guardian:
         """Wait for a signal, a report, or the time of the next step."""
         dues = [member.due for member in self.members if member.due is not None]
         due = min([*dues, *(member.deadline for member in running)], default=float("inf"))
-        left = None if due == float("inf") else max(0.0, due - time.monotonic())
+        left = None if due == float("inf") else max(0.0, due - clocks.monotonic())
         select.select([self.inbox, *(member.channel for member in running)], [], [], left)
 
     # Reports and signals.
@@ -197,13 +197,13 @@ class Guardian:
                 case "handles":  # signals; it stops within so many seconds
                     member.budget = float(value)
                 case "stops":  # and will have ended in so many seconds
-                    until = time.monotonic() + float(value) + END_GRACE
+                    until = clocks.monotonic() + float(value) + END_GRACE
                     first = member.deadline == float("inf")
                     member.deadline = until if first else max(member.deadline, until)
                 case "ends":  # with this exit code; Python no longer handles signals then
                     member.reported_code = int(value)
                     if member.reported_code == ORPHANED:  # Python may wait for the orphan's thread
-                        member.deadline = time.monotonic() + ORPHANED_EXIT_TIME
+                        member.deadline = clocks.monotonic() + ORPHANED_EXIT_TIME
                 case "hangup":  # is a request to stop for it
                     member.stops_on_hangup = True
                 case "nodes":  # are wanted, of which it is the first
@@ -212,7 +212,7 @@ class Guardian:
                 case "notify":
                     self._notify(member, value.splitlines())
                 case _ if report[0] in STOPS:
-                    member.heard.add(report[0], time.monotonic())
+                    member.heard.add(report[0], clocks.monotonic())
                     self.last = report[0]
                 case _ if report[0] == signal.SIGHUP and member.stops_on_hangup:
                     self.has_hung_up = True
@@ -233,7 +233,7 @@ class Guardian:
                 outgoing.append(state)
             else:
                 if state == "READY=1":
-                    member.up = time.monotonic()
+                    member.up = clocks.monotonic()
                 agreed = self.agreed.setdefault(state, set())
                 agreed.add(member.number)
                 if agreed >= {one.number for one in self.members if one.pid or one.due == 0.0}:
@@ -251,7 +251,7 @@ class Guardian:
             discard_failing_output(has_hung_up=True)
         for number in numbers:
             if number in STOPS:
-                self.asked.add(number, time.monotonic())
+                self.asked.add(number, clocks.monotonic())
                 self.last = number
             elif number == signal.SIGQUIT:
                 self._end_all(number)
@@ -298,7 +298,7 @@ class Guardian:
         if len(self.members) == 1 or code == 0 or hopeless:
             self._stop(signal.SIGTERM)
             return
-        recovered = member.up is not None and time.monotonic() - member.up >= RECOVERY_TIME
+        recovered = member.up is not None and clocks.monotonic() - member.up >= RECOVERY_TIME
         member.restarts = 1 if recovered else member.restarts + 1
         if member.restarts > MAX_RESTARTS:
             often = f"{member.restarts} times in a row"
@@ -307,7 +307,7 @@ class Guardian:
             self._stop(signal.SIGTERM)
             return
         self._say(f"node {member.number} {how} and is started again")
-        member.code, member.due = 0, time.monotonic() + RESTART_PAUSE
+        member.code, member.due = 0, clocks.monotonic() + RESTART_PAUSE
 
     def _decide(self) -> None:
         """Stop the programs, or end those that should have ended."""
@@ -320,7 +320,7 @@ class Guardian:
         elif self.has_hung_up and not self.stopping:
             self._stop(signal.SIGHUP)
         for member in running:
-            if member.deadline > time.monotonic():
+            if member.deadline > clocks.monotonic():
                 continue
             if member.reported_code in (LATE, ORPHANED):  # its last line has named the cause
                 member.end(member.reported_code)
@@ -343,7 +343,7 @@ class Guardian:
                 member.end(0)
                 continue
             if member.deadline == float("inf"):
-                member.deadline = time.monotonic() + member.budget
+                member.deadline = clocks.monotonic() + member.budget
             if not member.heard.count:
                 member.passed += number in STOPS
                 os.kill(member.pid, number)

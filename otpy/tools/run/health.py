@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 
+from otpy._system import clocks
 from otpy.inspection.overview import leads
 from otpy.runtime.node import Node
 from otpy.runtime.problems import duration_text
@@ -48,7 +49,7 @@ class Health:
     def begin(self, node: Node) -> None:
         """Watch the node from now on."""
         self.node = node
-        self._answered = time.monotonic()
+        self._answered = clocks.monotonic()
         if self.counts:
             _metrics(node)  # events count from now on
         threading.Thread(target=self._watch, name="otpy-health", daemon=True).start()
@@ -65,7 +66,7 @@ class Health:
 
     def alive(self) -> str:
         """Return why the program must be started again; nothing if it lives."""
-        silent = time.monotonic() - self._answered
+        silent = clocks.monotonic() - self._answered
         return f"the scheduler has not answered for {silent:.0f} s" if silent > self.silence else ""
 
     def unready(self) -> str:
@@ -102,14 +103,14 @@ class Health:
         node = self.node
         assert node is not None
         every = self.pipe.watchdog  # seconds between two signs of life for systemd
-        due = time.monotonic() if every is not None else float("inf")
+        due = clocks.monotonic() if every is not None else float("inf")
         reported = ""
         while node.state == "running":
             node.kernel.post(None, self._answer)
-            time.sleep(max(0.0, min(self.interval, due - time.monotonic())))
-            if every is not None and due <= time.monotonic() and not self.alive():
+            time.sleep(max(0.0, min(self.interval, due - clocks.monotonic())))
+            if every is not None and due <= clocks.monotonic() and not self.alive():
                 self.pipe.notify("WATCHDOG=1")
-                due = time.monotonic() + every
+                due = clocks.monotonic() + every
             if self.pipe.service and self.started and not self.reason:
                 status = self._status()
                 if status != reported:
@@ -117,7 +118,7 @@ class Health:
                     self.pipe.notify(status)
 
     def _answer(self) -> None:
-        self._answered = time.monotonic()
+        self._answered = clocks.monotonic()
 
 
 def serve(address: tuple[str, int], health: Health) -> ProbeServer:

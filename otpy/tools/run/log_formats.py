@@ -7,10 +7,11 @@ of its own or send an escape sequence to a terminal. The format "raw" lacks this
 import json
 import logging
 import re
-from datetime import UTC, datetime
+from datetime import UTC
 from math import isfinite
 from typing import Any
 
+from otpy._system.dates import datetime
 from otpy.terms.secrets import HIDDEN, is_secret_name, redacted_value
 from otpy.terms.texts import shown, text_of, traceback_of
 

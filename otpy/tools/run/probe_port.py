@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import TCPServer
 from typing import Any
 
+from otpy._system import clocks
 from otpy.runtime.logger import logger
 
 LOG = logger("otpy.run")
@@ -61,14 +62,14 @@ class ProbeServer(ThreadingHTTPServer):
         connection.settimeout(self.connection_time)
         with self._changed:
             self._open.add(connection)
-            self._silent[connection] = time.monotonic()
+            self._silent[connection] = clocks.monotonic()
         return connection, client
 
     def service_actions(self) -> None:
         """Close the connections whose time is over, even if they send a byte now and then."""
         with self._changed:
             for connection, since in list(self._silent.items()):
-                if time.monotonic() - since > self.connection_time:
+                if clocks.monotonic() - since > self.connection_time:
                     self._hang_up(connection)
 
     def _hang_up(self, connection: socket.socket) -> None:

@@ -11,7 +11,6 @@ import queue
 import signal
 import sys
 import threading
-import time
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -20,6 +19,7 @@ from msgspec.structs import replace
 
 from otpy import application, process
 from otpy._host import LEAST_STEP_TIME, Host, PendingStart
+from otpy._system import clocks
 from otpy._system.forks import require_fork
 from otpy._system.signals import QUIT, USER_1
 from otpy._system.terminal import stop_on_hangup
@@ -276,10 +276,10 @@ class Program(Host):
                     self._note("%s runs %s as process %d", me, self.options.target, os.getpid())
                 case "signal":
                     self._note("%s: stopping", what)
-                    began = time.monotonic()
+                    began = clocks.monotonic()
                     code = self._stop(self.options.drain)
                     if code == 0:
-                        self._note("stopped after %.1f s", time.monotonic() - began)
+                        self._note("stopped after %.1f s", clocks.monotonic() - began)
                     return code
                 case "orphan":
                     self.orphan = what
@@ -331,10 +331,10 @@ class Program(Host):
         """Answer requests for a while, and then prepare the program for the deadline."""
         if seconds and self.up:
             node.readiness.enter("draining", "signal")
-            until = time.monotonic() + seconds
+            until = clocks.monotonic() + seconds
             self._note("draining for %g s", seconds)
             with suppress(queue.Empty):
-                while (left := until - time.monotonic()) > 0:
+                while (left := until - clocks.monotonic()) > 0:
                     event, _ = self.events.get(timeout=left)
                     if event == "ended":
                         break
@@ -422,7 +422,7 @@ class Program(Host):
 
     def _end_late(self, done: threading.Event) -> None:
         """End the program if something else keeps it from its end."""
-        while (left := self.until + EXIT_TIME - time.monotonic()) > 0:
+        while (left := self.until + EXIT_TIME - clocks.monotonic()) > 0:
             if done.wait(min(left, EXIT_TIME)):  # ``until`` is infinite during the drain
                 return
         if not self.late and self.node is not None:

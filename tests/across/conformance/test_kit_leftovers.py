@@ -153,4 +153,5 @@ def test_test_08_a_stall_of_the_machine_does_not_use_up_the_time_to_end(monkeypa
     polls = iter([["ending"], ["ending"], []])
     with monkeypatch.context() as patch:
         patch.setattr(leftovers, "time", stalling)
+        patch.setattr(leftovers, "clocks", stalling)
         assert leftovers._remaining(polls.__next__) == []

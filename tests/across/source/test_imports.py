@@ -17,6 +17,7 @@ BY_NAME = re.compile(rf'{LOADED}(?:\.get\(|\[)f?"([\w.]+)|"([\w.]+)" (?:not )?in
 OPTIONAL = {
     "attr",
     "django",
+    "freezegun",
     "ipykernel",
     "numpy",
     "psycopg_",

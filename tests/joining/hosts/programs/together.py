@@ -44,7 +44,7 @@ def stall_while_dialing():
     """Make each look at the clock find it later by more than a script gets to accept TCP."""
     stalls = itertools.count(step=2 * meeting.ACCEPT_TIME)
     clock = SimpleNamespace(monotonic=lambda: time.monotonic() + next(stalls))
-    listing.time = meeting.time = clock
+    listing.clocks = meeting.clocks = clock
 
 
 def start(kind):
