@@ -498,7 +498,7 @@ OWN_WORK = {
     *(f"peer._controller.Controller.{name}" for name in ("handle_call", "handle_cast")),
     *("observer.tracing.Trace.__init__", "ra._health.check", "ra._peers.connect"),
     *("ra._system.SystemState.join", "ra._system.SystemState.start"),
-    "ra._system.System.handle_info",
+    *("ra._system.System.handle_info", "horde._api.frozen_dates.FrozenDates._poll"),
     *("horde._hosting.table_watch.TableWatch._expire_receipts", "horde._hosting.waker.Waker._run"),
     *("horde._hosting.waking.Starts.add", "horde._tasks.runner.TaskRunner.open"),
     *("ra._transfers.Transfers.send", "ra._worker.SimulatedWorker.start"),

@@ -1,9 +1,10 @@
 """``horde.set_alarm`` and ``horde.get_alarm``."""
 
-from datetime import UTC, datetime
+from datetime import UTC
 from typing import Any
 
-from otpy._system.dates import utc_time
+from otpy._system.dates import datetime, utc_time
+from otpy.horde._api.frozen_dates import date_of, note_delay, time_for_date
 from otpy.horde._key.durable_loop import DurableLoop
 from otpy.runtime._current import current, current_or_none
 from otpy.terms.errors import BadArgument
@@ -47,6 +48,11 @@ def set_alarm(when: datetime | Seconds | None) -> None:
     if when is not None and not hasattr(loop.module, "handle_alarm"):
         name = type(loop.module).__qualname__
         raise BadArgument(f"horde.set_alarm: {name} has no handle_alarm(self, state)")
+    if when is not None and at is not None:
+        if isinstance(when, datetime):
+            at = time_for_date(loop, at)
+        else:
+            note_delay(loop, at, in_seconds(when))
     loop.set_alarm(at)
 
 
@@ -55,8 +61,9 @@ def get_alarm() -> datetime | None:
 
     Raises ``BadArgument`` outside a callback of a server that ``store=`` saves.
     """
-    at = _loop("get_alarm").life.alarm_time
-    return None if at is None else utc_time(at)
+    loop = _loop("get_alarm")
+    at = loop.life.alarm_time
+    return None if at is None else utc_time(date_of(loop, at))
 
 
 def _loop(function: str) -> DurableLoop:

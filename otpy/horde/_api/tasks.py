@@ -1,18 +1,19 @@
 """What a durable server does after its save: ``horde.start_task``, ``tell`` and ``after_save``."""
 
 from collections.abc import Awaitable, Callable
-from datetime import datetime
 from functools import partial
 from types import MethodType
 from typing import Any, ParamSpec, TypeVar, TypeVarTuple, overload
 from uuid import UUID
 
 from otpy import process
+from otpy._system.dates import datetime
 from otpy.behaviours._methods import MethodCall, request_name
 from otpy.behaviours._requests import Request, Untyped
 from otpy.distribution.codec import decode, encode_stored
 from otpy.distribution.codec._copying import copied
 from otpy.horde._api.alarms import timestamp
+from otpy.horde._api.frozen_dates import time_for_date
 from otpy.horde._api.requests import checked_key
 from otpy.horde._children.member import Name
 from otpy.horde._key.durable_loop import DurableLoop
@@ -151,6 +152,8 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     loop = _loop("start_task")
     cls = type_of(loop.module)
     at = timestamp(after, "horde.start_task(after={})")
+    if isinstance(after, datetime):
+        at = time_for_date(loop, at)
     now = loop.proc.node.clock.wall()
     trace = saved_trace(is_delayed=at > now if isinstance(after, datetime) else after > 0)
     function, bound, keywords = unwrapped(function)

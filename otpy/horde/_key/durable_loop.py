@@ -55,7 +55,14 @@ from otpy.horde._routing.key_values import (
     Displaced,
     Posted,
 )
-from otpy.horde._routing.repeats import FAIL_TASK, ONCE_ONLY, OWNER, TASK_COMMAND, Once
+from otpy.horde._routing.repeats import (
+    BRING_FORWARD,
+    FAIL_TASK,
+    ONCE_ONLY,
+    OWNER,
+    TASK_COMMAND,
+    Once,
+)
 from otpy.horde._routing.watch_calls import WATCH, Seen
 from otpy.horde._storage._machines.gate import Waiters
 from otpy.horde._storage.callback_store import CallbackStore
@@ -798,6 +805,8 @@ class DurableLoop(KeyLoop):
             return self._set_aside(call)
         if request.name in (TASK_COMMAND, FAIL_TASK):
             return self.transact(TaskStep(partial(self._obey, call)))
+        if request.name == BRING_FORWARD:
+            return self.transact(TaskStep(partial(self._bring_forward, call)))
         if request.name == WATCH:
             return self._handle_watch(call)
         if request.name != ONCE_ONLY or self.life.saves == "interval":
@@ -830,6 +839,18 @@ class DurableLoop(KeyLoop):
         command = "fail" if call.request.name == FAIL_TASK else arguments["command"]
         self.proc.defer_call(call.from_)
         self._hold_reply(call.from_, self.saved_tasks().obey(command, arguments["id"]))
+
+    def _bring_forward(self, call: Call) -> None:
+        """Make the alarm and the tasks due that are waiting for a particular time."""
+        at: float = call.request.arguments["at"]
+        wall = self.proc.node.clock.wall()
+        if self.life.alarm_time == at:
+            self.set_alarm(wall)
+        for task in [*self.life.books.tasks.values()]:
+            if task.at == at:
+                self.saved_tasks().schedule.note(task.id, at=wall)
+        self.proc.defer_call(call.from_)
+        self._hold_reply(call.from_, None)
 
     def _handle_watch(self, call: Call) -> None:
         seen = Seen.received(call.request.arguments["seen"])

@@ -18,6 +18,7 @@ ONCE_ONLY = "$once"
 TASK_COMMAND = "$task"
 # A separate request, because otpy 0.5 would treat an unknown ``TASK_COMMAND`` as a retry.
 FAIL_TASK = "$fail_task"
+BRING_FORWARD = "$bring_forward"  # makes an alarm or task due; see ``_api/frozen_dates.py``
 TOLD = "$told"  # the first element of the answer to ``horde.tell``; the saved reply follows
 ID_REUSED = "id_reused"  # the reason for a refusal if a different request has used the same id
 DELETING = "deleting"  # the reason for refusing a saved request while the server awaits deletion

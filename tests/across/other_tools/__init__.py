@@ -1,0 +1,1 @@
+"""otpy beside the tools that users run in the same program."""
