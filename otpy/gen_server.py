@@ -503,7 +503,7 @@ def call(server: Dest, request: Any, timeout: Seconds | None = 5.0, wait: bool =
 
     **When the timeout runs.** If the connection to the server's node is busy, the timeout begins
     only after the wait for that connection. The timeout of a call within one node is suspended
-    while another thread is at the prompt of ``pdb``, and then starts over.
+    while the program is at a breakpoint of ``pdb`` or debugpy, and then starts over.
 
     **When the caller is shut down.** A callback that is in a call may normally wait for its reply
     before its process stops. The exception is an idle worker, such as a process that has asked a

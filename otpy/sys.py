@@ -9,18 +9,23 @@ The following sections apply whenever you debug a process, with or without this 
 
 ## Breakpoints
 
-You can put ``breakpoint()`` into a callback, even under ``otpy run``. The caller would normally
-time out while you think, so otpy suspends the timeouts of calls, of starts and of ``task.await_``
-within the node for as long as the prompt is open. When you continue, those timeouts begin again,
-and so do the clocks behind ``green_limit`` and the warnings about stalled callbacks. This works
-with ``pdb`` and the debuggers that build on it, but not with your editor's debugger.
+You can put ``breakpoint()`` into a callback, even under ``otpy run``, or set a breakpoint in VS
+Code. The caller would normally time out while you think, so otpy suspends the timeouts of calls, of
+starts and of ``task.await_`` within the node for as long as the program is paused. When you
+continue, those timeouts begin again, and so do the clocks behind ``green_limit`` and the warnings
+about stalled callbacks. This works with ``pdb``, with the debuggers that build on it, and with
+debugpy, which is the debugger of VS Code and of some other editors.
 
-The rest of the program keeps running, and other nodes know nothing of your prompt. So a call from
-another node times out as usual. Leases, ``stall_limit`` and the deadline of a stop do not wait for
-you either.
+Other nodes know nothing of your breakpoint, so a call from another node times out as usual. So does
+a call to an isolated server that is at a breakpoint, because that server has its own OS process.
+Leases, ``stall_limit`` and the deadline of a stop do not wait for you either.
 
-A prompt in a green process pauses all green processes, because they share a thread. For the same
-reason, a prompt in a coroutine pauses its event loop.
+Under ``pdb``, the rest of the program keeps running. But a prompt in a green process pauses all
+green processes, because they share a thread. For the same reason, a prompt in a coroutine pauses
+its event loop.
+
+debugpy pauses every thread that runs your code. If you call a server from the debug console, the
+server is therefore paused too, and your call times out.
 
 ## Secrets
 

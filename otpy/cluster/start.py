@@ -209,8 +209,8 @@ def start_node(
     - ``orphan_grace`` is the time in seconds for which a killed process keeps its global names
       while its code still runs. The code of tasks that end with the process counts too.
     - ``green_limit`` is the time in seconds for which a green process may block before otpy ends
-      it. In a debugger, use ``float("inf")``. With ``watchdog=False``, otpy neither ends nor
-      reports a blocking process.
+      it. In a debugger other than ``pdb`` and debugpy, use ``float("inf")``. With
+      ``watchdog=False``, otpy neither ends nor reports a blocking process.
     - ``switch_interval`` is passed to ``sys.setswitchinterval``, and stays in effect for the rest
       of the program. With 0.0005, the value of ``otpy run``, threads that compute hardly delay
       calls, leases and other nodes.

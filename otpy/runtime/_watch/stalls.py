@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 from otpy._system.thread_locks import RLock
-from otpy.runtime._watch.debugger import is_prompt_open, was_paused_within
+from otpy.runtime._watch.debugger import check_debugpy, is_prompt_open, was_paused_within
 from otpy.runtime._watch.frames import frames_now, user_places
 from otpy.runtime._watch.interrupt import callback_of
 from otpy.runtime.logger import logger
@@ -143,6 +143,7 @@ class Stalls:
         self._interval = max(least, min(CHECK_INTERVAL, self._shortest / 4))
         self.heap = [(now + self._interval,)]
         try:
+            check_debugpy(self._node)  # otherwise an old pause would prolong the next timeout
             if (busy := self._busy()) or self._problems:
                 self._time(busy, passed)
                 self._warn_of_inits(self._overdue(busy, is_problem=False))
