@@ -1,11 +1,32 @@
 """Whether the system could execute a program, found out without running it."""
 
 import os
+import re
 import shutil
 import sys
 from pathlib import Path
 
 HEAD_BYTES = 256  # bytes of a file that the kernel reads to find its interpreter
+PYTHON_NAME = re.compile(r"(platform-)?(python|pypy)w?(\d.*|\.exe|\.sh)?", re.IGNORECASE)
+
+
+def why_no_python() -> str | None:
+    """Return why ``sys.executable`` cannot start a new Python, or None if it can.
+
+    Tools such as PyInstaller set ``sys.frozen`` and make ``sys.executable`` the bundled program,
+    which ignores Python's options and runs from its beginning. But some bundles ship an interpreter
+    and point ``sys.executable`` to it. An interpreter is recognised by the name of its file.
+    """
+    if not getattr(sys, "frozen", False):
+        return None
+    paths = (sys.executable, os.path.realpath(sys.executable))
+    if any(PYTHON_NAME.fullmatch(os.path.basename(path)) for path in paths):
+        return None
+    return (
+        "otpy needs a Python interpreter to start an OS process, but this program is a bundle "
+        f"(sys.frozen is set), so {sys.executable} would run the whole program again. Run the "
+        "program with Python, or do without isolated=True, Command and peer"
+    )
 
 
 def why_not_executable(program: str) -> str | None:

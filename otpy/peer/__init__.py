@@ -29,6 +29,10 @@ The remaining rules matter less often:
 
 - Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child.
 - In a simulation, ``isolated=True`` has no effect, and the code runs in your program.
+- A child needs a Python interpreter, which a bundle such as PyInstaller's lacks. If ``sys.frozen``
+  is set and the file ``sys.executable`` has no name like ``python3``, a start raises a
+  ``StartError`` with the reason ``("no_interpreter", why)``. A task whose start has already
+  returned exits with that reason or error. The same holds for a peer and for a ``Command``.
 - A child inherits the program's current environment, user, umask, time zone, priority, affinity and
   limits. Symbolic links on ``sys.path`` keep their first target.
 - It inherits Django's test databases, test mail backend and ``override_settings``. Without a

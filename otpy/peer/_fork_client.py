@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
-from otpy.behaviours.isolation import pinned, pinned_file
+from otpy.behaviours.isolation import pinned, pinned_file, require_python
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 
 # Relies on internals of CPython: ``subprocess._args_from_interpreter_flags``. Without that
@@ -38,12 +38,14 @@ class ForkServer:
     """A server process that has loaded the modules ``preload``, and forks children on request.
 
     ``prefix`` is a command that runs the server, such as ``("unshare", "-n")``. With ``contains``
-    the programs that a child has started end with it. Raises ``OSError``.
+    the programs that a child has started end with it. Raises ``OSError``, and ``StartError`` in a
+    bundle.
     """
 
     def __init__(
         self, preload: Sequence[str], prefix: Sequence[str] = (), contains: bool = False
     ) -> None:
+        require_python()
         ours, theirs = socket.socketpair()
         self._control = Wire(ours)
         self._lock = threading.Lock()

@@ -140,7 +140,7 @@ def start_failure(reason: Any) -> str | None:
         )
     if len(rest) == 1 and is_word(word, "not_importable", "not_sendable", "system_limit"):
         return text_of(rest[0], MAX_TEXT)
-    if len(rest) == 1 and is_word(word, "unreadable_row", "store_refused"):
+    if len(rest) == 1 and is_word(word, "no_interpreter", "unreadable_row", "store_refused"):
         return text_of(rest[0], MAX_TEXT)
     if len(rest) == 1 and is_word(word, "already_started"):
         return (

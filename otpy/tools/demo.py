@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, TextIO
 
 from otpy._system import clocks
+from otpy._system.executables import why_no_python
 from otpy._system.signals import KILL_COMMAND, OWN_GROUP, existing, interruptible_get
 from otpy._system.terminal import takes_escapes
 
@@ -111,7 +112,9 @@ class Demo:
         self.members: dict[str, Member] = {}
 
     def start(self, short: str) -> None:
-        """Start a node."""
+        """Start a node. Raises ``DemoFailed`` in a bundle."""
+        if why := why_no_python():
+            raise DemoFailed(why)
         name = f"{short}@{HOST}"
         child = subprocess.Popen(
             [sys.executable, "-m", "otpy.tools.demo_node", name, self.directory],
