@@ -50,6 +50,10 @@ there in the next. But a cell that contains an ``await`` is a process of its own
 starts a supervisor with ``start_link``, the supervisor ends with the cell, unless you call
 ``process.unlink`` on it.
 
+These functions need asyncio. Under trio, or anyio on trio, call the plain function in a thread, as
+in ``await trio.to_thread.run_sync(gen_server.call, server, request)``. Do not link a process to
+that thread, for example with ``start_link``, because trio ends the thread when it has been idle.
+
 ## Async servers
 
 Outside ``asgi.running`` and ``asgi.lifespan``, otpy runs an async server on an event loop of its

@@ -26,7 +26,7 @@ from otpy.runtime._loop_timers import call_later
 from otpy.runtime.arguments import check_function, check_number, check_timeout, check_wanted
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import NO_REPLY, RECEIVE, REPLY, Call, From
-from otpy.runtime.tasks import TaskProcess, await_step, run_sync
+from otpy.runtime.tasks import TaskProcess, await_step, required_loop, run_sync
 from otpy.runtime.threads import NOTHING, LockedProcess, put_from
 from otpy.runtime.traces import TRACING
 from otpy.runtime.waiting import no_message, scan
@@ -286,7 +286,7 @@ async def wait_for_node(node: Node, /, timeout: Seconds | None = None) -> Any:
     if timeout is not None:
         check_number("wait", timeout)
         timeout = min(timeout, LONGEST_WAIT)
-    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
+    loop, stopped = required_loop(), asyncio.Event()
 
     def wake() -> None:
         with suppress(RuntimeError):  # the loop is closed, so no task waits any more

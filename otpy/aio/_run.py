@@ -12,13 +12,21 @@ from contextlib import asynccontextmanager
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar
 
-from otpy.runtime._current import TASK_PROCESS, check_thread, current_in_task
+from otpy.runtime._current import TASK_PROCESS, check_thread, current_in_task, running_loop
 from otpy.runtime._default import check_node, surrounding_node
 from otpy.runtime.arguments import check_function
 from otpy.runtime.node import Node
 from otpy.runtime.offload import as_own_process, offload
 from otpy.runtime.reports import warn_of_children
-from otpy.runtime.tasks import TaskProcess, become_process, reason_after, run_sync, task_process
+from otpy.runtime.tasks import (
+    TaskProcess,
+    become_process,
+    reason_after,
+    required_loop,
+    run_sync,
+    task_process,
+)
+from otpy.terms._advice import NO_ASYNCIO
 from otpy.terms.errors import BadArgument
 from otpy.terms.pid import Pid
 
@@ -36,8 +44,11 @@ def own_process() -> TaskProcess | None:
     """
     check_thread()
     proc = TASK_PROCESS.get()
-    if proc is None or proc.task is not asyncio.current_task():
-        return None
+    try:
+        if proc is None or proc.task is not asyncio.current_task():
+            return None
+    except RuntimeError:  # trio runs on a thread that has inherited the context of an asyncio task
+        raise RuntimeError(NO_ASYNCIO) from None
     if not proc.alive:
         proc.raise_dead()
     return proc
@@ -118,6 +129,8 @@ def receiver() -> TaskProcess:
     proc = own_process()
     if proc is not None:
         return proc
+    if running_loop() is None:
+        raise BadArgument(f"receive: {NO_ASYNCIO}")
     other = current_in_task()
     what = (
         "is not a process yet, so nobody can have sent it anything"
@@ -191,8 +204,7 @@ def on_thread(fn: Callable[P, R]) -> Callable[P, Coroutine[Any, Any, R]]:
 
     @wraps(fn)
     async def awaitable(*args: P.args, **kwargs: P.kwargs) -> R:
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(None, partial(fn, *args, **kwargs))
+        return await required_loop().run_in_executor(None, partial(fn, *args, **kwargs))
 
     return awaitable
 

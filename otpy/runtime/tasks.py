@@ -33,6 +33,7 @@ from otpy.runtime.scheduler import (
     TIMED_OUT,
 )
 from otpy.runtime.threads import NOTHING, LockedProcess, was_interrupted
+from otpy.terms._advice import NO_ASYNCIO
 from otpy.terms.awaitables import is_awaitable, is_coroutine
 from otpy.terms.errors import StartError, WouldBlockLoop
 from otpy.terms.plain import class_name
@@ -579,10 +580,19 @@ def _have_awaited(code: SyncCode, awaitable: Awaitable[T]) -> T:
     return value
 
 
+def required_loop() -> asyncio.AbstractEventLoop:
+    """Return asyncio's running loop. Raises ``RuntimeError`` with advice for a task of trio."""
+    loop = asyncio._get_running_loop()
+    if loop is None:
+        raise RuntimeError(NO_ASYNCIO) from None
+    return loop
+
+
 def task_process(node: "Node") -> TaskProcess:
     """Return a new process for the current task; the caller makes it current and ends it."""
     node.check()
-    proc = TaskProcess(node, node.new_pid(), None, (), asyncio.get_running_loop())
+    loop = asyncio._get_running_loop() or required_loop()  # this saves a call on a hot path
+    proc = TaskProcess(node, node.new_pid(), None, (), loop)
     proc.task = asyncio.current_task()
     node.procs[proc.pid] = proc
     return proc

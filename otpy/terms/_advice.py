@@ -11,6 +11,11 @@ NO_THREADS = (
     '"IN_WORKERS": False and use `manage.py otpy run`). The functions of cron work here; outside '
     "Django give them ledger="
 )
+NO_ASYNCIO = (
+    "no running event loop: otpy.aio works only in asyncio. Under trio, or anyio on trio, call the "
+    "plain function in a thread, as in: "
+    "await trio.to_thread.run_sync(gen_server.call, server, request)"
+)
 ENDED_WITH_BLOCK = "Keep the block open, or use wsgi.Lifespan in a web worker"
 # Python's errors for ``signal.signal`` and ``loop.add_signal_handler`` contain these words.
 NOT_MAIN_THREAD = "only works in main thread"
