@@ -12,6 +12,7 @@ from typing import Any
 from otpy import gen_server, global_
 from otpy._system import clocks
 from otpy._system.clocks import LONGEST_WAIT
+from otpy._system.limits import with_remedy
 from otpy.cluster.options import NodeOptions
 from otpy.discovery import Opens, Strategy
 from otpy.distribution._machines.dialing import AutoConnect
@@ -261,7 +262,7 @@ def _open_node(name: str, options: NodeOptions) -> Node:
     except BaseException as error:
         node.stop()
         if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE):
-            raise NodeError(f"{name} cannot start: {error}; raise the limit (ulimit -n)") from error
+            raise NodeError(f"{name} cannot start: {with_remedy(error)}") from error
         raise
     return node
 

@@ -52,6 +52,7 @@ import zmq.backend
 from zmq.utils import z85
 
 from otpy._system import packet_sockets
+from otpy._system.limits import with_remedy
 from otpy._system.polling import READABLE, Waker, new_poll
 from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
 from otpy._system.thread_locks import RLock
@@ -967,7 +968,7 @@ def _check_files() -> None:
     except OSError as error:
         raise NodeError(
             f"a node needs {FREE_FILES} files that it may open, and there are {len(opened)}: "
-            f"{error.strerror}; raise the limit (ulimit -n)"
+            f"{with_remedy(error)}"
         ) from error
     finally:
         for file in opened:

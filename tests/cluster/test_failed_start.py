@@ -197,6 +197,22 @@ def test_a_lack_of_files_in_a_later_step_is_an_error_of_the_node(tmp_path, monke
         start_node(A, cookie=COOKIE, directory=tmp_path, state_dir=tmp_path / "leases")
 
 
+@pytest.mark.parametrize("step", ["first check", "leases"])
+def test_a_limit_of_the_whole_system_gets_no_advice_to_use_ulimit(tmp_path, monkeypatch, step):
+    def fail(*_):
+        raise OSError(errno.ENFILE, "Too many open files in system")
+
+    def open_file(path, *args, real=os.open, **options):
+        return fail() if path == os.devnull else real(path, *args, **options)
+
+    if step == "leases":
+        monkeypatch.setattr(_lease_store.Directory, "take", fail)
+    else:
+        monkeypatch.setattr(os, "open", open_file)
+    with pytest.raises(NodeError, match=r"raise the system's limit of open files$"):
+        start_node(A, cookie=COOKIE, directory=tmp_path, state_dir=tmp_path / "leases")
+
+
 def test_a_lack_of_threads_is_an_error_of_the_node(tmp_path, monkeypatch):
     start = threading.Thread.start
     for number in range(1, 20):

@@ -129,6 +129,27 @@ def test_no_more_files_at_any_step_of_the_start():
     assert all("ulimit -n" in str(error) for error in failures)
 
 
+@pytest.mark.parametrize(
+    ("target", "message", "is_limit"),
+    [
+        ("socket.socketpair", "A test tried to use socket.socket.", False),
+        ("otpy.peer._program.Watcher.start", "can't create new thread at shutdown", False),
+        ("otpy.peer._program.Watcher.start", "can't start new thread", True),
+    ],
+)
+def test_only_a_lack_of_threads_gets_the_advice_to_allow_more(
+    monkeypatch, target, message, is_limit
+):
+    def refuse(*_):
+        raise RuntimeError(message)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(target, refuse)
+        with pytest.raises(StartError, match=message) as caught:
+            gen_server.start(Server, None)
+    assert ("ulimit" in str(caught.value)) is is_limit
+
+
 def test_no_more_processes(node, forks):
     with lasting("tests.peer.no_forks") as server:
         use(node, server)
