@@ -1,4 +1,7 @@
-"""Tries each kind of child that needs a new OS process, and prints what came of it as JSON."""
+"""Tries each kind of child that needs a new OS process, and prints what came of it as JSON.
+
+Its arguments may name the kinds to try.
+"""
 
 import json
 import sys
@@ -62,4 +65,4 @@ if __name__ == "__main__":
         runs.write_text("more than one")
         sys.exit("the program has been started again")
     runs.write_text("one")
-    print(json.dumps({kind: outcome(kind) for kind in KINDS}, indent=1))
+    print(json.dumps({kind: outcome(kind) for kind in sys.argv[1:] or KINDS}, indent=1))

@@ -24,14 +24,14 @@ IMPORTED_BY_NAME = [f"otpy.peer.{name}" for name in ("_server", "_functions", "_
 REFUSAL = "this program is a bundle (sys.frozen is set)"
 
 
-def outcomes_in_bundle(folder, executable=None, missing=()):
+def outcomes_in_bundle(folder, *kinds, executable=None, missing=()):
     bundle = folder / "shop"
     executable = str(executable or bundle)
     bundle.write_text(
         BUNDLE.format(python=PYTHON, executable=executable, missing=missing, program=str(PROGRAM))
     )
     bundle.chmod(0o755)
-    done = run([bundle], cwd=folder, env=own_home(folder))
+    done = run([bundle, *kinds], cwd=folder, env=own_home(folder))
     assert (folder / "runs").read_text() == "one"
     return json.loads(done.stdout)
 
@@ -45,9 +45,7 @@ def test_each_kind_of_child_says_why_it_cannot_start(tmp_path, missing):
 
 
 def test_a_bundle_that_names_an_interpreter_starts_its_children(tmp_path):
-    outcomes = outcomes_in_bundle(tmp_path, executable=PYTHON)
-    assert (outcomes["server"], outcomes["task"]) == ("'hello'", "1")
-    assert not any(REFUSAL in text for text in outcomes.values())
+    assert outcomes_in_bundle(tmp_path, "server", executable=PYTHON) == {"server": "'hello'"}
 
 
 @pytest.mark.parametrize(

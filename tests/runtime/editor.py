@@ -4,10 +4,9 @@ import json
 import socket
 import subprocess
 import time
-from contextlib import contextmanager
 from itertools import count
 
-from tests.helpers.programs import PYTHON
+from tests.helpers.programs import PYTHON, running
 
 PATIENCE = 60  # seconds for each message from the debugger
 MARK = "# breakpoint: "
@@ -86,32 +85,25 @@ class Editor:
         return json.loads(self.incoming.read(int(header.removeprefix(b"Content-Length:"))))
 
 
-@contextmanager
-def ending(process):
-    """Give a process some time to end after the block, and then kill it."""
-    with process:
-        try:
-            yield process
-            process.wait(PATIENCE)
-        finally:
-            process.kill()
-
-
 def launch(program, args, folder, env, seconds, **configuration):
     """Let the debugger start a program."""
+    configuration |= {"program": str(program), "args": args, "cwd": str(folder)}
     ours, theirs = socket.socketpair()
-    with theirs:
-        command = [PYTHON, "-m", "debugpy.adapter"]
-        adapter = subprocess.Popen(command, stdin=theirs, stdout=theirs, env=env)
-    with ending(adapter), ours:
-        configuration |= {"program": str(program), "args": args, "cwd": str(folder)}
-        Editor(ours, program, seconds).debug("launch", console="internalConsole", **configuration)
+    command = [PYTHON, "-m", "debugpy.adapter"]
+    with running(command, stdin=theirs, stdout=theirs, env=env) as adapter:
+        theirs.close()
+        try:
+            editor = Editor(ours, program, seconds)
+            editor.debug("launch", console="internalConsole", **configuration)
+        finally:
+            ours.close()  # the adapter then ends the program, if that still runs
+            adapter.wait(PATIENCE)
 
 
 def attach(program, args, folder, env, seconds, **configuration):
     """Start a program, and attach to it when it has printed the port on which debugpy listens."""
-    command = [PYTHON, program, *args]
-    with ending(subprocess.Popen(command, stdout=subprocess.PIPE, cwd=folder, env=env)) as process:
+    with running([PYTHON, program, *args], stdout=subprocess.PIPE, cwd=folder, env=env) as process:
         port = int(process.stdout.readline())
         with socket.create_connection(("127.0.0.1", port)) as connection:
             Editor(connection, program, seconds).debug("attach", **configuration)
+        process.wait(PATIENCE)

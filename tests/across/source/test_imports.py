@@ -52,7 +52,7 @@ def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
         for groups in BY_NAME.findall(text)
     }
     assert ("otpy.distribution.codec.arrays", "numpy") in found
-    foreign = {"__main__", "opentelemetry", "sqlalchemy", "structlog"}
+    foreign = {"__main__", "opentelemetry", "pydevd", "sqlalchemy", "structlog"}
     foreign |= {*sys.stdlib_module_names, *OPTIONAL}
     own = {(name, module) for name, module in found if module.partition(".")[0] not in foreign}
     # The plugin loads in every run of pytest, and waits for no log records if otpy is not used.
