@@ -30,7 +30,8 @@ from otpy import (
     task,
 )
 from otpy.runtime._current import current
-from otpy.runtime._watch import stalls
+from otpy.runtime._watch import debugger
+from otpy.testing import eventually
 
 TIMEOUT = 0.6  # seconds; the test stays at each breakpoint for longer
 WORK = 0.1  # seconds of work after a pause, so that the reply cannot win the race with a timeout
@@ -131,9 +132,15 @@ def unanswered(before=lambda: None):
 
 
 def long_after_a_pause():
+    """Return whether a pause would still prolong a timeout, once a timeout's time has passed."""
+    node = current().node
+    prompts = node.own(debugger.Prompts)
+    before, _ = prompts.debugpy
     pause()
-    process.sleep(2.5 * stalls.CHECK_INTERVAL)
-    return unanswered()
+    # No timeout expires meanwhile, so only the node's periodic check can notice the pause.
+    eventually(lambda: prompts.debugpy[0] != before and not prompts.debugpy[0].threads, 60)
+    process.sleep(TIMEOUT)
+    return debugger.was_paused_within(node, TIMEOUT)
 
 
 def call_from_the_console():
@@ -173,7 +180,7 @@ ANSWERED = {
 }
 CASES = {
     **ANSWERED,
-    "no pause": unanswered,
+    "no pause": lambda: [unanswered() > 0, debugger.was_paused_within(current().node, 3600)],
     "no reply after a pause": lambda: unanswered(pause),
     "long after a pause": long_after_a_pause,
     "console": call_from_the_console,

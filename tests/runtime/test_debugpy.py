@@ -55,9 +55,9 @@ def test_a_local_call_waits_for_the_breakpoint(debugged, start, cases, configura
 def test_a_call_without_a_reply_still_times_out(debugged, configuration):
     names = ["no pause", "no reply after a pause", "long after a pause", "console"]
     cases = debugged(launch, names, configuration)["cases"]
-    assert cases["no pause"] < 1.9  # timeouts; a postponed call would take two
-    assert cases["no reply after a pause"] > 0.5
-    assert cases["long after a pause"] < 1.9
+    assert cases["no pause"] == [True, False]  # it has timed out, and nothing counted as a pause
+    assert cases["no reply after a pause"] > 0.5  # timeouts, since the end of the pause
+    assert cases["long after a pause"] is False
     assert cases["console"] == ["timed out"]
 
 

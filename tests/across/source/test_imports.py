@@ -17,7 +17,6 @@ BY_NAME = re.compile(rf'{LOADED}(?:\.get\(|\[)f?"([\w.]+)|"([\w.]+)" (?:not )?in
 OPTIONAL = {
     "attr",
     "django",
-    "freezegun",
     "ipykernel",
     "numpy",
     "psycopg_",
@@ -52,7 +51,7 @@ def test_otpy_looks_up_only_foreign_modules_in_sys_modules():
         for groups in BY_NAME.findall(text)
     }
     assert ("otpy.distribution.codec.arrays", "numpy") in found
-    foreign = {"__main__", "opentelemetry", "pydevd", "sqlalchemy", "structlog"}
+    foreign = {"__main__", "freezegun", "opentelemetry", "pydevd", "sqlalchemy", "structlog"}
     foreign |= {*sys.stdlib_module_names, *OPTIONAL}
     own = {(name, module) for name, module in found if module.partition(".")[0] not in foreign}
     # The plugin loads in every run of pytest, and waits for no log records if otpy is not used.
