@@ -18,6 +18,9 @@ from otpy.runtime.mailbox import queued
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit, ReceiveTimeout
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds, in_seconds, is_a, same
+from otpy.testing._timeouts import CONFIGURED as CONFIGURED
+from otpy.testing._timeouts import TIMEOUTS as TIMEOUTS
+from otpy.testing._timeouts import Timeouts as Timeouts
 
 # Waiting for a condition.
 
@@ -64,23 +67,6 @@ class Probing(Generic[T]):
             return value
         late = f"never true within {self._timeout} seconds: {shown(self._value)}"
         raise self._error or AssertionError(late)
-
-
-class Timeouts:
-    """The seconds for which assertions wait; the pytest plugin sets them from its ini options."""
-
-    assert_receive = 0.1  # as ExUnit's
-    refute_receive = 0.1
-    eventually = 5.0
-    none_is_default = False  # whether ``timeout=None`` means these times, as in otpy 0.2
-
-    def is_default(self, timeout: object) -> bool:
-        """Return whether the ``timeout`` of an assertion about messages asks for the default."""
-        return timeout is CONFIGURED or (timeout is None and self.none_is_default)
-
-
-TIMEOUTS = Timeouts()
-CONFIGURED: Any = ...  # as a timeout: the one of ``TIMEOUTS``, because None means no limit
 
 
 def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:

@@ -5,11 +5,17 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from otpy.runtime.logger import LOG_THREAD
-
 T = TypeVar("T")
 RECORDS_TIMEOUT = 5.0  # seconds to wait for records that are on their way
 FORMAT = "[%(levelname)s] %(name)s: %(message)s"
+
+
+def _await_records() -> None:
+    """Wait until the handlers have got all that otpy has logged so far."""
+    # Every run of pytest imports this module, and most of them need no runtime.
+    from otpy.runtime.logger import LOG_THREAD
+
+    LOG_THREAD.settle(RECORDS_TIMEOUT)
 
 
 class Reports(logging.Handler):
@@ -26,12 +32,12 @@ class Reports(logging.Handler):
     @property
     def records(self) -> list[logging.LogRecord]:
         """The records, including all that otpy has logged so far."""
-        LOG_THREAD.settle(RECORDS_TIMEOUT)
+        _await_records()
         return self._records
 
     @records.setter
     def records(self, records: list[logging.LogRecord]) -> None:
-        LOG_THREAD.settle(RECORDS_TIMEOUT)
+        _await_records()
         self._records = records
 
     @property
@@ -62,7 +68,7 @@ def listening(name: str, handler: logging.Handler, level: int) -> Generator[None
     try:
         yield
     finally:
-        LOG_THREAD.settle(RECORDS_TIMEOUT)
+        _await_records()
         logger.removeHandler(handler)
         logger.setLevel(before)
 
@@ -82,7 +88,7 @@ class Log(logging.Handler):
     @property
     def text(self) -> str:
         """The text of all records, each on a new line, with tracebacks."""
-        LOG_THREAD.settle(RECORDS_TIMEOUT)
+        _await_records()
         return "".join(f"{line}\n" for line in self._lines)
 
     def __contains__(self, part: str) -> bool:

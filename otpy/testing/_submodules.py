@@ -1,0 +1,36 @@
+"""The modules that a program can reach as attributes after a bare ``import otpy.testing``.
+
+Up to 0.7 that statement imported the runtime and the simulator, so a test could go on to use
+``otpy.runtime.node.Node`` without another import. Now such a module is imported on first use.
+"""
+
+from functools import partial
+from importlib import import_module
+from types import ModuleType
+
+# Importing these costs next to nothing, because their own files contain only a docstring.
+PACKAGES = (
+    "otpy._system",
+    "otpy.runtime",
+    "otpy.runtime._ending",
+    "otpy.runtime._watch",
+    "otpy.simulation",
+    "otpy.terms",
+)
+
+
+def _submodule(package: str, name: str) -> ModuleType:
+    """Import a module of a package. Raises ``AttributeError`` if there is none of that name."""
+    if name.isidentifier() and not name.startswith("__"):
+        try:
+            return import_module(f"{package}.{name}")
+        except ModuleNotFoundError as error:
+            if error.name != f"{package}.{name}":
+                raise
+    raise AttributeError(f"module {package!r} has no attribute {name!r}")
+
+
+def offer_submodules() -> None:
+    """Let each of the packages import its modules when they are looked up as attributes."""
+    for package in PACKAGES:
+        vars(import_module(package)).setdefault("__getattr__", partial(_submodule, package))
