@@ -2,8 +2,8 @@
 
 The test's end of the channel is not a node, so no partition cuts it off. Frames have the format of
 ``_channel``. The questions are ``("call", module, file, function, green, arguments)``, the same
-with "request" for a drill's client, and ``("refuse", names)``. ``("stop",)`` has no answer but the
-end of the process.
+with "request" for a drill's client, ``("refuse", names)`` and ``("save_coverage",)``. ``("stop",)``
+has no answer but the end of the process.
 """
 
 import io
@@ -35,6 +35,7 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN, Crash
 from otpy.testing._channel import Channel
+from otpy.testing._coverage import is_measured, save_coverage
 from otpy.testing._node_options import unpacked
 from otpy.testing.assertions import eventually
 
@@ -51,6 +52,13 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     """Run the node of ``plan`` until the test says stop, or closes its end of the channel."""
     channel = Channel(socket.socket(fileno=fds[0]))
     _settle(plan)
+    try:
+        _run(channel, plan)
+    finally:
+        save_coverage()
+
+
+def _run(channel: Channel, plan: dict[str, Any]) -> None:
     if plan["unshare"]:
         leave_network()
         channel.send(0, "apart")
@@ -66,7 +74,7 @@ def main(fds: Sequence[int], plan: dict[str, Any]) -> None:
     offer_default_node(node)
     try:
         with node.attached():
-            channel.send(0, "runs")
+            channel.send(0, "runs", is_measured())
             _serve(node, channel, plan["refused"])
     finally:
         node.stop(plan["shutdown"])
@@ -104,6 +112,9 @@ def _serve(node: Node, channel: Channel, refused: list[str]) -> None:
             # Done here, not in a process, so that questions take effect in order.
             refuse(node, refused, arguments[0])
             refused = arguments[0]
+            channel.send(number, "ok", encode(None))
+        elif what == "save_coverage":
+            save_coverage()
             channel.send(number, "ok", encode(None))
         else:
             return

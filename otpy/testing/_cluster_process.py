@@ -1,5 +1,6 @@
 """The test's side of a cluster: its OS processes, and the wait until the nodes see each other."""
 
+import logging
 import socket
 import sys
 from collections.abc import Callable
@@ -23,6 +24,8 @@ PROGRAM = "otpy.testing._cluster_node"
 START_TIMEOUT = 30.0  # seconds that a node may take to start
 ANSWER_MARGIN = 10.0  # seconds that an answer may take beyond the wait
 NOTICE_TIMEOUT = 5.0  # seconds that the other nodes may take to notice that one has ended
+COVERAGE_TIMEOUT = 5.0  # seconds for all nodes together to write the data of coverage.py
+LOG = logging.getLogger("otpy.testing")
 
 
 class ClusterFailed(AssertionError):
@@ -36,6 +39,7 @@ class Program:
         self.name: str = plan["name"]
         self.refused: list[str] = plan["refused"]
         self.paused = False
+        self.is_measured = False  # whether the node has said that coverage.py runs in it
         self.code: int | None = None  # the exit code, once the process has ended
         ours, theirs = socket.socketpair()
         with theirs:
@@ -68,6 +72,8 @@ class Program:
             raise ClusterFailed(f"{self.name} did not start: {crash}\n{crash.traceback_text}")
         if frame[1] != what:
             raise ClusterFailed(f"{self.name} said {frame[1]!r}; expected {shown(what)}")
+        if what == "runs":
+            self.is_measured = frame[2]
 
     # Questions.
 
@@ -203,6 +209,21 @@ def await_noticed(ended: str, programs: list[Program]) -> None:
     asked = [Expected(program, [], [ended]).ask(NOTICE_TIMEOUT) for program in programs]
     for program, number in zip(programs, asked, strict=True):
         program.answer(number, max(0.0, until - clocks.monotonic()))
+
+
+def save_coverage_of(programs: list[Program]) -> None:
+    """Have the nodes in which coverage.py runs write its data, because they are about to be killed.
+
+    A paused node is left out, since it would go on with the user's code if it were resumed.
+    """
+    measured = [one for one in programs if one.is_measured and not one.paused and not one.ended]
+    asked = [program.ask("save_coverage") for program in measured]
+    until = time.monotonic() + COVERAGE_TIMEOUT
+    for program, number in zip(measured, asked, strict=True):
+        # Even after the deadline, take a moment to read an answer that has arrived.
+        if program.answer(number, max(0.01, until - time.monotonic())) == ("error", TIMEOUT):
+            text = "%s did not write its coverage data within %g s, so its lines are not counted"
+            LOG.warning(text, program.name, COVERAGE_TIMEOUT)
 
 
 def _views(expected: list[Expected], timeout: float) -> list[str]:

@@ -17,6 +17,7 @@ from otpy.terms.messages import Down
 from otpy.terms.pid import Pid
 from otpy.terms.texts import shown, text_of
 from otpy.testing._cluster_node import start_tree
+from otpy.testing._coverage import save_coverage
 from otpy.testing.records import record
 
 LOG = logging.getLogger("otpy.drill")
@@ -64,5 +65,6 @@ def _end_with(top: Pid) -> None:
 
 def _exit(node: Node) -> NoReturn:
     node.stop()
+    save_coverage()
     LOG_THREAD.settle(LOG_TIMEOUT)
     os._exit(1)

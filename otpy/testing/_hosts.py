@@ -29,7 +29,7 @@ from otpy.erpc import Outcome
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.testing import _drill_node, records
-from otpy.testing._cluster_process import ClusterFailed, Program, named
+from otpy.testing._cluster_process import ClusterFailed, Program, named, save_coverage_of
 from otpy.testing.cluster import CLUSTER_TIMEOUT, Cluster
 
 Target = Callable[..., Any] | str
@@ -134,6 +134,11 @@ class Hosts(Cluster):
         for manager in self._managers:
             manager.join()
         super().close()
+
+    def save_coverage(self) -> None:
+        """Have the nodes write the data of coverage.py, if that runs in them."""
+        with self._control:
+            save_coverage_of([host.program for host in self.all if host.program is not None])
 
     def bring_up(self, hosts: Iterable[Host]) -> None:
         """Have the process managers start the nodes of these hosts, and keep them running."""

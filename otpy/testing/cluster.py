@@ -41,6 +41,7 @@ from otpy.testing._cluster_process import (
     await_views,
     named,
     named_module,
+    save_coverage_of,
 )
 from otpy.testing._fork_server import ForkServer
 from otpy.testing._namespaces import APART, MAX_NODES, Namespaces, check_possible, host
@@ -201,6 +202,7 @@ class Cluster:
 
     def close(self) -> None:
         """Kill all nodes that still run. No process of the cluster is left."""
+        save_coverage_of([program for program in self._programs.values() if program is not None])
         for program in self._programs.values():
             if program is not None:
                 program.kill()

@@ -175,6 +175,7 @@ class Drill:
 
     def close(self) -> None:
         """Kill all nodes and stop the clients. The store is left as it is."""
+        self._hosts.save_coverage()
         self._hosts.bring_down(self._hosts.all, kill=True)  # so that no client waits for them
         if self._opened is not None:
             self._opened.close()

@@ -16,6 +16,7 @@ BY_NAME = re.compile(rf'{LOADED}(?:\.get\(|\[)f?"([\w.]+)|"([\w.]+)" (?:not )?in
 # Optional packages: while one is not loaded, no value or event loop of it can exist.
 OPTIONAL = {
     "attr",
+    "coverage",
     "django",
     "ipykernel",
     "numpy",
