@@ -46,6 +46,7 @@ from tests.devtools.benchmarks import (
     page,
     pools,
     pubsub,
+    pytest_start,
     raft,
     raft_writes,
     redis_history,
@@ -176,6 +177,7 @@ ROWS: dict[str, Callable[[Plan], list[Figure]]] = {
     "raft_write": raft_writes.write,
     "raft_idle": raft.idle,
     "import": startup.import_,
+    "pytest_start": pytest_start.runs,
     "workers_replaced": workers.replaced,
 }
 

@@ -243,6 +243,22 @@ def cores_lines(run: Run) -> dict[str, list[str]]:
     return lines | {"the second": conditions}
 
 
+def pytest_lines(run: Run) -> dict[str, list[str]]:
+    return {
+        "a run with one test that does not use otpy": run.numbers(
+            "ms", "pytest, other test", "otpy", "plugin off"
+        ),
+        "the first `freeze_time` in such a run": run.numbers(
+            "ms", "first freeze_time", "otpy", "not installed"
+        ),
+        "a run with one test of a durable server": [
+            *run.numbers("ms", "pytest, durable test", "otpy"),
+            "-",
+        ],
+        "the one on pytest": run.conditions(),
+    }
+
+
 def other_lines(run: Run) -> dict[str, list[str]]:
     ledgers = "postgres", "mariadb", "redis"
     return {
@@ -378,6 +394,7 @@ class Part:
 PARTS = (
     Part(["durable_web"], web_lines, ("asyncpg", "httptools", "uvloop")),
     Part(["cores"], cores_lines),
+    Part(["pytest_start"], pytest_lines),
     Part(OTHER_ROWS, other_lines, ("dbos", "hiredis", "httptools", "uvloop")),
 )
 ROWS = [row for part in PARTS for row in part.rows]
