@@ -18,7 +18,7 @@ from tests.helpers.releases import CURRENT
 pytestmark = pytest.mark.skipif(os.name != "posix", reason="it needs symbolic links")
 
 LEFT_TO_PYTEST = {"otpy", "otpy._pytest_imports", "otpy.testing", "otpy.testing.plugin"}
-# This plugin runs last, and says which loader each module has.
+# At the end of a run, this plugin records the loader of each module.
 WITNESS = """
 import json, sys
 
@@ -137,6 +137,7 @@ def test_a_later_import_hook_still_loads_otpy_even_if_it_asks_all_other_finders(
 
 def test_runs_inside_a_run_share_one_runtime_and_compile_none_of_it(project):
     tests = '''
+        import sys
         import pytest
 
         INNER = """
@@ -151,7 +152,8 @@ def test_runs_inside_a_run_share_one_runtime_and_compile_none_of_it(project):
         @pytest.mark.parametrize("turn", [1, 2])
         def test_outer(pytester, turn):
             pytester.makepyfile(INNER)
-            pytester.runpytest_inprocess("-p", "otpy.testing.plugin").assert_outcomes(passed=1)
+            others = [word for word in sys.argv if word.startswith("-pno:")]
+            pytester.runpytest_inprocess(*others).assert_outcomes(passed=1)
     '''
-    output, _ = run(project, tests, "-ppytester", "-potpy.testing.plugin", **BY_HAND)
+    output, _ = run(project, tests, "-ppytester")
     assert "2 passed" in output
