@@ -73,7 +73,7 @@ class Program:
         if frame[1] != what:
             raise ClusterFailed(f"{self.name} said {frame[1]!r}; expected {shown(what)}")
         if what == "runs":
-            self.is_measured = frame[2]
+            self.is_measured = any(frame[2:])  # a node of an earlier release does not say
 
     # Questions.
 
@@ -218,10 +218,10 @@ def save_coverage_of(programs: list[Program]) -> None:
     """
     measured = [one for one in programs if one.is_measured and not one.paused and not one.ended]
     asked = [program.ask("save_coverage") for program in measured]
-    until = time.monotonic() + COVERAGE_TIMEOUT
+    until = clocks.monotonic() + COVERAGE_TIMEOUT
     for program, number in zip(measured, asked, strict=True):
         # Even after the deadline, take a moment to read an answer that has arrived.
-        if program.answer(number, max(0.01, until - time.monotonic())) == ("error", TIMEOUT):
+        if program.answer(number, max(0.01, until - clocks.monotonic())) == ("error", TIMEOUT):
             text = "%s did not write its coverage data within %g s, so its lines are not counted"
             LOG.warning(text, program.name, COVERAGE_TIMEOUT)
 

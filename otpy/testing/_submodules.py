@@ -9,21 +9,22 @@ from importlib import import_module
 from types import ModuleType
 
 # Importing these costs next to nothing, because their own files contain only a docstring.
-PACKAGES = (
-    "otpy._system",
-    "otpy.runtime",
-    "otpy.runtime._ending",
-    "otpy.runtime._watch",
-    "otpy.simulation",
-    "otpy.terms",
-)
+PACKAGES = ("otpy._system", "otpy.runtime", "otpy.simulation", "otpy.terms")
+
+
+def _load(name: str) -> ModuleType:
+    """Import a module. If it is a package, its own modules become attributes on first use."""
+    module = import_module(name)
+    if "__path__" in vars(module):
+        vars(module).setdefault("__getattr__", partial(_submodule, name))
+    return module
 
 
 def _submodule(package: str, name: str) -> ModuleType:
     """Import a module of a package. Raises ``AttributeError`` if there is none of that name."""
     if name.isidentifier() and not name.startswith("__"):
         try:
-            return import_module(f"{package}.{name}")
+            return _load(f"{package}.{name}")
         except ModuleNotFoundError as error:
             if error.name != f"{package}.{name}":
                 raise
@@ -33,4 +34,4 @@ def _submodule(package: str, name: str) -> ModuleType:
 def offer_submodules() -> None:
     """Let each of the packages import its modules when they are looked up as attributes."""
     for package in PACKAGES:
-        vars(import_module(package)).setdefault("__getattr__", partial(_submodule, package))
+        _load(package)

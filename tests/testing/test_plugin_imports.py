@@ -98,6 +98,20 @@ def test_that_also_holds_if_an_earlier_plugin_imports_otpy(project):
     assert rewritten(loaders) == LEFT_TO_PYTEST
 
 
+def test_a_runtime_that_is_loaded_under_a_patched_clock_keeps_the_real_one(project):
+    tests = """
+        import time
+        from unittest.mock import patch
+
+        def test_first_use():
+            before = time.monotonic()
+            with patch("time.monotonic", return_value=0.0):
+                from otpy.runtime.ports import SystemClock
+            assert SystemClock.now() >= before
+    """
+    run(project, tests)
+
+
 def test_the_suites_keep_their_messages_and_old_paths_their_modules(project):
     tests = """
         import otpy._stores.http, otpy.aio._run
