@@ -1,5 +1,6 @@
 """otpy works in tests that use freezegun, whichever of the two was there first."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -33,10 +34,11 @@ def python(code, *arguments, **options):
     return programs.run([PYTHON, "-c", code, *arguments], cwd=ROOT, **options).stdout
 
 
+@pytest.mark.every_case
 @pytest.mark.parametrize("order", ORDERS)
 def test_the_frozen_cases_pass(order, tmp_path):
     plugins = ("-p", "otpy.testing.plugin", "-p", "pytest_timeout")
-    options = ("-c", "/dev/null", "--rootdir", tmp_path, "--basetemp", tmp_path / "t", *plugins)
+    options = ("-c", os.devnull, "--rootdir", tmp_path, "--basetemp", tmp_path / "t", *plugins)
     settings = ("-o", "otpy_eventually_timeout=30", "-o", "timeout=90", "-p", "no:cacheprovider")
     env = programs.own_home(tmp_path, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", PYTHONPATH=ROOT)
     python(
