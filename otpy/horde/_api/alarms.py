@@ -36,8 +36,7 @@ def set_alarm(when: datetime | Seconds | None) -> None:
     An alarm can be late, and a request may then be handled first. So if a deadline is strict, check
     it in your request methods too. For example, a node that has just started fires no alarms until
     it has met another node of the horde, or five seconds have passed. An alarm also waits until the
-    nodes have imported its class. Alarms follow the node's clock, not the database's. If a test
-    freezes the time with freezegun, a datetime follows the frozen time, and a delay the real one.
+    nodes have imported its class. Alarms follow the node's clock, not the database's.
 
     Raises ``BadArgument``, for example outside a callback of a server that ``store=`` saves.
     """
