@@ -85,7 +85,8 @@ class FrozenDates:
     def _poll(self, node: Node) -> None:
         with self.lock:
             now, wall = self._read_clock(node), node.clock.wall()
-            due = [x for x in self.awaited.items() if x[1].date <= now or x[1].latest <= wall]
+            awaited = self.awaited.copy()
+        due = [(saved, x) for saved, x in awaited.items() if x.date <= now or x.latest <= wall]
         if due:
             node.make("green", self._bring_forward, (node, due)).start()
         else:

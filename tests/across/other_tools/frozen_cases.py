@@ -7,6 +7,7 @@ import asyncio
 import datetime as dt
 import sqlite3
 from contextlib import closing
+from types import SimpleNamespace
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -30,11 +31,13 @@ from otpy import (
 from otpy.cron import arguments
 from otpy.distribution import codec
 from otpy.distribution.codec._copying import copied
+from otpy.horde._api.frozen_dates import FrozenDates
 from otpy.ra._immutable import is_immutable
 from otpy.testing import Simulation, assert_receive, eventually, refute_receive
 from otpy.testing import aio as testing_aio
 from tests.across.other_tools import frozen_shop as shop
 from tests.across.other_tools.frozen_shop import Order, now
+from tests.runtime.clocks import ManualClock
 
 PAST, FUTURE = "2020-01-01", "2140-01-01"
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -258,7 +261,7 @@ def test_a_web_application_starts_and_stops():
 
 
 def test_a_leader_keeps_its_term_through_freezes(start_supervised, tmp_path):
-    through = election.in_database("chief", f"sqlite:///{tmp_path}/elections.db")
+    through = election.in_database("chief", f"sqlite:///{tmp_path}/elections.db", ttl=60)
 
     class Chief(Leader, election=through):
         pass
@@ -332,14 +335,21 @@ def test_a_date_from_before_the_freeze_comes_in_it(start_shop):
         eventually(lambda: events() == ["alarm"])
 
 
-def test_a_date_in_the_real_past_comes_after_the_last_freeze(start_shop):
+def test_a_date_in_the_real_past_comes_after_the_freeze(start_shop):
     start_shop()
     with freeze_time(PAST):
         plan("alarm", now() + 48 * HOUR)
-    let_other_work_come()
-    with freeze_time("2020-01-02"):
-        assert events() == []
     eventually(lambda: events() == ["alarm"])
+
+
+def test_the_real_date_does_not_count_in_a_short_gap_between_freezes():
+    dates, node = FrozenDates(), SimpleNamespace(clock=ManualClock())
+    with freeze_time(PAST):
+        frozen = dates._read_clock(node)
+    node.clock.time += 0.5
+    assert dates._read_clock(node) <= frozen
+    node.clock.time += 1.0
+    assert dates._read_clock(node) > frozen
 
 
 @in_both_directions
