@@ -5,10 +5,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 
+from otpy._system import clocks
 from otpy._system.frozen_time import may_be_frozen
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
+
+MAX_DIFFERENCE = 1.0  # seconds by which a loop's clock may differ from the real one
 
 
 class LoopTimer(Protocol):
@@ -21,9 +24,16 @@ def call_later(
     node: "Node", loop: asyncio.AbstractEventLoop, seconds: float, callback: Callable[[], None]
 ) -> LoopTimer:
     """Do as ``loop.call_later``, but in real seconds. The timer may be lost if the node stops."""
-    if may_be_frozen() and not node.simulated and node.state != "new":
+    now = loop.time()
+    if may_be_frozen() and is_frozen_time(node, now):
         return _NodeTimer(node, loop, seconds, callback)
-    return loop.call_later(seconds, callback)
+    return loop.call_at(now + seconds, callback)
+
+
+def is_frozen_time(node: "Node", loop_time: float) -> bool:
+    """Return whether a loop's timer for this time would be wrong, so that the node must keep it."""
+    has_timers = not node.simulated and node.state != "new"
+    return has_timers and abs(loop_time - clocks.monotonic()) > MAX_DIFFERENCE
 
 
 class _NodeTimer:

@@ -20,7 +20,7 @@ from otpy._system.thread_locks import recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
 from otpy.runtime._ending.origins import ORIGIN, Origin
 from otpy.runtime._ending.stray_tasks import StrayTasks
-from otpy.runtime._loop_timers import LoopTimer, call_later
+from otpy.runtime._loop_timers import LoopTimer, call_later, is_frozen_time
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
@@ -191,10 +191,11 @@ class LoopWaits:
     def add(self, proc: "TaskProcess") -> None:
         """Check a process's deadline soon, unless it has left ``waiting`` by then."""
         if not self._armed:
-            if may_be_frozen():  # the loop's own timer might never fire
+            now = proc.loop.time()
+            if may_be_frozen() and is_frozen_time(proc.node, now):
                 return proc.check_wait()
             self._armed = True
-            proc.loop.call_later(ARM_DELAY, self._fire, context=contextvars.Context())
+            proc.loop.call_at(now + ARM_DELAY, self._fire, context=contextvars.Context())
         self.waiting[proc] = None
 
     def _fire(self) -> None:

@@ -1,6 +1,6 @@
 """Tests that freeze the time. ``test_freezegun.py`` runs them, in several orders of imports.
 
-They need an OS process of their own, because otpy takes other paths once freezegun is imported.
+They need an OS process of their own, because the order of imports matters.
 """
 
 import asyncio
