@@ -47,7 +47,7 @@ def test_old_members_stop_at_a_new_command_and_go_on_with_the_new_code(programs)
     for name in "bc":
         assert "unknown command" in programs.query(name)["text"]
         assert "has succeeded on the leader" in programs.problems(name)
-        assert "has stopped at the entry" in programs.log(name)
+        eventually(lambda name=name: "has stopped at the entry" in programs.log(name))
     assert programs.command("b", DEPOSIT) == 130
     programs.deploy("b", WITHDRAWING, kill=True)
     programs.deploy("c", WITHDRAWING)
