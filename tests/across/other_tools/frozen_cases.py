@@ -16,7 +16,9 @@ from freezegun import freeze_time
 from otpy import (
     CallTimeout,
     Leader,
+    NotHandled,
     ReceiveTimeout,
+    StoreError,
     aio,
     asgi,
     cron,
@@ -31,7 +33,7 @@ from otpy import (
 from otpy.cron import arguments
 from otpy.distribution import codec
 from otpy.distribution.codec._copying import copied
-from otpy.horde._api.frozen_dates import FrozenDates
+from otpy.horde._api import frozen_dates
 from otpy.ra._immutable import is_immutable
 from otpy.testing import Simulation, assert_receive, eventually, refute_receive
 from otpy.testing import aio as testing_aio
@@ -328,6 +330,24 @@ def test_a_stopped_server_is_started_for_its_date(start_shop, stop_supervised, e
         eventually(lambda: events() == [event])
 
 
+@pytest.mark.parametrize("error", [NotHandled("overloaded"), StoreError("the database is away")])
+def test_a_date_comes_although_the_first_request_for_it_fails(start_shop, monkeypatch, error):
+    errors = [error]
+
+    def call(*arguments):
+        if errors:
+            raise errors.pop()
+        return horde.call(*arguments)
+
+    monkeypatch.setattr(frozen_dates, "call", call)
+    start_shop()
+    with freeze_time(PAST) as clock:
+        plan("alarm", now() + HOUR)
+        clock.tick(HOUR)
+        eventually(lambda: events() == ["alarm"])
+    assert errors == []
+
+
 def test_a_date_from_before_the_freeze_comes_in_it(start_shop):
     start_shop()
     plan("alarm", now() + HOUR)
@@ -343,7 +363,7 @@ def test_a_date_in_the_real_past_comes_after_the_freeze(start_shop):
 
 
 def test_the_real_date_does_not_count_in_a_short_gap_between_freezes():
-    dates, node = FrozenDates(), SimpleNamespace(clock=ManualClock())
+    dates, node = frozen_dates.FrozenDates(), SimpleNamespace(clock=ManualClock())
     with freeze_time(PAST):
         frozen = dates._read_clock(node)
     node.clock.time += 0.5
