@@ -104,12 +104,14 @@ class _Copying:
             return value if is_constant else cast(Any, kind(items))
         if kind in MAPPINGS:
             return self._mapping(value, kind)
-        if is_named(value) or issubclass(kind, (enum.Enum, OtpyError)) or kind in frozen_classes():
+        if is_named(value) or issubclass(kind, (enum.Enum, OtpyError)):
             return value
         if (layout := layout_of(kind)) is not None:
             return self._instance(value, layout)
         if kind is bytearray or (is_array(kind) and not value.dtype.hasobject):
             return copy(value)
+        if kind in frozen_classes():
+            return value
         raise Unfit("it cannot be sent")
 
     def _mapping(self, value: Any, kind: Any) -> Any:
