@@ -18,8 +18,8 @@ if not TYPE_CHECKING:
 __dir__ = dir_hidden_from_freezes(globals())
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-# During a freeze, the name ``datetime`` in any other module stands for a class that forgets
-# ``fold``. This makes times that stay right in the hour that a time zone repeats.
+# Call this instead of ``datetime.combine``. During a freeze, ``datetime`` in any other module is a
+# class that forgets ``fold``, so its times are wrong in the hour that a time zone repeats.
 combined = datetime.combine
 # Elsewhere ``zoneinfo`` finds the file of a zone in any letter case, and keeps that spelling.
 HAS_EXACT_ZONE_NAMES = sys.platform == "linux"

@@ -35,6 +35,7 @@ from otpy.terms.values import INFINITE, is_tuple, type_of
 Find = Callable[[str, str], Any]  # returns what a module has under a qualified name
 HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # classes of otpy
 _DATA_CLASSES = ("__dataclass_fields__", "__attrs_attrs__", "__struct_fields__", "_field_defaults")
+_DATES = (date, datetime)
 _OWN_WAYS = ("__reduce__", "__reduce_ex__", "__setstate__")
 
 
@@ -154,7 +155,7 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
     bases = kind.__mro__
     if type in bases:
         return _reduced_class
-    if _is_date_class(kind):
+    if original(kind) in _DATES:
         return _reduced_date
     if kind is MappingProxyType:
         return lambda value: (_read_only, ({**value},))
@@ -177,12 +178,8 @@ def _reduced_date(value: Any) -> Any:
     return unfrozen(value).__reduce_ex__(5) if may_be_frozen() else NotImplemented
 
 
-def _is_date_class(kind: type) -> bool:
-    return original(kind) in (original(date), original(datetime))
-
-
 def _reduced_class(kind: Any) -> Any:
-    if may_be_frozen() and _is_date_class(kind):
+    if may_be_frozen() and original(kind) in _DATES:
         return imported, ("datetime", original(kind).__name__)
     generic = kind.__dict__.get("__pydantic_generic_metadata__")
     is_generic = generic and generic["origin"]

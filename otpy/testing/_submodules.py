@@ -1,7 +1,7 @@
 """The modules that a program can reach as attributes after a bare ``import otpy.testing``.
 
-Up to 0.7 that statement imported the runtime and the simulator, so a test could go on to use
-``otpy.runtime.node.Node`` without another import. Now such a module is imported on first use.
+Tests that were written for otpy 0.7 may use ``otpy.runtime.node.Node`` without another import. Such
+a module is imported on first use, so that other tests do not pay for it.
 """
 
 from functools import partial

@@ -62,11 +62,12 @@ class FrozenDates:
         with self.lock:
             self.dates[saved] = date
             if len(self.dates) > MAX_DATES:
-                del self.dates[oldest := next(iter(self.dates))]
+                oldest = next(iter(self.dates))
+                del self.dates[oldest]
                 self.awaited.pop(oldest, None)
             if awaited is not None:
                 self.awaited[saved] = awaited
-                self._read_clock(node)
+                self._read_clock(node)  # notes a freeze that may end before the next poll
                 if not self.is_watching:
                     self._watch(node)
 
@@ -109,8 +110,9 @@ def _ask(node: Node, saved: Saved, child: KeyedChild) -> None:
     """Have a server make its alarm or task due, without starting a server that was deleted."""
     horde = find(node, saved.horde)
     queue = horde.storage.queue
-    is_due = methodcaller("due_among", saved.at + 1.0, [saved.identity])
-    if saved.identity in horde.keys or (queue is not None and queue.query(is_due)):
+    # The extra second allows for the rounding of times in the table.
+    find_row = methodcaller("due_among", saved.at + 1.0, [saved.identity])
+    if saved.identity in horde.keys or (queue is not None and queue.query(find_row)):
         try:
             call(saved.horde, child, MethodCall(OWNER, BRING_FORWARD, {"at": saved.at}, []))
         except NotHandled as error:
@@ -126,8 +128,10 @@ def time_for_date(loop: DurableLoop, date: float) -> float:
         return date
     wall, frozen = node.clock.wall(), frozen_now()
     latest = date if frozen is None else round(wall + date - frozen, 6)
-    # A date in the real future is saved as it is, so that it keeps its meaning after the test.
-    at = min(date, latest) if latest <= wall else max(date, latest)
+    # Save the date itself if the real clock agrees on whether it is due, and would not ring early.
+    # It then keeps its meaning after the test.
+    is_due = latest <= wall
+    at = min(date, latest) if is_due else max(date, latest)
     awaited = Awaited(loop.child, date, latest) if at > wall else None
     node.own(FrozenDates).note(node, _saved(loop, at), date, awaited)
     return at
