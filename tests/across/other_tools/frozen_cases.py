@@ -58,7 +58,7 @@ def dates():
     ]
 
 
-def frozen_dates():
+def dates_of_a_freeze():
     with freeze_time(PAST):
         made = dates()
     assert {type(one).__module__ for one in made} == {"freezegun.api"}
@@ -111,7 +111,7 @@ def let_other_work_come():
     ],
 )
 def test_a_date_has_the_same_form_inside_and_outside_a_freeze(form):
-    real, frozen = dates(), frozen_dates()
+    real, frozen = dates(), dates_of_a_freeze()
     expected = form(real)
     assert form(frozen) == expected
     with freeze_time(PAST):
@@ -126,12 +126,12 @@ def test_a_decoded_date_works_after_the_freeze():
 
 
 def test_a_value_with_a_frozen_date_is_copied():
-    value = {"dates": frozen_dates()}
+    value = {"dates": dates_of_a_freeze()}
     assert copied(value, __name__)["dates"] is not value["dates"]
 
 
 def test_raft_knows_that_a_date_cannot_change():
-    assert is_immutable((*dates(), *frozen_dates()))
+    assert is_immutable((*dates(), *dates_of_a_freeze()))
 
 
 def test_a_durable_server_saves_dates(start_shop, stop_supervised):
