@@ -14,7 +14,6 @@ from enum import Enum
 from typing import Any
 
 from otpy._system.dates import utc_time
-from otpy._system.frozen_time import unfrozen
 from otpy.distribution.codec.layouts import EXTRA, PRIVATE, ConvertedLayout, Layout, layout_of
 from otpy.distribution.codec.text_values import TEXTS
 from otpy.gen_server import GenServer
@@ -169,7 +168,6 @@ class JsonForm:
 
     def of(self, value: Any, name: str = "") -> Any:
         """Convert the value of the field ``name``. Raises ``RecursionError`` for a cycle."""
-        value = unfrozen(value)
         kind = type_of(value)
         if value is None or kind in (bool, int):
             return value
