@@ -51,6 +51,11 @@ class Move:
         """True if a child that is stopping has yet to hand its state off."""
         return False
 
+    @property
+    def idle_for(self) -> float:
+        """The seconds that count towards the child's ``idle_timeout`` on its next node."""
+        return 0.0
+
     def prepare(self) -> bool:
         """Notify the child that it is about to stop.
 

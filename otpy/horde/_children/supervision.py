@@ -572,9 +572,9 @@ class Supervision:
             self.children.finished(key)
             return
         if move.why == "no_quorum":
-            is_kept = self.children.hold(key, data)
+            is_kept = self.children.hold(key, data, move.idle_for)
         else:
-            is_kept = self.children.release(key, data, self.member.members())
+            is_kept = self.children.release(key, data, self.member.members(), move.idle_for)
         if data is not None and not is_kept:
             self.reports.lost(key, "another node had already taken the child over", logging.WARNING)
         if data is not None and len(data) >= LARGE_HAND_OFF:

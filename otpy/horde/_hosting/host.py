@@ -131,6 +131,7 @@ class KeyHost:
             idle_timeout=self.horde.key_options.idle_timeout,
             has_timer=identity in self.records.timed and identity in self.records.active,
             has_had_row=self.records.active.get(identity, False),
+            idle_for=0.0 if moved is None else moved.idle_for,
         )
         self.keys[identity] = local
         self.local_keys[identity] = local
@@ -357,7 +358,7 @@ class KeyHost:
         is_unsaved = data is not None and local.saving is not None
         held_by = self.node.name if move.why == "no_quorum" else None
         origin = None if held_by else (self.node.name, why)
-        self.records.pack(Moved(local.identity, data, is_unsaved, origin, held_by))
+        self.records.pack(Moved(local.identity, data, is_unsaved, origin, held_by, move.idle_for))
         self.server.forget(local.key)
         return True
 
@@ -420,7 +421,8 @@ class KeyHost:
         identity = moved.identity
         spec, named = encoded_spec(self.horde.name, identity)
         origin = moved.origin or (self.node.name, "node_lost")
-        self.horde.children.adopt(identity, spec, named, self.node.clock.wall(), moved.data, origin)
+        born = self.node.clock.wall()
+        self.horde.children.adopt(identity, spec, named, born, moved.data, origin, moved.idle_for)
         self.records.clear_active(identity)
         self._release(identity)
 

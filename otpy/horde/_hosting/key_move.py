@@ -56,6 +56,10 @@ class KeyMove(Move):
         has_snapshots = saving.records_each_message or saving.since is not None
         return not (has_snapshots and saving.can_travel())
 
+    @property
+    def idle_for(self) -> float:
+        return self.key.idle_for
+
     def prepare(self) -> bool:
         if isinstance(self.loop, KeyLoop):  # the class's ``start_link`` may return any process
             self.key_loop = self.loop

@@ -799,6 +799,7 @@ class DurableLoop(KeyLoop):
     def _handle_own_call(self, call: Call) -> None:
         request: MethodCall = call.request
         self.last_request = self.now()
+        self.local.idle_for = 0.0
         self.life.has_had_request = True
         self.local.is_requested = False
         if self.now() >= self.life.refuses_from or self.lost_lease is not None:

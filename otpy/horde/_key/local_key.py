@@ -35,6 +35,7 @@ class LocalKey(LocalChild):
     has_timer: bool  # True if a timer kept the key running at the last check, on any node
     is_requested: bool = False  # True while a request that waited for the key's start is on its way
     has_had_row: bool = False  # True if the key is known to have had a row in the horde's table
+    idle_for: float = 0.0  # seconds without a request until the latest move; 0 after a request
     life: Life | None = field(default=None, repr=False)
     saving: Saving | None = field(default=None, repr=False)
     start_error: Any = None  # why the start failed, where the exit reason does not tell

@@ -62,6 +62,9 @@ from otpy.terms.values import same, type_of
 
 IDLE = (SHUTDOWN, "idle")
 ARRIVAL_TIME = 30.0  # seconds for which a key waits for the request that has started it
+# Seconds for which a key runs after a move, even if its ``idle_timeout`` has passed. It may then
+# resume its tasks, and get the requests that were sent during the move.
+TIME_AFTER_MOVE = 1.0
 LONG_IDLE = 5  # warn if timers keep a key running for this many times its ``idle_timeout``
 
 
@@ -198,7 +201,8 @@ class KeyLoop(ChildLoop):
                 )
         timeout = self.horde.key_options.idle_timeout
         if timeout is not None:
-            self.arm(timeout, self._stop_if_idle)
+            left = max(timeout - self.local.idle_for, min(timeout, TIME_AFTER_MOVE))
+            self.arm(left, self._stop_if_idle)
             # Set ``has_timer`` before the start is reported. Other nodes then learn of the timer
             # together with the start, even if this node is lost right afterwards.
             self.local.has_timer |= given.timeout is not None or self._has_timer()
@@ -274,6 +278,7 @@ class KeyLoop(ChildLoop):
             has_timeout = self.horde.key_options.idle_timeout is not None
             return self._then(outcome, self._note_timers) if has_timeout else outcome
         self.last_request = self.now()
+        self.local.idle_for = 0.0
         if not self.life.takes_requests(self.last_request) and self._can_wait(item):
             return self._set_aside(item)
         if kind is Posted and (item := self._take(item)) is None:
@@ -360,10 +365,13 @@ class KeyLoop(ChildLoop):
         timeout = self.horde.key_options.idle_timeout
         assert timeout is not None
         self._note_timers()
-        left = self.last_request + timeout - self.now()
+        left = self.last_request + timeout - self.local.idle_for - self.now()
+        # A key that has just moved may be busy only with its start. Check it again soon, because it
+        # may move on before a whole timeout has passed.
+        pause = left if left > 0 else min(timeout, self.now() - self.last_request)
         # Any message restarts the ``timeout=`` that a callback has returned, and so would this
         # check. Delay the next check, so that the callback's timeout can fire first.
-        self.arm((left if left > 0 else timeout) + (self.idle_timeout or 0), self._stop_if_idle)
+        self.arm(pause + (self.idle_timeout or 0), self._stop_if_idle)
         if self.now() - self.last_request >= LONG_IDLE * timeout and self._has_timer():
             warn_once(
                 self.proc.node,
@@ -388,6 +396,15 @@ class KeyLoop(ChildLoop):
         if has_timer != local.has_timer:
             local.has_timer = has_timer
             self.horde.changed_keys.append(local.identity)
+
+    def _note_idle_time(self) -> None:
+        """Let the key's next node know for how long the key has been idle."""
+        local = self.local
+        # Timers and unanswered calls end with the process, and need time to reach the next one.
+        if local.has_timer or self.proc.deferred:
+            local.idle_for = 0.0
+        else:
+            local.idle_for += self.now() - self.last_request
 
     def _has_work(self) -> bool:
         """Return whether the process has or awaits a message, owes a reply, or has a timer."""
@@ -447,6 +464,7 @@ class KeyLoop(ChildLoop):
             self.proc.term.is_done = True
         if self.life.is_moving and self.horde.key_options.idle_timeout is not None:
             self._note_timers()
+            self._note_idle_time()
         self._finish(reason)
         self._call_terminate(reason)
 

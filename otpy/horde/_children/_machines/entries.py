@@ -47,6 +47,8 @@ class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     kept: bytes | None = None  # the handed-off state of a child that has failed too often
     # The node that the child has left and the reason, until the child starts again.
     moved: tuple[str, str] | None = None
+    # For a key that moves, the seconds without a request before it stopped. otpy 0.7 ignores this.
+    idle_for: float = 0.0
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):

@@ -144,6 +144,7 @@ class Children(EntryIndex):
         time: float,
         data: bytes | None,
         origin: tuple[str, str] | None = None,
+        idle_for: float = 0.0,
     ) -> None:
         """Create an entry for a child that has so far run without one.
 
@@ -151,7 +152,8 @@ class Children(EntryIndex):
         the reason, the child has no owner yet.
         """
         self.add(key, spec, self.me, named, time)
-        entry = replace(self.entries[key][1], data=data, facts=Facts(time, True, moved=origin))
+        facts = Facts(time, True, moved=origin, idle_for=idle_for)
+        entry = replace(self.entries[key][1], data=data, facts=facts)
         self._put(key, entry if origin is None else replace(entry, owner=None, state="free"))
 
     def terminate(self, key: Key, reason: bytes | None = None) -> bool:
@@ -248,7 +250,9 @@ class Children(EntryIndex):
             facts = replace(entry.facts, failure=failure, kept=entry.data)
             self._put(key, replace(entry, state="given_up", pid=None, data=data, facts=facts))
 
-    def release(self, key: Key, data: bytes | None, members: Iterable[Pid]) -> bool:
+    def release(
+        self, key: Key, data: bytes | None, members: Iterable[Pid], idle_for: float = 0.0
+    ) -> bool:
         """Give a stopped child and its hand-off ``data`` to another supervisor.
 
         Return False if another supervisor has taken the child over meanwhile.
@@ -259,12 +263,13 @@ class Children(EntryIndex):
         if entry is None:
             return (entry := self.entry(key)) is None or entry.state in FINAL
         why = "stopped" if self.me in self.leaving else "redistributed"
-        facts = replace(entry.facts, failure=None, moved=entry.facts.moved or (self.me.node, why))
+        moved = entry.facts.moved or (self.me.node, why)
+        facts = replace(entry.facts, failure=None, moved=moved, idle_for=idle_for)
         others = [one for one in self.able(members) if one != self.me]
         self._pass_on(key, replace(entry, data=data, facts=facts), others, wanted_on)
         return True
 
-    def hold(self, key: Key, data: bytes | None) -> bool:
+    def hold(self, key: Key, data: bytes | None, idle_for: float = 0.0) -> bool:
         """Keep the hand-off of a child that was stopped because this node lost the quorum.
 
         The epoch is not raised, so that a takeover on the majority's side of the split wins. Return
@@ -274,7 +279,8 @@ class Children(EntryIndex):
         entry = self._mine(key)
         if entry is None:
             return (entry := self.entry(key)) is None or entry.state in FINAL
-        self._put(key, replace(entry, state="assigned", pid=None, data=data))
+        facts = replace(entry.facts, idle_for=idle_for)
+        self._put(key, replace(entry, state="assigned", pid=None, data=data, facts=facts))
         return True
 
     def decline(self, key: Key, members: Iterable[Pid]) -> None:
@@ -506,9 +512,10 @@ class Children(EntryIndex):
             effects += self._dropped(key, hash(entry.data))
             moved = entry.facts.moved or (lost.node, "node_lost")
             # The lost owner may have started the child. Treat the next start as a restart, which is
-            # retried if it fails.
+            # retried if it fails. The child may also have had requests there.
             ran = entry.facts.ran or not self.is_on_demand(key)
-            entry = replace(entry, facts=replace(entry.facts, ran=ran, failure=None, moved=moved))
+            facts = replace(entry.facts, ran=ran, failure=None, moved=moved, idle_for=0.0)
+            entry = replace(entry, facts=facts)
             if self.agreed is not None:
                 self._assign(key, entry, self.me)
                 return lost

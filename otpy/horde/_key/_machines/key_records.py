@@ -43,6 +43,7 @@ class Moved(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_unsaved: bool  # True if ``data`` has changes that are not in the store
     origin: tuple[str, str] | None
     held_by: str | None = None  # the node that stopped the key for lack of a quorum
+    idle_for: float = 0.0  # seconds without a request before it stopped; otpy 0.7 ignores this
 
 
 _encode = msgspec.msgpack.Encoder().encode
