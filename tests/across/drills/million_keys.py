@@ -3,6 +3,7 @@
 Each line of the client's input names a method of ``Traffic``, with its arguments.
 """
 
+import gc
 import json
 import os
 import random
@@ -10,12 +11,15 @@ import sys
 import time
 from array import array
 
-from otpy import MaybeHandled, Task, erpc, horde, node, supervisor, task
+from otpy import MaybeHandled, OtpyError, Task, erpc, horde, node, supervisor, task
 from otpy.horde import dynamic_supervisor
-from otpy.testing import eventually
+from otpy.horde._key.horde import find
+from otpy.runtime._current import current
 from tests.across.drills.many_keys import Green
+from tests.helpers.waiting import until
 
 CALLERS = 200
+HOSTS = 3
 PHASE_TIMEOUT = 1800.0  # seconds
 
 
@@ -46,13 +50,20 @@ class Traffic:
             self.calls += 1
             self.slowest = max(self.slowest, time.monotonic() - began)
 
-    def wait(self, calls):
-        """Wait for so many further answers, and return figures."""
-        wanted, began = self.calls + calls, time.monotonic()
-        eventually(lambda: self.calls >= wanted, PHASE_TIMEOUT)
+    def wait(self, servers, seconds):
+        """Wait so long at least, and until each host has so many servers; return figures."""
+        before, began = self.calls, time.monotonic()
+
+        def is_over():
+            counts = [erpc.call(one, running_here) for one in node.list_()]
+            is_full = len(counts) == HOSTS and min(counts) >= servers
+            return is_full and time.monotonic() - began >= seconds
+
+        until(is_over, PHASE_TIMEOUT, ignoring=(OtpyError,))  # a killed host may still be listed
         slowest, self.slowest = self.slowest, 0.0
         return {
-            "calls a second": round(calls / (time.monotonic() - began)),
+            "seconds": round(time.monotonic() - began),
+            "calls a second": round((self.calls - before) / (time.monotonic() - began)),
             "slowest": round(slowest, 1),
             "running": erpc.call(node.list_()[0], running),
             "doubtful": len(self.doubtful),
@@ -69,6 +80,15 @@ def running():
     return dynamic_supervisor.count_children("counters").active
 
 
+def running_here():
+    return len(find(current().node, "counters").keys)
+
+
+def freeze_survivors(phase, info):
+    if phase == "stop" and info["generation"] == 2:
+        gc.freeze()
+
+
 def greet():
     print(os.getpid(), flush=True)
 
@@ -81,6 +101,8 @@ def obey():
 
 
 def host():
+    if os.environ["FREEZE"] == "True":
+        gc.callbacks.append(freeze_survivors)
     store, limit = os.environ["STORE"], int(os.environ["LIMIT"])
     options = {"max_running_keys": limit, "recover_keys": os.environ["RECOVER"] == "True"}
     return [horde.child_spec(name="counters", store=store, **options), (Task, greet)]

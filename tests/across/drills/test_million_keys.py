@@ -19,6 +19,7 @@ from otpy.horde._storage.proof_rows import PROOF
 from otpy.horde._storage.sql import Postgres
 from otpy.horde._storage.table import Table
 from tests.across.drills.many_keys import PATIENT, Green
+from tests.across.drills.million_keys import HOSTS
 from tests.across.drills.programs import answer, otpy_run
 from tests.helpers.logs import without_watchdog
 from tests.helpers.servers import postgres
@@ -37,6 +38,7 @@ CASES = {  # the number of keys, ``recover_keys``, ``--shutdown``, and the growt
     # Saving first does not shorten it: without a ``save_interval``, idle keys have nothing to save.
     # A host also grows by up to a third in its first deploy.
     "full-with-recovery": (1_000_000, True, 20, 1.5),
+    "full-with-freeze": (1_000_000, True, 20, 1.5),  # with the manual's recipe for ``gc.freeze``
 }
 
 
@@ -79,9 +81,10 @@ class Counters:
     def __init__(self, stack, folder, server, keys, **variables):
         self.stack, self.folder, self.numbers = stack, folder, count()
         self.server, self.running = server, keys // 10
-        self.variables = {"STORE": server.url(), "KEYS": keys, "LIMIT": self.running // 3 + 1}
+        self.limit = self.running // HOSTS + 1
+        self.variables = {"STORE": server.url(), "KEYS": keys, "LIMIT": self.limit}
         self.variables |= variables
-        self.hosts = [self.start("host") for _ in range(3)]
+        self.hosts = [self.start("host") for _ in range(HOSTS)]
         self.client, self.client_pid = self.start("client")
 
     def start(self, role):
@@ -94,9 +97,9 @@ class Counters:
         print(*words, file=self.client.stdin, flush=True)
         return answer(self.client)
 
-    def work(self, title):
-        """Wait for enough calls to fill an empty node; return the figures after them."""
-        figures = self.ask("wait", self.running * 11 // 10)
+    def work(self, title, seconds=0):
+        """Wait until all hosts are nearly full, and at least for so long; return the figures."""
+        figures = self.ask("wait", self.limit * 97 // 100, seconds)
         figures["MB of hosts"] = [megabytes(pid) for _, pid in self.hosts]
         figures["MB of client"] = megabytes(self.client_pid)
         print(f"{title}: {figures}, load {os.getloadavg()[0]:.1f}", flush=True)
@@ -130,9 +133,11 @@ def test_a_deploy_and_a_kill_lose_no_answered_change_and_memory_stays_flat(
     server = own_server("postgres", settings=postgres.DEFAULTS)
     with ExitStack() as stack:
         fill(server, keys)
-        counters = Counters(stack, tmp_path, server, keys, RECOVER=recover, OTPY_SHUTDOWN=shutdown)
-        phases, stops = [counters.work("filled"), counters.work("steady")], []
-        for _ in range(3):
+        variables = {"RECOVER": recover, "FREEZE": "freeze" in case, "OTPY_SHUTDOWN": shutdown}
+        counters = Counters(stack, tmp_path, server, keys, **variables)
+        phases, stops = [counters.work("filled")], []
+        phases.append(counters.work("steady", phases[0]["seconds"]))
+        for _ in range(HOSTS):
             stops.append(counters.replace_oldest(signal.SIGTERM))
             phases.append(counters.work("replaced"))
         pause, usual = max(phase["slowest"] for phase in phases[2:]), phases[1]["slowest"]
