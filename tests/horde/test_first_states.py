@@ -423,6 +423,28 @@ def test_a_state_is_copied_if_init_gives_away_something_else(carts, monkeypatch,
     assert_apart(cls)
 
 
+CURRENCIES = ["EUR"]
+
+
+class Listening(Cart):
+    def init(self, key):
+        cart = horde.handed_over(Plain([CURRENCIES]))
+        LIVE["from init"] = cart
+        return Ok(cart, continue_=key)
+
+    def handle_continue(self, key, cart):
+        LIVE["from handle_continue"] = cart
+
+
+def test_a_state_with_a_constant_is_copied_whole_and_handle_continue_gets_the_copy(carts):
+    try:
+        assert add("ann", "tea", Listening) == [["EUR"], "tea"]
+        assert LIVE["from handle_continue"].goods == [["EUR"], "tea"]
+        assert LIVE["from init"].goods == [["EUR"]]
+    finally:
+        LIVE.clear()
+
+
 def test_a_template_is_copied_even_if_it_has_an_entry_for_the_key(carts, monkeypatch):
     monkeypatch.setattr(Cart, "first", lambda self: horde.handed_over(dict(EMPTY)))
     assert [add("goods", "tea"), add("bob", "gin")] == [["tea"], ["gin"]]

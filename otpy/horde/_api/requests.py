@@ -128,7 +128,8 @@ def call(
     of it cannot be sent, if the class has ``hand_off`` or ``save_state``, or if otpy finds a
     reference to it in ``self`` or ``continue_``. In these cases, let ``init`` create all of it. Do
     so too if ``init`` calls ``handed_over``. Such an ``init`` may give its state away, so the state
-    is copied only if otpy finds a part of it in a variable of the server's class or module.
+    is copied only if it contains an object of the server's class or module, such as a constant
+    list. Then the whole state is copied; see ``handed_over`` for how to give it to a listener.
 
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
     crashed, lost its connection or did not reply within ``timeout``. That includes a server that

@@ -8,7 +8,8 @@ Changes through that reference would never reach a copy, so such a state is left
 
 An ``init`` that calls ``handed_over`` gets the real state at every start, so it may rightly give
 that state to anybody, such as a thread or a library. No search could find all those references. Its
-state is therefore copied only if it contains a template, and so is known to be shared.
+state is therefore copied only if it contains a template, and so is known to be shared. The whole
+state is copied then, because its other parts may be shared too, for example with another module.
 """
 
 import gc
