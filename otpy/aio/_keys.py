@@ -11,8 +11,10 @@ from otpy.horde._api.requests import (
     TIMEOUT,
     Timeout,
     as_sent,
+    final_error,
     find_and_call,
     known_process,
+    may_repeat,
     new_request,
 )
 from otpy.horde._api.requests import call as sync_call
@@ -75,7 +77,6 @@ async def call(
     if timeout is not TIMEOUT:
         timeout = check_timeout(timeout)
     began = me.node.clock.now()
-    failure = None
     pid = known_process(me, horde, child)
     left = timeout
     if pid is None:
@@ -95,7 +96,8 @@ async def call(
             ticket = departures.begin(me.node, pid)
             return await _functions.call(pid, as_sent(me, pid, request), left, ONCE)
         except CallExit as error:
-            failure = error
+            if not may_repeat(error):
+                raise final_error(error, horde, child, request, timeout) from error.__cause__
         finally:
             departures.end(ticket)
-    return await run_sync(find_and_call, me, horde, child, request, timeout, began, failure)
+    return await run_sync(find_and_call, me, horde, child, request, timeout, began, pid is not None)

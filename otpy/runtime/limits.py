@@ -88,6 +88,18 @@ def limit_of(proc: Process) -> "Limit":
         return proc.limit
 
 
+def detach_limit(dead: Process) -> None:
+    """Break the reference cycle between a process that has ended and its limit, if it has one.
+
+    A sender on another thread may have just seen that there is a limit, so None cannot take its
+    place. The limit of a dead stand-in does, which fails each call as the old one would.
+    """
+    if dead.limit is not None:
+        stand_in = LockedProcess(dead.node, dead.pid, None, ())
+        stand_in.alive = False
+        dead.limit = Limit(stand_in)
+
+
 def limit_own(me: Process, options: LimitOptions) -> None:
     """Set the limit of the current process."""
     me.node.delivery.remote_limits.announce(me, options)

@@ -207,6 +207,8 @@ def start_offload(me: Process, begin: Starter[T], code: bool = False) -> None:
         me.submit(ReplySignal(me.pid, ref, True, value))
         if me.part_of is not None:  # it counts this call if the process has died meanwhile
             me.part_of.over(tag)
+        if not me.alive and (term := me.term) is not None:
+            term.code_is_over(me, None)
 
     try:
         begin(done)

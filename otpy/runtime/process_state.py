@@ -1074,9 +1074,12 @@ class Process:
 
     def forget_body(self) -> None:
         """Drop the references to the code and the state of a process whose body is over."""
+        server = self.server
         self.server = self.fn = None
         self.args = ()
         self.dictionary = self.own_cast = None
+        if (term := self.term) is not None:
+            term.code_is_over(self, server)
 
     def _fail_calls(self, reason: Any, effects: list[Signal]) -> None:
         if not (self.mailbox or self.held or self.deferred) and self.handling is None:

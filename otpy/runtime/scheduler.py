@@ -139,7 +139,7 @@ class GreenProcess(Process):
             self.wake()
         elif self.waiting:
             self.waiting = RUNNING
-            self.server = None
+            self.forget_body()
 
     def is_under_way(self) -> bool:
         return self.server is not None and self.body is not None

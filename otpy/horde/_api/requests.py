@@ -154,15 +154,30 @@ def call(
     if timeout is not TIMEOUT:
         timeout = in_seconds(timeout)
     began = me.node.clock.now()
-    failure = None
     if (pid := known_process(me, horde, child)) is not None:
         try:
             if pid.node == me.pid.node:  # a local call need not watch for a node that leaves
                 return gen_server.call(pid, as_sent(me, pid, request), timeout, ONCE)
             return call_once(me, gen_server.call, pid, request, timeout, ONCE)
         except CallExit as error:
-            failure = error
-    return find_and_call(me, horde, child, request, timeout, began, failure)
+            if not may_repeat(error):
+                raise final_error(error, horde, child, request, timeout) from error.__cause__
+    return find_and_call(me, horde, child, request, timeout, began, pid is not None)
+
+
+def may_repeat(failure: CallExit) -> bool:
+    """Return whether a call whose first attempt has failed goes on to the key's next process."""
+    return isinstance(failure, NotHandled) and not failure.final
+
+
+def final_error(failure: CallExit, *arguments: Any) -> CallExit:
+    """Return the error of ``call(*arguments)``, whose first attempt must not be repeated.
+
+    Raise it within the ``except`` block. A variable that outlives the block would form a cycle with
+    the traceback, and keep a crashed server in memory.
+    """
+    with_request(failure, ("horde", "call", arguments))
+    return failure if isinstance(failure, NotHandled) else maybe_handled(failure)
 
 
 def known_process(me: Process, horde: Name, child: KeyedChild) -> Pid | None:
@@ -189,16 +204,11 @@ def find_and_call(
     request: Any,
     timeout: float | None,
     began: float,
-    failure: CallExit | None,
+    has_tried: bool,
 ) -> Any:
     """Go on with a call whose process is not known, or whose first attempt has failed."""
     pending = new_request(me, "call", horde, child, (request,), timeout, began)
-    if failure is not None:
-        with_request(failure, pending.called)
-        if not isinstance(failure, NotHandled):
-            raise maybe_handled(failure) from failure.__cause__
-        if failure.final:
-            raise failure from None
+    if has_tried:
         pending.attempts = 1
 
     def attempt(pid: Pid, request: Any, timeout: float | None, proof: Any) -> Any:

@@ -16,9 +16,10 @@ from otpy.behaviours._server_loop import Loop
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children._machines.entry_index import EntryIndex
-from otpy.runtime._current import THREAD, current
+from otpy.runtime._current import current
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._ending.term import Term
+from otpy.runtime.limits import detach_limit
 from otpy.runtime.mailbox import count_messages
 from otpy.runtime.process_state import Process
 from otpy.terms.pid import Pid
@@ -170,16 +171,27 @@ class TermPerChild(Term):
 class ChildTerm(Term):
     """The ``Term`` of one child of a horde.
 
-    Thousands of children may end at once, so ``remove`` breaks the reference cycle to spare the
-    garbage collector.
+    The child's process and its loop have parts that refer back to them, such as this term. These
+    cycles are broken when the child has ended, because thousands of children may end at once, and
+    after ``gc.freeze()`` the garbage collector would never free them.
     """
 
     __slots__ = ()
 
     def remove(self, dead: Process) -> None:
         Term.remove(self, dead)
-        if dead is self.holder and dead is THREAD.proc and not runs_code(dead):
+        self.code_is_over(dead, None)
+
+    def code_is_over(self, dead: Process, server: object) -> None:
+        if dead is not self.holder:
+            return
+        if isinstance(server, ChildLoop):
+            server.break_cycles()
+        # A killed child is announced before its body is over, and a child that lingers afterwards.
+        has_body = dead.server is not None or dead.fn is not None
+        if dead.ending.phase == "ended" and not has_body and not runs_code(dead):
             dead.term = self.outer
+            detach_limit(dead)
 
 
 class ChildLoop(Loop):
@@ -197,6 +209,9 @@ class ChildLoop(Loop):
         After this call, the server starts with whatever its ``init`` returns.
         """
         raise NotImplementedError
+
+    def break_cycles(self) -> None:
+        """Drop whatever refers back to this loop, because the process's body is over."""
 
 
 def local_child_of(proc: Process) -> LocalChild | None:

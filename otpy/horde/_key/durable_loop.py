@@ -612,11 +612,11 @@ class DurableLoop(KeyLoop):
 
     def _task_replies(self) -> TaskReplies:
         with self.horde.task_replies_lock:
-            if self.task_replies is None:
-                self.task_replies = TaskReplies(self)
+            if (replies := self.task_replies) is None:
+                replies = self.task_replies = TaskReplies(self)
                 if self.life.is_moving:
-                    self.task_replies.unhandled.record_senders()
-            return self.task_replies
+                    replies.unhandled.record_senders()
+            return replies
 
     # Step 3: save.
 
@@ -958,7 +958,8 @@ class DurableLoop(KeyLoop):
 
     def is_own_task(self, pid: Pid) -> bool:
         """Return whether a process works for one of this key's saved tasks."""
-        return self.tasks is not None and self.tasks.has_process(pid)
+        tasks = self.tasks
+        return tasks is not None and tasks.has_process(pid)
 
     def _can_wait(self, request: Any) -> bool:
         is_awaited = not self.life.is_moving and self._is_of_own_task(request)
@@ -986,7 +987,8 @@ class DurableLoop(KeyLoop):
         return True
 
     def _has_work(self) -> bool:
-        has_task = self.tasks is not None and self.tasks.is_busy_within(ALARM_IS_NEAR)
+        tasks = self.tasks  # ``evict`` runs on another thread, so this process may end meanwhile
+        has_task = tasks is not None and tasks.is_busy_within(ALARM_IS_NEAR)
         return has_task or self._until_alarm() < ALARM_IS_NEAR or KeyLoop._has_work(self)
 
     def _stop_idle(self) -> None:
@@ -996,8 +998,8 @@ class DurableLoop(KeyLoop):
 
     def hurry(self) -> None:
         KeyLoop.hurry(self)
-        if self.task_replies is not None:
-            self.task_replies.unhandled.record_senders()
+        if (replies := self.task_replies) is not None:
+            replies.unhandled.record_senders()
 
     def _tell_winner(self) -> None:
         if (winner := self._winner()) is not None:
@@ -1026,9 +1028,6 @@ class DurableLoop(KeyLoop):
         """Save for the last time, and encode what is still unsaved for a successor."""
         if self.task_replies is not None:
             self.task_replies.unhandled.close_mailbox()
-        # Remove the wrapper that ``run`` has installed. It forms a reference cycle, which would
-        # keep the state in memory until a full garbage collection.
-        self.handle_call = self.module.handle_call
         failure = self._last_save(reason)
         if failure is None:
             self._tell_winner()
@@ -1051,6 +1050,10 @@ class DurableLoop(KeyLoop):
         KeyLoop._call_terminate(self, reason)
         if self.task_replies is not None:
             self.task_replies.send_last()
+
+    def break_cycles(self) -> None:
+        self.tasks = self.receipts = self.watchers = self.task_replies = None
+        self.handle_call = self.module.handle_call  # in place of the wrapper from ``run``
 
     def _last_save(self, reason: Any) -> Any:
         """Do the final save or deletion; return the reason to fail callers with, or None."""

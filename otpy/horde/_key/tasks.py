@@ -17,7 +17,7 @@ from otpy.horde._tasks._machines.pool import Need, waits_of
 from otpy.horde._tasks._machines.schedule import Blocked, ReceiverLost, Schedule
 from otpy.horde._tasks.ids import DerivedIds
 from otpy.horde._tasks.methods import request_with
-from otpy.horde._tasks.room import need_of
+from otpy.horde._tasks.room import Room, need_of
 from otpy.horde._tasks.runner import Run
 from otpy.horde._tasks.traces import is_link, saved_trace, span_of
 from otpy.runtime.process_state import Cast
@@ -50,8 +50,9 @@ class KeyTasks:
         self.node = loop.proc.node
         self.wall = self.node.clock.wall
         self.task_runner = loop.horde.task_runner
-        self.schedule = Schedule(loop.life, self.node.entropy.random, self._waited)
         self.needs: dict[str, Need] = {}  # the queue and limit of each due task, by task id
+        waited = partial(_waited, self.task_runner.room, self.needs)  # a method would form a cycle
+        self.schedule = Schedule(loop.life, self.node.entropy.random, waited)
         self.runs: dict[str, Run] = {}
         # The ids of the saved requests that are being sent now, and that the receiver has certainly
         # not handled in any earlier attempt.
@@ -141,7 +142,9 @@ class KeyTasks:
             for task, *_ in self.life.books.lines
             if task.outcome is None and task.at is not None and task.at <= wall
         ]
-        self.needs = {task.id: self.needs.get(task.id) or need_of(task) for task, _ in due}
+        needs = {task.id: self.needs.get(task.id) or need_of(task) for task, _ in due}
+        self.needs.clear()  # the schedule shares this dict
+        self.needs.update(needs)
         if not due and room.waiter(key) is None:  # nothing to queue, so skip the queues' lock
             return self.schedule.begin(wall, self._reserve)
         for id_ in self.needs:
@@ -162,9 +165,6 @@ class KeyTasks:
             left = self.schedule.lacks_room - held
             room.wait(key, self, waits_of((self.needs[x.id], at) for x, at in due if x.id in left))
         return deliveries
-
-    def _waited(self, task: Task) -> float:
-        return self.task_runner.room.waited(self.needs[task.id], task.at or 0.0)
 
     def _reserve(self, tasks: list[Task]) -> bool:
         id_ = tasks[0].id
@@ -299,3 +299,7 @@ class KeyTasks:
         else:
             self.schedule.retry(task, self.wall())
         return True
+
+
+def _waited(room: Room, needs: dict[str, Need], task: Task) -> float:
+    return room.waited(needs[task.id], task.at or 0.0)

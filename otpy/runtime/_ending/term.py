@@ -112,6 +112,12 @@ class Term:
         """Return the item that enters the holder's mailbox for an exit signal that it traps."""
         return signal
 
+    def code_is_over(self, dead: Process, server: object) -> None:
+        """React to the end of a dead process's body, or of a call that it had offloaded.
+
+        ``server`` is the loop that the body ran, if any.
+        """
+
     # Members.
 
     def admit(self, starter: Process, proc: Process) -> None:
