@@ -32,7 +32,7 @@ from otpy.runtime._current import current
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
 from otpy.runtime.nodes import connect
-from otpy.runtime.process_state import BehaviourLoop, Call, From, Process, System, TracedCall
+from otpy.runtime.process_state import Call, From, LoopInterface, Process, System, TracedCall
 from otpy.runtime.spawning import launch
 from otpy.terms.atom import Atom
 from otpy.terms.errors import AlreadyStarted, ProcessExit, RemoteError
@@ -142,7 +142,7 @@ def server_of(node: Node) -> str:
     return SERVER
 
 
-class Face(BehaviourLoop):
+class Face(LoopInterface):
     """The loop of a face: it passes on all that it gets to the holder of the name."""
 
     def __init__(self, node: Node, holder: Pid) -> None:

@@ -373,7 +373,7 @@ class BehaviourLoop:
         """True while this process waits to take over from another. Inspection tools show this."""
         return self.standby is not None
 
-    # The runtime uses the members below. They are documented in the protocol ``BehaviourLoop`` in
+    # The runtime uses the members below. They are documented in the protocol ``LoopInterface`` in
     # ``runtime/process_state.py``.
 
     @property

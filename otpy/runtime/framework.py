@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
-    from otpy.runtime.process_state import BehaviourLoop
+    from otpy.runtime.process_state import LoopInterface
 
 T = TypeVar("T")
 
@@ -102,14 +102,14 @@ async def in_scope(framework: Framework, work: Callable[[], Awaitable[T]]) -> T:
 class WrappedLoop:
     """The loop of a behaviour as its executor sees it, with ``handle`` replaced."""
 
-    def __init__(self, loop: "BehaviourLoop", handle: Callable[[Any], Any]) -> None:
+    def __init__(self, loop: "LoopInterface", handle: Callable[[Any], Any]) -> None:
         self._loop, self.handle = loop, handle
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._loop, name)
 
 
-def on_thread(framework: Framework, loop: "BehaviourLoop") -> Any:
+def on_thread(framework: Framework, loop: "LoopInterface") -> Any:
     """Return a loop that releases the thread's resources now, and around each item."""
 
     def handle(item: Any) -> None:

@@ -41,7 +41,7 @@ from otpy.runtime.ports import (
     SystemEntropy,
 )
 from otpy.runtime.problems import Problems
-from otpy.runtime.process_state import BehaviourLoop, Process
+from otpy.runtime.process_state import LoopInterface, Process
 from otpy.runtime.reports import warn_of_children
 from otpy.runtime.resources import ResourceTable
 from otpy.runtime.scheduler import GreenProcess, Scheduler, SimulatedThreadProcess
@@ -437,7 +437,7 @@ class Node:
         kind: str,
         fn: Callable[..., Any] | None,
         args: tuple[Any, ...] = (),
-        server: BehaviourLoop | None = None,
+        server: LoopInterface | None = None,
     ) -> Process:
         """Create a process without starting it.
 
@@ -452,7 +452,7 @@ class Node:
         kind: str,
         fn: Callable[..., Any] | None,
         args: tuple[Any, ...] = (),
-        server: BehaviourLoop | None = None,
+        server: LoopInterface | None = None,
     ) -> Process:
         """Create a process as ``make`` does, but leave it out of ``procs``.
 

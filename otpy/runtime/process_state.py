@@ -199,7 +199,7 @@ class Overflowed(msgspec.Struct, frozen=True, gc=False):
 Internal = Signal | NodeGone | Leave | Overflowed | WorkOver
 
 
-class BehaviourLoop(Protocol):
+class LoopInterface(Protocol):
     """The runtime's interface to a behaviour's message loop, which needs no stack while idle.
 
     Any thread may read the attributes. The defaults describe a process that has no loop.
@@ -286,14 +286,17 @@ class BehaviourLoop(Protocol):
         return
 
 
-class NoLoop(BehaviourLoop):
+BehaviourLoop = LoopInterface  # its name in releases 0.2 to 0.7
+
+
+class NoLoop(LoopInterface):
     """The placeholder loop of a process that is not a behaviour, or whose code has finished."""
 
 
 NO_LOOP = NoLoop()
 
 
-def behaviour_of(proc: "Process | None") -> BehaviourLoop:
+def behaviour_of(proc: "Process | None") -> LoopInterface:
     """Return a process's loop or ``NO_LOOP``, even while another thread is ending the process."""
     return (proc and proc.server) or NO_LOOP
 
@@ -446,7 +449,7 @@ class Process:
         self.fn = fn
         self.args = args
         self.sched: Scheduler | None = None
-        self.server: BehaviourLoop | None = None
+        self.server: LoopInterface | None = None
         self.alive = True
         self.reason: Any = None
         self.ending = NOT_ENDING
@@ -543,7 +546,7 @@ class Process:
         """Start to run the body."""
         raise NotImplementedError
 
-    def serve(self, server: BehaviourLoop) -> None:
+    def serve(self, server: LoopInterface) -> None:
         """Run a behaviour's loop in the body: handle items until the process ends."""
         raise NotImplementedError
 

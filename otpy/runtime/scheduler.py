@@ -31,8 +31,8 @@ from otpy.runtime.ports import Clock
 from otpy.runtime.process_state import (
     ANY,
     RUNNING,
-    BehaviourLoop,
     Internal,
+    LoopInterface,
     Process,
 )
 from otpy.runtime.reports import outcome
@@ -188,7 +188,7 @@ class GreenProcess(Process):
             self.limit.settle()
         return item
 
-    def serve(self, server: BehaviourLoop) -> None:
+    def serve(self, server: LoopInterface) -> None:
         mailbox, now = self.mailbox, self.node.clock.now
         while self.alive:
             if self.turn_is_over():

@@ -7,7 +7,7 @@ from otpy.runtime._current import current
 from otpy.runtime._ending.origins import pass_on_terms
 from otpy.runtime.arguments import check_flag, check_function, checked_node
 from otpy.runtime.limits import LimitOptions, Overflow, limit_of, limit_options
-from otpy.runtime.process_state import BehaviourLoop, Monitor, Process, SpawnRequest
+from otpy.runtime.process_state import LoopInterface, Monitor, Process, SpawnRequest
 from otpy.runtime.threads import ThreadProcess
 from otpy.runtime.traces import TRACING, start
 from otpy.terms.awaitables import is_coroutine_function
@@ -96,7 +96,7 @@ def launch(
     fn: Callable[..., Any] | None,
     args: tuple[Any, ...] = (),
     *,
-    server: BehaviourLoop | None = None,
+    server: LoopInterface | None = None,
     link: bool = False,
     monitor: bool = False,
     name: object = None,

@@ -23,7 +23,7 @@ from otpy.runtime._ending.stray_tasks import StrayTasks
 from otpy.runtime._loop_timers import LoopTimer, call_later, is_frozen_time
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
-from otpy.runtime.process_state import ANY, RUNNING, BehaviourLoop, LastWork
+from otpy.runtime.process_state import ANY, RUNNING, LastWork, LoopInterface
 from otpy.runtime.reports import class_of, code_name, outcome, reason_of
 from otpy.runtime.scheduler import (
     FOREVER,
@@ -463,7 +463,7 @@ class TaskProcess(LockedProcess):
             title = class_name(class_of(self))
             self.node.own(StrayTasks).watch(self, title, self.loop, _tasks_and_creators)
 
-    async def serve_async(self, server: BehaviourLoop) -> None:
+    async def serve_async(self, server: LoopInterface) -> None:
         """Do what ``serve`` does in the other executors."""
         if JOINED.on(self.node) is not None:
             server = _in_scopes(self.node, server)
@@ -656,7 +656,7 @@ async def _call_step(step: Callable[..., Any], args: tuple[Any, ...]) -> None:
         await result
 
 
-def _in_scopes(node: "Node", loop: BehaviourLoop) -> Any:
+def _in_scopes(node: "Node", loop: LoopInterface) -> Any:
     """Return a loop that handles each item in a scope of the program's framework."""
     return WrappedLoop(loop, lambda item: scoped(node, partial(await_step, loop.handle, item)))
 

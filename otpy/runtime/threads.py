@@ -20,9 +20,9 @@ from otpy.runtime.marks import begins_process
 from otpy.runtime.process_state import (
     ANY,
     RUNNING,
-    BehaviourLoop,
     Call,
     Internal,
+    LoopInterface,
     Process,
     System,
     TracedCall,
@@ -432,7 +432,7 @@ class ThreadProcess(Parking):
         self.forget_body()
         self.node.orphans.drop(self.pid)
 
-    def serve(self, server: BehaviourLoop) -> None:
+    def serve(self, server: LoopInterface) -> None:
         if JOINED.framework is not None:
             server = on_thread(JOINED.framework, server)
         while self.alive:
@@ -447,7 +447,7 @@ class ThreadProcess(Parking):
                 item = None  # let the last message be freed while the thread waits
                 self.wait_idle(server)
 
-    def wait_idle(self, server: BehaviourLoop) -> None:
+    def wait_idle(self, server: LoopInterface) -> None:
         """Wait for an item; if the behaviour's idle timeout expires first, let it handle that."""
         clock = self.node.clock
         idle = server.idle_timeout
