@@ -59,7 +59,7 @@ from otpy.behaviours.results import CallResult, InitResult, Next, NoReply, Ok, R
 from otpy.process import Dest
 from otpy.runtime._current import THREAD, current, current_for_blocking, running_task
 from otpy.runtime._mistakes import note_dropped_cast
-from otpy.runtime._replies import TIMED_OUT, exchange
+from otpy.runtime._replies import REPLY_TIMED_OUT, exchange
 from otpy.runtime.arguments import check_timeout, listed
 from otpy.runtime.delivery import answer_later
 from otpy.runtime.limits import Overflow, limit_options
@@ -610,7 +610,7 @@ def _traced_call(
         )
         if ok and type(value) is not Failure:
             return value
-        if value is TIMED_OUT:
+        if value is REPLY_TIMED_OUT:
             raise expiry.error(me, tag, server, request, timeout)
         raise call_exit(value, server, request, timeout)
 

@@ -22,7 +22,7 @@ from otpy.ra._answers import read_answers
 from otpy.ra._machines.messages import pack
 from otpy.ra._member import BatchedCommand, CommandBatch, Propose
 from otpy.runtime._current import current
-from otpy.runtime._replies import TIMED_OUT, await_reply, forget_call
+from otpy.runtime._replies import REPLY_TIMED_OUT, await_reply, forget_call
 from otpy.runtime.delivery import answer
 from otpy.runtime.process_state import From, Process
 from otpy.runtime.traces import TRACING
@@ -109,7 +109,7 @@ class Batchers:
             refused = what in ("not_leader", "lost")
             return (what, leader) if refused else (what, decode(data), leader)
         called = ("ra", "process_command", (target,))
-        if value is TIMED_OUT:
+        if value is REPLY_TIMED_OUT:
             raise CallTimeout("timeout", called)
         raise CallExit(value, called)
 

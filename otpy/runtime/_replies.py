@@ -13,7 +13,7 @@ from otpy.terms.names import At
 from otpy.terms.pid import Pid
 from otpy.terms.signals import CancelCallSignal
 
-TIMED_OUT = object()
+REPLY_TIMED_OUT = object()
 # Takes the caller and its expired timeout. Returns a later deadline, or None to end the wait.
 Postpone = Callable[[Process, float | None], float | None]
 
@@ -66,7 +66,8 @@ def await_reply(
     """Wait for the answer to the current request and return it.
 
     If ``timeout`` passes and ``postpone`` grants no more time, call ``give_up()`` and return
-    ``(False, TIMED_OUT)``. Whoever began the request must have suspended a pending call before.
+    ``(False, REPLY_TIMED_OUT)``. Whoever began the request must first have suspended any pending
+    call.
     """
     deadline = None if timeout is None else me.node.clock.now() + timeout
     while me.reply is None:
@@ -77,7 +78,7 @@ def await_reply(
                 me.call_tag = 0
             if me.reply is None:
                 give_up()
-                return False, TIMED_OUT
+                return False, REPLY_TIMED_OUT
             break
         try:
             me.park(REPLY, deadline)

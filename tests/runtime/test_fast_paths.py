@@ -33,7 +33,7 @@ from otpy.behaviours import _server_loop
 from otpy.distribution.routing import Routing
 from otpy.runtime import delivery, tasks
 from otpy.runtime._current import current
-from otpy.runtime._replies import TIMED_OUT, await_reply, give_up
+from otpy.runtime._replies import REPLY_TIMED_OUT, await_reply, give_up
 from otpy.runtime.process_state import Interrupted
 from otpy.runtime.tasks import awaited_result, run_sync
 from otpy.simulation.cluster import ClusterSimulation
@@ -82,7 +82,7 @@ def plain_call(pid, request, timeout):
         tag = me.ask(pid, "call", request)
         ok, value = await_reply(me, timeout, lambda: give_up(me, pid, tag))
     if not ok:
-        raise CallExit("timeout" if value is TIMED_OUT else value)
+        raise CallExit("timeout" if value is REPLY_TIMED_OUT else value)
     return value
 
 
