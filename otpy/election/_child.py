@@ -68,7 +68,7 @@ def check_child(spec: ElectedSpec) -> None:
 
 def start_link(election: Election, spec: ChildSpec, *extra: Any) -> Pid:
     """Start the candidate for a child; ``extra`` comes before the child's own arguments."""
-    return gen_server.start_link(Candidate, (election, spec, extra))
+    return gen_server.start_link(ChildCandidate, (election, spec, extra))
 
 
 class CandidateLoop(LeaderLoop, ForwardingLoop):
@@ -116,7 +116,7 @@ class CandidateLoop(LeaderLoop, ForwardingLoop):
         self.quit(reason, reason)
 
 
-class Candidate(Leader[Child], InternalServer[Child], hide_state=True):
+class ChildCandidate(Leader[Child], InternalServer[Child], hide_state=True):
     """The process that takes part in the election for a child."""
 
     _otpy_loop = CandidateLoop

@@ -54,7 +54,7 @@ class Ask:
 
 
 @dataclass(eq=False, slots=True)
-class Term:
+class TermRecord:
     """A term of a leader. Other threads read ``until`` to learn whether it still lasts."""
 
     token: int | None
@@ -62,18 +62,21 @@ class Term:
     why: Why | None = None  # why the term has ended, or None while it lasts
 
 
+Term = TermRecord  # its name in release 0.2, where this module was ``otpy.machines.election``
+
+
 @dataclass(frozen=True, slots=True)
 class Elected:
     """The candidate leads from now on."""
 
-    term: Term
+    term: TermRecord
 
 
 @dataclass(frozen=True, slots=True)
 class Ended:
     """The term is over; its process must be notified."""
 
-    term: Term
+    term: TermRecord
     why: Why
 
 
@@ -86,7 +89,7 @@ class Candidate:
     def __init__(self, ttl: float, now: float) -> None:
         self.ttl = ttl
         self.state: State = "following"
-        self.term: Term | None = None
+        self.term: TermRecord | None = None
         self.session: Any = None
         self.due = now  # when the next request is due
         self.failures = 0  # requests without an answer since the last one that had one
@@ -137,7 +140,7 @@ class Candidate:
             self.state, self.due = "leaving", now
             return []
         self.state = "leading"
-        self.term = Term(token, sent + self.lasts)
+        self.term = TermRecord(token, sent + self.lasts)
         self.due = sent + self.ttl / RENEWALS_PER_TTL
         return [Elected(self.term)]
 

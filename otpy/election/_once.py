@@ -10,7 +10,7 @@ from otpy.behaviours._machines.supervision import Child
 from otpy.behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, STOPPED_MEANWHILE
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import IGNORE, Ignore, Stop
-from otpy.election._child import Candidate, check_election
+from otpy.election._child import ChildCandidate, check_election
 from otpy.election._elector import LOG, Resign
 from otpy.election._lock import LockKeeper, MayBegin, MustWait, WithLock, has_code
 from otpy.election._requests import look_up
@@ -89,7 +89,7 @@ class NotElected:
     cause: str
 
 
-class Turn(Candidate):
+class Turn(ChildCandidate):
     """The candidate that waits for this node's turn to run the function."""
 
     # Unlike a leader, this candidate may be elected even while its tree drains or stops, because

@@ -3,12 +3,12 @@
 import time
 
 from otpy import election
-from otpy.election._machine import Term
+from otpy.election._machine import TermRecord
 from otpy.runtime.logger import logger
 
 
 def test_a_test_can_give_a_lease_a_stale_token(monkeypatch):
-    term = Term(7, float("inf"))
+    term = TermRecord(7, float("inf"))
     lease = election.Lease("job", term, time.monotonic)
     monkeypatch.setattr(lease, "token", 0)
     assert (lease.token, term.token) == (0, 7)
