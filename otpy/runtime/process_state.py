@@ -168,9 +168,6 @@ def _ended(dest: Pid | At, reason: Any) -> Pid | None:
     return dest if type(dest) is Pid and is_word(reason, NOPROC) else None
 
 
-# The table at the end of the file refers to private methods of ``Process``.
-
-
 class NodeGone(msgspec.Struct, frozen=True, gc=False):
     """The end of a session with a node: links, monitors and calls to it end with "noconnection"."""
 
