@@ -19,7 +19,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Literal, cast
+from typing import Any, Literal, TypeVarTuple, cast
 
 import msgspec
 
@@ -83,6 +83,7 @@ from otpy.terms.messages import Down, Exit, NodeDown, NodeUp
 from otpy.terms.pid import Pid
 from otpy.terms.reasons import SHUTDOWN
 
+Args = TypeVarTuple("Args")
 LOG = logger("otpy.ra")
 MAX_COMMANDS_PER_STEP = 1000  # commands that enter the log while the member does nothing else
 KNOCK_INTERVAL = 1.0  # seconds between messages to a node that is not connected
@@ -246,7 +247,7 @@ class Member(GenServer["MemberState"]):
         state = MemberState(arg)
         state.addresses.announce(state.node.connections.counted(), asks=True)
         state.meet(*state.node.connections.counted())
-        state.do("start")
+        state.do(state.raft.start)
         return Ok(state)
 
     def handle_call(self, request: Any, from_: From, state: "MemberState") -> Any:
@@ -271,13 +272,13 @@ class Member(GenServer["MemberState"]):
             case Event():
                 state.event(request)
             case HandOver(node) if state.raft.takes_commands:
-                state.do("transfer", None, state.addresses.name_of(node))
+                state.do(state.raft.transfer, None, state.addresses.name_of(node))
             case Pipeline(body, sender, correlation):
                 state.pipeline(Piping(body, sender, correlation))
             case AuxCommand():
                 state.send_to_applier(request)
             case "spread":
-                state.do("spread")
+                state.do(state.raft.spread)
             case _:
                 pass
         return None
@@ -289,7 +290,7 @@ class Member(GenServer["MemberState"]):
             case (str("ra_piece"), *_):
                 whole = state.transfers.take(message)
                 if whole is not None and state.accepts(whole):
-                    state.do("receive", whole)
+                    state.do(state.raft.receive, whole)
             case (str("ra_status"), state.uid, int(awaited), *_):
                 gen_server.cast(state.applier, message)
                 if awaited > state.applied:
@@ -303,7 +304,7 @@ class Member(GenServer["MemberState"]):
             case (str("ra_here"), str(uid), _, str(node), *_) if supersedes(state.uid, uid):
                 state.meet(node)
             case Written(number):
-                state.do("written", number)
+                state.do(state.raft.written, number)
                 state.flush()
             case "flush":
                 state.flush()
@@ -315,9 +316,9 @@ class Member(GenServer["MemberState"]):
             case NodeUp(node):
                 state.addresses.announce([node])
                 state.meet(node)
-                state.do("peer_up", state.addresses.name_of(node))
+                state.do(state.raft.peer_up, state.addresses.name_of(node))
             case NodeDown(node):
-                state.do("peer_down", state.addresses.name_of(node))
+                state.do(state.raft.peer_down, state.addresses.name_of(node))
                 _health.check_versions(state.raft, state.addresses)  # a removed member has no tick
             case StoreFailed(why):
                 return Stop(("store_failed", why))
@@ -462,7 +463,7 @@ class MemberState:
                 addresses.announce([node])
         if addresses.place(name, node) and name == self.raft.leader:
             self.role_changed(False, node)
-        self.do("peer_up", name)
+        self.do(self.raft.peer_up, name)
         return True
 
     def meet(self, *nodes: str) -> None:
@@ -482,7 +483,7 @@ class MemberState:
         problem = Problem(self.node, LOG, "raft_state_too_large", self.cluster)
         if len(data) <= most:
             problem.clear(f"the state of the Raft cluster {self.cluster!r} can be stored again")
-            self.do("snapshot_taken", index, data)
+            self.do(self.raft.snapshot_taken, index, data)
         else:
             problem.report(
                 f"the state of the Raft cluster {self.cluster!r} has {len(data):,} bytes, and a "
@@ -490,15 +491,14 @@ class MemberState:
                 logging.ERROR,
             )
 
-    def do(self, event: str, *args: Any) -> None:
-        """Give the core an event, and carry out its effects."""
+    def do(self, event: Callable[[*Args, float, float], list[Effect]], *args: *Args) -> None:
+        """Give the core an event, which is one of its methods, and carry out the effects."""
         raft = self.raft
-        handler: Callable[..., list[Effect]] = getattr(raft, event)
         now, draw = self.node.clock.now(), self.rng.random()
         if self.on_disk != self.noted:
             self.noted = self.on_disk
             raft.note_written(self.noted, now, draw)
-        self.acting, effects = True, handler(*args, now, draw)
+        self.acting, effects = True, event(*args, now, draw)
         if raft.log.members is not self.reporter.members:
             self.reporter.log_members()
         for effect in effects:
@@ -509,7 +509,7 @@ class MemberState:
         self.set_timer()
         self.waits = bool(self.batch) or raft.awaits_disk
         if self.waits and self.on_disk != self.noted:
-            self.do("written", self.on_disk)
+            self.do(self.raft.written, self.on_disk)
 
     def written(self, number: int) -> None:
         """Note, on the thread of the disk, that it has a write.
@@ -529,7 +529,7 @@ class MemberState:
         found = read(data)
         if found is not None and found[0] in self.addresses.tags and self.accepts(found[1]):
             message = found[1]
-            self.do("receive", message)
+            self.do(self.raft.receive, message)
             if self.gathered and not (isinstance(message, Append) and message.entries):
                 self.catch_up()
 
@@ -543,7 +543,7 @@ class MemberState:
         heard, _ = take_all(self.me, lambda item: type(item) is bytes)
         for data in heard:
             self.receive(data)
-        self.do("tick")
+        self.do(self.raft.tick)
 
     def set_timer(self) -> None:
         """See to it that the core is called in time."""
@@ -692,7 +692,7 @@ class MemberState:
         elif isinstance(request, ListMembers) and request.own:
             self.answer_members(from_)
         elif isinstance(request, Stand):
-            self.do("stand_now")
+            self.do(self.raft.stand_now)
             gen_server.reply(from_, None)
         elif not isinstance(request, TO_LEADER):
             gen_server.reply(from_, ("unknown_request",))
@@ -757,13 +757,13 @@ class MemberState:
             case FailCommand(index):
                 self.send_to_applier(FailCommand(index, from_))
             case ReadIndex():
-                self.do("read", [from_])
+                self.do(self.raft.read, [from_])
             case (Change(name, vote, again) as change, None | (int(), int(), frozenset())):
                 basis = cast("Basis | None", request[1])
                 forced = isinstance(change, ForcedChange)
-                self.do("change", Wanted((from_, again), name, vote, forced, basis))
+                self.do(self.raft.change, Wanted((from_, again), name, vote, forced, basis))
             case Transfer(node, again):
-                self.do("transfer", (from_, again), self.addresses.name_of(node))
+                self.do(self.raft.transfer, (from_, again), self.addresses.name_of(node))
             case ListMembers():
                 self.answer_members(from_)
             case _:
@@ -932,7 +932,7 @@ class MemberState:
         callers, commands = zip(*self.batch[:MAX_COMMANDS_PER_STEP], strict=True)
         del self.batch[:MAX_COMMANDS_PER_STEP]
         self.callers.update(enumerate(callers, raft.log.last + 1))
-        self.do("propose", commands)
+        self.do(self.raft.propose, commands)
 
     def event(self, event: Event) -> None:
         """Put a command of the leader itself into the log."""
