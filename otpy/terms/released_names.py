@@ -410,7 +410,6 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ("otpy.runtime.belongings", "otpy.runtime.resources", "controlling_process disown own"),
     ("otpy.runtime.dictionary", "otpy.process", "delete get get_keys put"),
     ("otpy.runtime.info", "otpy.process", "alive info list_"),
-    ("otpy.runtime.process", "otpy.runtime.waiting", "_name"),
     ("otpy.runtime.process_state", "otpy.runtime._ending.phases", "WorkOver"),
     ("otpy.runtime.outside", "otpy.runtime.offload", "await_coroutine blocking"),
     (
@@ -424,7 +423,6 @@ MOVED: tuple[tuple[str, str, str], ...] = (
 
 # Functions and classes that have a new name: the released one, and the present one.
 RENAMED_MEMBERS = (
-    (("otpy.ets._listing", "_info"), ("otpy.ets._server", "info_of")),
     (("otpy.horde._key_locator", "Locator"), ("otpy.horde._hosting.gateway", "Gateway")),
     (("otpy.horde._registry_server", "Registry"), ("otpy.horde._registry.server", "LocalRegistry")),
     (("otpy.horde._replica", "let_others_run"), ("otpy.crdt.replica", "yield_between_steps")),

@@ -118,6 +118,11 @@ def test_the_record_has_what_is_known_to_travel(name: str) -> None:
     assert name in RECORD
 
 
+@pytest.mark.parametrize("name", ["otpy.behaviours.ets:_is_int", "otpy.cluster.start:_learn"])
+def test_the_record_leaves_out_a_function_that_stays_on_its_node(name: str) -> None:
+    assert name not in RECORD
+
+
 @pytest.mark.parametrize(
     ("was", "now"),
     [

@@ -54,11 +54,18 @@ def public() -> Iterator[Any]:
 
 
 def used_as_values(module: ModuleType) -> Iterator[Any]:
-    """What a module passes on, returns or keeps, instead of calling it."""
+    """What a module passes on, returns or keeps, instead of calling it.
+
+    The function of ``map`` or ``filter`` and the key of a sort do not count: they are only called.
+    """
     for node in ast.walk(ast.parse(Path(module.__file__ or "").read_text())):
         match node:
             case ast.Call(ast.Name("isinstance" | "issubclass" | "partial" | "suppress")):
                 continue
+            case ast.Call(ast.Name("map" | "filter"), [_, *values]):
+                given = values
+            case ast.Call(ast.Name("sorted" | "min" | "max") | ast.Attribute(_, "sort")):
+                given = [*node.args, *(one.value for one in node.keywords if one.arg != "key")]
             case ast.Call(_, values, keywords):
                 given = [*values, *(one.value for one in keywords)]
             case ast.Tuple(values):
