@@ -1,5 +1,5 @@
 """The fixtures that the tests of this folder get without an import."""
 
-from tests.across.conformance.runner import cpus, outcomes, run
+from tests.across.conformance.runner import cpus, run
 
-__all__ = ["cpus", "outcomes", "run"]
+__all__ = ["cpus", "run"]

@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.helpers.paths import DOCS
+from tests.helpers.paths import DOCS, ROOT
 
 HERE = Path(__file__).parent
 ID = re.compile(r"\b[A-Z]+-\d\d\b")
@@ -45,7 +45,7 @@ def named_tests() -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     # In Python 3.11 ``ast.parse`` fails if a collection meanwhile logs an old task's traceback.
     gc.collect()
-    for file in sorted(HERE.glob("test_*.py")):
+    for file in sorted([*HERE.glob("test_*.py"), *ROOT.glob("tests/testing/test_kit*.py")]):
         if file.name in ("test_contract_ids.py", "test_core_ids.py", "test_isolated.py"):
             continue
         module = ast.parse(file.read_text(encoding="utf-8"))  # not text: a test may hold a test

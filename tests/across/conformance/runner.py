@@ -9,7 +9,6 @@ import pytest
 
 from otpy import Node, process
 from otpy.simulation.scheduler import Simulation
-from tests.across.conformance.kit import outcomes as outcomes
 
 Body = Callable[[], Any]
 

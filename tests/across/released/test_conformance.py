@@ -83,8 +83,9 @@ def test_released_conformance_tests_pass_on_the_current_version(release, tmp_pat
     if release in releases_since(SEVENTH):
         folder = "tests/across/conformance"
     left_out = [f"--deselect={folder}/{test}" for test in tests]
-    names = os.environ.get("OTPY_RELEASED_FILES", "").split() or [""]
-    files = [f"{folder}/{name}" for name in names]
+    names = os.environ.get("OTPY_RELEASED_FILES", "").split()
+    test_kit = sorted(released.glob("tests/testing/test_kit*.py"))  # in ``folder`` until 0.7
+    files = [f"{folder}/{name}" for name in names] or [folder, *test_kit]
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-q", "-n", "2", *files, *left_out],
         cwd=released,

@@ -24,6 +24,7 @@ from otpy.testing import (
     with_log,
 )
 from tests.across.conformance.runner import Runner
+from tests.across.conformance.runner import run as run
 
 LOG = logging.getLogger("kit")
 

@@ -4,6 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.testing.kit import outcomes as outcomes
+
 Outcomes = Callable[..., pytest.RunResult]
 
 

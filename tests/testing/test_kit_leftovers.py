@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from otpy.testing import leftovers
+from tests.testing.kit import outcomes as outcomes
 
 Outcomes = Callable[..., pytest.RunResult]
 

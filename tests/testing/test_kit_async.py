@@ -9,6 +9,7 @@ import pytest
 from otpy import Node, WouldBlockLoop
 from otpy.testing import aio as kit
 from otpy.testing import assert_receive, catch_exit, eventually, refute_receive
+from tests.testing.kit import outcomes as outcomes
 
 Outcomes = Callable[..., pytest.RunResult]
 
