@@ -5,6 +5,7 @@ import pickle
 import runpy
 import subprocess
 import sys
+from pkgutil import resolve_name
 
 import pytest
 
@@ -65,6 +66,21 @@ def test_a_module_that_was_merged_into_others_has_its_names():
     assert (BadRpc, run, JsonFormatter) == (rpc.BadRpc, erpc.run, log_formats.JsonFormatter)
     with pytest.raises(ImportError):
         from otpy.behaviours._remote import nothing  # noqa: F401
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "otpy.distribution.frames:encode_signal",
+        "otpy.distribution.frames:unframe",
+        "otpy.machines.election:Term",
+        "otpy.runtime.process_state:BehaviourLoop",
+        "otpy.terms.handover:DRAINS",
+    ],
+)
+def test_a_name_stays_where_a_release_had_it(name):
+    """otpy itself would not miss these names, or would be tidier with them elsewhere."""
+    assert resolve_name(name)
 
 
 @pytest.mark.parametrize("release", RELEASES[1:])
