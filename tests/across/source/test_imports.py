@@ -27,10 +27,23 @@ OPTIONAL = {
 }
 # One module of each group whose modules import each other, in functions or for types.
 CIRCLES = {
-    *("_stores.mysql", "_stores.postgres", "_stores.redis", "beam._mesh", "behaviours._loop"),
-    *("cron.ledger", "cron.scheduler", "distribution.mesh", "distribution.outbox", "gen_server"),
-    *("gen_stage._items", "gen_stage._loop", "horde._children.supervision", "peer._child"),
-    *("horde._key.durable_loop", "ra._applier", "runtime.node", "simulation.sandbox"),
+    "_stores.mysql",
+    "_stores.postgres",
+    "_stores.redis",
+    "beam._mesh",
+    "behaviours._loop",
+    "cron.ledger",
+    "cron.scheduler",
+    "distribution.mesh",
+    "distribution.outbox",
+    "gen_server",
+    "gen_stage._items",
+    "gen_stage._loop",
+    "horde._key.durable_loop",
+    "peer._child",
+    "ra._applier",
+    "runtime.node",
+    "simulation.sandbox",
 }
 OWN_IMPORT = re.compile(r"^ *from (otpy[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
 
@@ -117,3 +130,4 @@ def test_otpy_has_no_new_circle_of_imports():
     circles = {frozenset(one for one in reached[me] if me in reached[one]) for me in reached}
     known = {f"otpy.{name}" for name in CIRCLES}
     assert [sorted(circle) for circle in circles if circle and len(circle & known) != 1] == []
+    assert sorted(known.difference(*circles)) == [], "remove these from CIRCLES"
