@@ -13,7 +13,7 @@ from typing import Any, LiteralString, TypeVar
 from msgspec.structs import asdict
 
 from otpy._joining.roster import KEPT_TIME, Row
-from otpy._stores import api_roles, mysql, postgres
+from otpy._stores import api_roles, mysql, postgres, postgres_driver
 from otpy._stores.dialer import Dialer
 from otpy._stores.owner import without_node
 from otpy._system import clocks
@@ -191,7 +191,7 @@ class PostgresTable(NodeTable):
     BEGIN: LiteralString = "SET LOCAL statement_timeout = '4s'; SET LOCAL synchronous_commit = off;"
 
     def __init__(self, url: object, cluster: str, creates: bool) -> None:
-        self.database = postgres.database_of(url)
+        self.database = postgres_driver.database_of(url)
         super().__init__(self.database, cluster, creates)
 
     def warn_if_exposed(self) -> None:

@@ -1,13 +1,9 @@
 """What is known of PostgreSQL without its driver, which is imported for the first connection."""
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from otpy._stores.server_url import needing
 from otpy.terms.secrets import trimmed
-
-if TYPE_CHECKING:
-    from otpy._stores.postgres_connection import Database
 
 SCHEME = r"(?i)postgres(ql)?(\+\w+)?://"  # SQLAlchemy names the driver behind a "+"
 CONNINFO = re.compile(r"[a-z_]+\s*=")  # libpq's other form, such as "host=db dbname=shop"
@@ -55,10 +51,3 @@ def is_lasting(error: BaseException) -> bool:
     """Return whether the server has refused a statement, and would do so again."""
     state = sqlstate(error)
     return state is not None and not state.startswith(PASSING)
-
-
-def database_of(url: object, prefers_utf8: bool = False) -> "Database":
-    """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
-    with needing("PostgreSQL", "psycopg", "postgres"):
-        from otpy._stores.postgres_connection import Database
-    return Database(url, prefers_utf8)

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.api_roles import API_ROLES, owners_script, revoking, warn_if_exposed
 from otpy._stores.dialer import has_ended
-from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY, database_of
+from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, NO_RIGHT, READ_ONLY
+from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED

@@ -28,7 +28,6 @@ OPTIONAL = {
 # One module of each group whose modules import each other, in functions or for types.
 CIRCLES = {
     "_stores.mysql",
-    "_stores.postgres",
     "_stores.redis",
     "beam._mesh",
     "behaviours._loop",
