@@ -13,7 +13,7 @@ from typing import Any, LiteralString, TypeVar
 from msgspec.structs import asdict
 
 from otpy._joining.roster import KEPT_TIME, Row
-from otpy._stores import api_roles, mysql, postgres, postgres_driver
+from otpy._stores import api_roles, mysql, mysql_driver, postgres, postgres_driver
 from otpy._stores.dialer import Dialer
 from otpy._stores.owner import without_node
 from otpy._system import clocks
@@ -227,14 +227,14 @@ class MySQLTable(NodeTable):
     OR_UPDATE = "ON DUPLICATE KEY UPDATE"
 
     def __init__(self, url: object, cluster: str, creates: bool) -> None:
-        self.primary = mysql.primary_of(url)
+        self.primary = mysql_driver.primary_of(url)
         super().__init__(self.primary.dialer, cluster, creates)
 
     def _run(self, sql: LiteralString, values: dict[str, Any]) -> list[Any]:
         return self.primary.ask(sql, values, clocks.monotonic() + TIMEOUT)[-1].rows
 
     def _lacks_table(self, error: StoreError) -> bool:
-        return mysql.code_of(error) == mysql.NO_TABLE
+        return mysql_driver.code_of(error) == mysql.NO_TABLE
 
     def _lacks_right(self, error: StoreError) -> bool:
-        return mysql.code_of(error) in mysql.NO_RIGHT
+        return mysql_driver.code_of(error) in mysql.NO_RIGHT

@@ -2,16 +2,12 @@
 
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from otpy._stores.address import checked_address
 from otpy._stores.route import Host
-from otpy._stores.server_url import ServerUrl, Tls, Verification, needing, parsed
-from otpy.terms.errors import BadArgument, StoreError
+from otpy._stores.server_url import ServerUrl, Tls, Verification, parsed
+from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
-
-if TYPE_CHECKING:
-    from otpy._stores.mysql_connection import Primary
 
 PORT = 3306
 SCHEME = r"(?i)((db|sqla|sqlalchemy)\+)?(mysql(2|gis|-connector)?|mariadb)(\+\w+)?://"
@@ -93,18 +89,3 @@ def _mode(url: ServerUrl) -> str:
     if checks_cert or (options.get("ssl_ca") and checks_cert is None):
         return "verify_ca" if False in checks_name else "verify_identity"
     return "required" if is_wanted or any(map(options.get, TLS_FILES)) else "preferred"
-
-
-def code_of(error: StoreError) -> int:
-    """Return the number of the server's error that has caused this one, or 0."""
-    from otpy._stores.mysql_connection import error_code
-
-    return error_code(error.__cause__)
-
-
-def primary_of(url: object, for_jobs: bool = False) -> "Primary":
-    """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
-    parts = checked_address(url, mysql_url)
-    with needing("MySQL", "PyMySQL", "mysql"):
-        from otpy._stores.mysql_connection import Primary
-    return Primary(parts, for_jobs)

@@ -11,7 +11,8 @@ from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy._stores.mysql import IS_READ_ONLY, NO_RIGHT, NO_TABLE, NOW
+from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED

@@ -10,7 +10,7 @@ import socket
 from typing import Any, Final, LiteralString
 
 from otpy._stores.address import Url
-from otpy._stores.mysql import primary_of
+from otpy._stores.mysql_driver import primary_of
 from otpy._stores.postgres_driver import database_of
 from otpy.election._lock import NOT_OWN, LockSession, lock_number
 from otpy.terms.errors import StoreError, StoreRefused

@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
 from otpy._stores.databases import refuse_sqlite
-from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW, code_of, primary_of
+from otpy._stores.mysql import NO_RIGHT, NO_TABLE, NOW
+from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
 from otpy.election._lock import WithLock
