@@ -2,16 +2,11 @@
 
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
-from otpy._stores.address import checked_address
 from otpy._stores.route import Host
-from otpy._stores.server_url import ServerUrl, Tls, Verification, needing, parsed
+from otpy._stores.server_url import ServerUrl, Tls, Verification, parsed
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
-
-if TYPE_CHECKING:
-    from otpy._stores.redis_connection import Primary
 
 PORT, SENTINEL_PORT = 6379, 26379
 SCHEME = r"(?i)((redis|valkey)(s|cache)?(\+(sentinel|socket|unix))?|sentinels?|unix|socket)://"
@@ -96,11 +91,3 @@ def _tls(url: ServerUrl) -> Tls | None:
     if url.flag("ssl_check_hostname") is False:
         verification = "authority"
     return Tls(url, TLS_FILES, "none" if required == "none" else verification)
-
-
-def primary_of(url: object) -> "Primary":
-    """Return a connection that is not open yet. Raises ``BadArgument`` and ``StoreRefused``."""
-    parts = checked_address(url, redis_url)
-    with needing("Redis", "redis-py", "redis"):
-        from otpy._stores.redis_connection import Primary
-    return Primary(parts)

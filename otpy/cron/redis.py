@@ -14,7 +14,7 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from otpy._stores.redis import primary_of
+from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron import row_copy

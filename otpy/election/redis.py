@@ -23,7 +23,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from otpy._stores.address import Url, plain_url
-from otpy._stores.redis import primary_of
+from otpy._stores.redis_driver import primary_of
 from otpy._system import clocks
 from otpy.election.store import (
     TTL,

@@ -27,7 +27,6 @@ OPTIONAL = {
 }
 # One module of each group whose modules import each other, in functions or for types.
 CIRCLES = {
-    "_stores.redis",
     "beam._mesh",
     "behaviours._loop",
     "cron.ledger",
