@@ -9,10 +9,10 @@ snapshots, so that they name the cycle too, and the node is not searched for eac
 from collections import Counter, deque
 from typing import NamedTuple
 
-from otpy.behaviours._supervision.stop_limits import shown_process
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
+from otpy.runtime.reports import shown_process
 from otpy.terms.names import At
 from otpy.terms.pid import Pid
 

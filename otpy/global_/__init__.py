@@ -87,7 +87,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from otpy import gen_server, process
-from otpy.behaviours._supervision.stop_limits import await_ends, shown_process
+from otpy.behaviours._supervision.stop_limits import await_ends
 from otpy.distribution.codec import encode, function_text
 from otpy.global_._lease import (
     LEASE_TIME,
@@ -124,6 +124,7 @@ from otpy.runtime._role import note_global_name
 from otpy.runtime.dead_pids import DeadPids
 from otpy.runtime.logger import logger
 from otpy.runtime.node import Node
+from otpy.runtime.reports import shown_process
 from otpy.terms.defaults import NAMES_PER_MINUTE
 from otpy.terms.errors import (
     BadArgument,

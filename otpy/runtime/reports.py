@@ -217,6 +217,19 @@ def first_function(proc: Process) -> str | None:
     return function_name(user_function(fn)) if fn is not None else None
 
 
+def shown_process(proc: Process) -> str:
+    """Return the name or pid of a process, and what it runs."""
+    name = name_of(proc)
+    return f"{shown(name) if name is not None else repr(proc.pid)} ({code_of(proc)})"
+
+
+def code_of(proc: Process) -> str:
+    """Return what a process runs. ``Mailer.init`` would read as the place where it hangs."""
+    if (child := proc.os_process) is not None and child.command is not None:
+        return child.command
+    return (first_function(proc) or proc.kind).removesuffix(".init")
+
+
 def user_function(fn: Any) -> Any:
     """Return the user's function behind a body of otpy's own or a ``partial``."""
     fn = getattr(fn, "__wrapped__", fn)

@@ -18,7 +18,7 @@ from otpy.runtime.logger import Logger, logger
 from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process, behaviour_of
-from otpy.runtime.reports import first_function, function_name, name_of
+from otpy.runtime.reports import code_of, function_name, shown_process
 from otpy.terms.errors import ReceiveTimeout
 from otpy.terms.messages import Down
 from otpy.terms.pid import Pid, Ref
@@ -126,19 +126,6 @@ def report_late(node: Node, supervisor: Pid, log: Logger, text: str) -> None:
         cause = f"{shown_process(proc)} has held up the stop, and is killed{dropped}"
         node.deadline.report_loss(LOG, cause, killed=proc.pid)
     node.deadline.report_loss(log, text, killed=supervisor)
-
-
-def shown_process(proc: Process) -> str:
-    """Return the name or pid of a process, and what it runs."""
-    name = name_of(proc)
-    return f"{shown(name) if name is not None else repr(proc.pid)} ({code_of(proc)})"
-
-
-def code_of(proc: Process) -> str:
-    """Return what a process runs. ``Mailer.init`` would read as the place where it hangs."""
-    if (child := proc.os_process) is not None and child.command is not None:
-        return child.command
-    return (first_function(proc) or proc.kind).removesuffix(".init")
 
 
 def in_init(node: Node) -> list[Process]:

@@ -23,7 +23,7 @@ from otpy._system import clocks
 from otpy._system.forks import require_fork
 from otpy._system.signals import QUIT, USER_1
 from otpy._system.terminal import stop_on_hangup
-from otpy.behaviours._supervision.stop_limits import await_ends, awaited, shown_process
+from otpy.behaviours._supervision.stop_limits import await_ends, awaited
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
@@ -35,7 +35,7 @@ from otpy.runtime._ending.old_terms import ORPHAN_RUNNING
 from otpy.runtime.logger import HOOKS, LOG_THREAD, logger
 from otpy.runtime.mailbox import count_messages, dropped_text
 from otpy.runtime.node import Node
-from otpy.runtime.reports import shown_reason
+from otpy.runtime.reports import shown_process, shown_reason
 from otpy.terms.errors import (
     BadArgument,
     OtpyError,
