@@ -5,7 +5,7 @@ Both are read from the records of the processes, so a stage that hangs has an an
 
 from typing import Any
 
-from otpy.gen_stage._loop import StageLoop
+from otpy.gen_stage._producing import ProducingLoop
 from otpy.gen_stage._subscriptions import Downstream, Upstream
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -20,7 +20,7 @@ MAX_SUBSCRIPTIONS = 50
 def stage(proc: Process) -> dict[str, Any] | None:
     """Return the role, subscriptions and buffered events of a stage; None for other processes."""
     loop = proc.server
-    if not isinstance(loop, StageLoop):
+    if not isinstance(loop, ProducingLoop):
         return None
     for _ in range(READ_ATTEMPTS):
         try:
@@ -30,7 +30,7 @@ def stage(proc: Process) -> dict[str, Any] | None:
     return None
 
 
-def _stage(node: Node, proc: Process, loop: StageLoop) -> dict[str, Any]:
+def _stage(node: Node, proc: Process, loop: ProducingLoop) -> dict[str, Any]:
     dispatcher = loop.dispatcher
     rows = [_upstream(one) for one in list(loop.upstreams.values())]
     rows += [_downstream(loop, one) for one in list(loop.downstreams.values())]
@@ -56,7 +56,7 @@ def _upstream(upstream: Upstream) -> dict[str, Any]:
     }
 
 
-def _downstream(loop: StageLoop, downstream: Downstream) -> dict[str, Any]:
+def _downstream(loop: ProducingLoop, downstream: Downstream) -> dict[str, Any]:
     assert loop.dispatcher is not None
     subscriber = loop.dispatcher.subscribers.get(downstream.subscription.ref)
     credit = 0 if subscriber is None else subscriber.credit
@@ -94,7 +94,7 @@ def _awaited(node: Node, pid: Pid) -> tuple[Any, str]:
         if proc is None:
             return here, "is on another node, or has ended"
         loop = proc.server
-        if not isinstance(loop, StageLoop):
+        if not isinstance(loop, ProducingLoop):
             return here, "reads the events itself"
         there, why = _next(loop)
         if there is None:
@@ -103,7 +103,7 @@ def _awaited(node: Node, pid: Pid) -> tuple[Any, str]:
     return here, "waits for itself"
 
 
-def _next(loop: StageLoop) -> tuple[Any, str]:
+def _next(loop: ProducingLoop) -> tuple[Any, str]:
     """Return the neighbour that a stage waits for; or None, and what the stage itself must do."""
     upstreams = list(loop.upstreams.values())
     handled = sum(_handling(one) for one in upstreams if not one.intake.manual)

@@ -20,6 +20,7 @@ from otpy.behaviours._loop import NOW, OwnItem
 from otpy.behaviours._singleton.handover import decline
 from otpy.behaviours.results import UNSET, NoReply, Ok, Reply
 from otpy.gen_stage._consuming import LOG, Role
+from otpy.gen_stage._details import stage
 from otpy.gen_stage._draining import DrainingLoop
 from otpy.gen_stage._items import (
     Again,
@@ -64,8 +65,6 @@ class StageLoop(DrainingLoop):
 
     def run_init(self) -> Any:
         """Run ``init``; consumers may subscribe meanwhile."""
-        from otpy.gen_stage._details import stage  # that module imports this one
-
         self.proc.node.own(Subjects).details["stage"] = stage
         accept_unread(self.proc.node, self.proc.pid, self)
         return super().run_init()

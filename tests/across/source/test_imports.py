@@ -35,7 +35,6 @@ CIRCLES = {
     "distribution.outbox",
     "gen_server",
     "gen_stage._items",
-    "gen_stage._loop",
     "horde._key.durable_loop",
     "peer._child",
     "ra._applier",
