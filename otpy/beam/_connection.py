@@ -22,8 +22,8 @@ from otpy.beam._machines.link import DEMONITOR, UNLINK, BeamLink, Frame, reason_
 from otpy.beam._machines.otp23 import TO_ALIAS, check
 from otpy.beam._tls import TlsSocket
 from otpy.distribution._machines.interleaving import Entry, SendQueue
+from otpy.distribution.outbox import BUSY_LIMIT
 from otpy.distribution.routing import origin_of
-from otpy.distribution.transport import BUSY_LIMIT
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.scheduler import has_more_to_run

@@ -18,7 +18,8 @@ from otpy.distribution._machines.dialing import Failure
 from otpy.distribution._machines.session import Deliver, Down, Effect, Frame, Session, Up
 from otpy.distribution.codec import Buffer, DecodeError, Form
 from otpy.distribution.inbox import Inbox
-from otpy.distribution.transport import BUSY_LIMIT, Link
+from otpy.distribution.outbox import BUSY_LIMIT
+from otpy.distribution.transport import Link
 from otpy.runtime.counts import Traffic
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling

@@ -5,11 +5,11 @@ left. If it may not wait, or the peer reads slowly, the message gets a copy afte
 """
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any
 
 from otpy.distribution.codec import Buffer
 from otpy.distribution.fragments import copied
-from otpy.distribution.transport import OutboxLock
 from otpy.runtime._current import THREAD, running_loop, shares_thread
 from otpy.runtime._wakeups import Wakeup
 from otpy.runtime.node import Node
@@ -34,7 +34,7 @@ class Loan(list[Buffer]):
         if self.sent:
             wake()
 
-    def settle(self, node: Node, lock: OutboxLock, queued: bool) -> None:
+    def settle(self, node: Node, lock: AbstractContextManager[Any], queued: bool) -> None:
         """Return when the message no longer needs the sender's memory. ``lock`` is the outbox's."""
         try:
             if queued:

@@ -20,8 +20,8 @@ import msgspec
 
 from otpy._system.thread_locks import RLock
 from otpy.distribution._machines.dialing import Entry, tcp
-from otpy.distribution.outbox import Outbox
-from otpy.distribution.transport import Handler, OutboxLock, Transport
+from otpy.distribution.outbox import Outbox, OutboxLock
+from otpy.distribution.transport import Handler, Transport
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock, SystemClock

@@ -8,6 +8,7 @@ keeps the order.
 
 import itertools
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any, Literal
 
 from otpy.distribution._machines.interleaving import Entry, LargeMessage, SendQueue
@@ -15,13 +16,15 @@ from otpy.distribution.codec import Buffer
 from otpy.distribution.fragments import PIECE_BYTES, count, pieces
 from otpy.distribution.frames import encode_run, frame, run_head
 from otpy.distribution.lending import Loan
-from otpy.distribution.transport import BATCH_BYTES, BATCH_MESSAGES, BUSY_LIMIT, OutboxLock
 from otpy.runtime.counts import Traffic
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 
+BATCH_MESSAGES, BATCH_BYTES = 512, 64 * 1024  # messages and bytes that are sent as one frame
+BUSY_LIMIT = 1 << 20  # bytes that may wait for one peer before processes that send must wait
 OVERLOAD_BYTES = 8 * BUSY_LIMIT  # bytes
 MESSAGE_OVERHEAD = 24  # bytes that a message adds to the size of its run beside its own length
+OutboxLock = AbstractContextManager[Any]
 Dest = Pid | At | Ref
 Pressure = Literal["busy", "free", "overloaded"]
 

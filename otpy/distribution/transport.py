@@ -5,22 +5,16 @@ those of its ``Handler``. In a simulation that is the only thread.
 """
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy.distribution._machines.dialing import DIAL_AGAIN
 from otpy.terms.data_class import DataClass
 
 if TYPE_CHECKING:
-    from otpy.distribution.outbox import Outbox
+    from otpy.distribution.outbox import Outbox, OutboxLock
 
-
-OutboxLock = AbstractContextManager[Any]
-
-BATCH_MESSAGES, BATCH_BYTES = 512, 64 * 1024  # messages and bytes that are sent as one frame
 MAX_FRAME = 256 * 1024  # bytes: a longer frame is refused, because no node sends one
 READ_TURN_TIME = 0.005  # seconds of reading frames before other sockets and jobs have their turn
-BUSY_LIMIT = 1 << 20  # bytes that may wait for one peer before processes that send must wait
 
 
 class Link(Protocol):
@@ -138,7 +132,7 @@ class Transport(Protocol):
     def later(self, seconds: float, job: Callable[[], None]) -> None:
         """Run a job on the transport's thread after a delay."""
 
-    def connect(self, address: str, lock: OutboxLock) -> Link:
+    def connect(self, address: str, lock: "OutboxLock") -> Link:
         """Open a connection to ``tcp://host:port``. ``lock`` is the lock of its outbox."""
         ...
 

@@ -61,10 +61,10 @@ from otpy.distribution._exit_watch import KernelExitWatch
 from otpy.distribution._listing import KEY_REFUSED, Listing
 from otpy.distribution._machines.dialing import MAX_PORT, tcp
 from otpy.distribution.fragments import PIECE_BYTES
-from otpy.distribution.outbox import Outbox
+from otpy.distribution.outbox import Outbox, OutboxLock
 from otpy.distribution.refusals import Refusals
 from otpy.distribution.serving import Serving
-from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, OutboxLock, Timings
+from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, Timings
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock

@@ -32,7 +32,6 @@ CIRCLES = {
     "cron.ledger",
     "cron.scheduler",
     "distribution.mesh",
-    "distribution.outbox",
     "gen_server",
     "gen_stage._items",
     "horde._key.durable_loop",
