@@ -5,11 +5,10 @@ import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from otpy.cron import row_copy, stored
+from otpy.cron import row_copy
 from otpy.cron._redis_scripts import FETCH, KEYS, PAGE_ROWS
-from otpy.cron.database import Row
-from otpy.cron.ledger import STORED
-from otpy.cron.stored import SECONDS
+from otpy.cron._tables import ENDED as ENDED_RANGE
+from otpy.cron._tables import SECONDS, STORED, Row
 from otpy.terms.errors import StoreError
 
 SOLE, ENDED, FAILED, OVER, NAMED = KEYS[-5:]
@@ -86,7 +85,7 @@ class History:
     def absent_entries(self) -> int:
         """Return the number of ended entries that have not been fetched."""
         here = [-row[CHANGE] // SECONDS for key, row in self._fetched.items() if key[0] == ENTRY]
-        return int(self._ask("ZCOUNT", OVER, 0, SECONDS - 1)) - here.count(stored.ENDED)
+        return int(self._ask("ZCOUNT", OVER, 0, SECONDS - 1)) - here.count(ENDED_RANGE)
 
     def _scan(self, table: str, ranges: Sequence[Row], most: int) -> list[Row]:
         """Fetch and return the first ``most`` rows of each range that are still unchanged here."""

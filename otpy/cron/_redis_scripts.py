@@ -29,8 +29,7 @@ makes a new copy of the rows. The indexes survive a restart.
 """
 
 from otpy.cron._machines.slots import DIED
-from otpy.cron.ledger import STORED
-from otpy.cron.stored import PAUSED, REMOVED, SECONDS
+from otpy.cron._tables import PAUSED, REMOVED, SECONDS, STORED
 
 NAMES = "rows, order, gone, state, more, live, left, sole, ended, failed, over, named"
 KEYS = tuple(f"otpy:{{cron}}:{name}" for name in NAMES.split(", "))

@@ -1,8 +1,4 @@
-"""The database under a ledger: what it must provide, and the tables, which are the same in each.
-
-Nodes of two versions share a ledger during a deploy, and a role may lack the right to change the
-tables. So the tables of format 1 never change, and further ones come from ``_migrations.py``.
-"""
+"""What the database under a ledger must provide. ``_tables.py`` has its tables."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
@@ -12,6 +8,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol, TypeVar
 
 from otpy._system.dates import datetime
+from otpy.cron._tables import FORMAT, Row
 from otpy.terms.errors import BadArgument, StoreRefused
 from otpy.terms.texts import shown
 
@@ -19,36 +16,12 @@ if TYPE_CHECKING:
     from otpy.cron._redis_history import History
 
 T = TypeVar("T")
-Row = tuple[Any, ...]
 
-FORMAT = 1  # the version of the tables
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND = timedelta(microseconds=1)
 NO_LIMIT = 2**62  # it stands for a time or a number of rows
 MAX_VALUES = 950  # values in the list of one statement; SQLite before 3.32 takes 999 parameters
 MAX_PARTS = 150  # parts of one compound query; SQLite limits their number
-TABLES = ("otpy_cron_entry", "otpy_cron_slot", "otpy_cron_node", "otpy_cron_number")
-# The ledger works without this index, but then each slot of a backfill costs a sort of the others.
-WAITING_INDEX = """CREATE INDEX IF NOT EXISTS otpy_cron_waiting
-        ON otpy_cron_slot (state, name, kept, COALESCE(at, 0), slot) WHERE state = 'waiting'"""
-SCHEMA = (
-    """CREATE TABLE IF NOT EXISTS otpy_cron_entry (
-        name TEXT PRIMARY KEY, given TEXT NOT NULL, schedule TEXT NOT NULL,
-        last BIGINT NOT NULL, paused INTEGER NOT NULL, change BIGINT NOT NULL)""",
-    "CREATE INDEX IF NOT EXISTS otpy_cron_changed ON otpy_cron_entry (change)",
-    """CREATE TABLE IF NOT EXISTS otpy_cron_slot (
-        name TEXT NOT NULL, slot TEXT NOT NULL, at BIGINT, state TEXT NOT NULL,
-        attempt INTEGER NOT NULL, kept INTEGER NOT NULL, holder TEXT, until BIGINT,
-        started BIGINT, finished BIGINT, reason TEXT, PRIMARY KEY (name, slot))""",
-    "CREATE INDEX IF NOT EXISTS otpy_cron_open ON otpy_cron_slot (state)",
-    "CREATE INDEX IF NOT EXISTS otpy_cron_old ON otpy_cron_slot (finished)",
-    "CREATE INDEX IF NOT EXISTS otpy_cron_last ON otpy_cron_slot (name, finished)",
-    WAITING_INDEX,
-    """CREATE TABLE IF NOT EXISTS otpy_cron_node (
-        holder TEXT PRIMARY KEY, alive_until BIGINT NOT NULL, start BIGINT)""",
-    "CREATE TABLE IF NOT EXISTS otpy_cron_number (name TEXT PRIMARY KEY, value BIGINT NOT NULL)",
-)
-STATE_FORMAT = f"INSERT INTO otpy_cron_number VALUES ('format', {FORMAT}) ON CONFLICT DO NOTHING"
 
 
 def micros(instant: datetime) -> int:

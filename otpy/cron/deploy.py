@@ -19,8 +19,9 @@ from datetime import timedelta
 from otpy._system.dates import datetime
 from otpy.cron._machines.deploy import renamed, renamed_beside
 from otpy.cron._machines.slots import MAX_ROWS, latest, plan_of
+from otpy.cron._tables import FORMAT
 from otpy.cron.claims import Due
-from otpy.cron.database import FORMAT, instant, micros, update_all
+from otpy.cron.database import instant, micros, update_all
 from otpy.cron.entry import Planned
 from otpy.cron.ledger import EntryRow, Turn
 from otpy.cron.roster import Roster

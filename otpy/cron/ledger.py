@@ -31,12 +31,12 @@ from typing import Any, NoReturn
 from otpy._system.dates import datetime
 from otpy.cron._machines.backlog import Backlog
 from otpy.cron._machines.slots import DIED, Terms
+from otpy.cron._tables import STORED, Row
 from otpy.cron.claims import Claim, Closed, Due, End, State, Verdicts, full_id, slot_id
 from otpy.cron.database import (
     EPOCH,
     NO_LIMIT,
     Database,
-    Row,
     Transaction,
     check_format,
     insert_all,
@@ -60,7 +60,6 @@ COUNTERS = ("change", "format", "id", "nodes", "start", "stored")  # rows of ``o
 READ_COUNTERS = (
     f"SELECT name, value FROM otpy_cron_number WHERE name IN ({', '.join('?' * len(COUNTERS))})"
 )
-STORED = "@stored "  # the text before the name of a stored entry, in ``otpy_cron_entry``
 ENTRIES = "SELECT name, schedule, last, paused, given FROM otpy_cron_entry"
 SLOTS = (
     "SELECT name, slot, at, state, attempt, holder, until, started, finished, reason "

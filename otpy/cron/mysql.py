@@ -16,17 +16,8 @@ from otpy._stores.mysql_driver import code_of, primary_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
-from otpy.cron.database import (
-    SCHEMA,
-    STATE_FORMAT,
-    TABLES,
-    Database,
-    Row,
-    Transaction,
-    check_format,
-    span,
-    stored_format,
-)
+from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
+from otpy.cron.database import Database, Transaction, check_format, span, stored_format
 from otpy.cron.mysql_dialect import tables, translated
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError, StoreRefused

@@ -5,7 +5,7 @@ This relies on their style: keywords are in upper case, and identifiers in lower
 
 import re
 
-from otpy.cron.database import SCHEMA
+from otpy.cron._tables import SCHEMA
 
 # Columns in an index need a length. InnoDB takes 768 characters for all columns of one.
 LENGTHS = {"name": 400, "holder": 390, "slot": 200, "state": 16}

@@ -23,14 +23,10 @@ from otpy._stores.postgres_driver import database_of
 from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS, NOT_MIGRATED
+from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, WAITING_INDEX, Row
 from otpy.cron.database import (
-    SCHEMA,
-    STATE_FORMAT,
-    TABLES,
-    WAITING_INDEX,
     Database,
     EncodedTransaction,
-    Row,
     Transaction,
     check_format,
     stored_format,

@@ -21,7 +21,8 @@ from otpy.cron import row_copy
 from otpy.cron._machines.raft_ledger import LOCK_TIME, Changes
 from otpy.cron._redis_history import History, as_json
 from otpy.cron._redis_scripts import BEGIN, COMMIT, KEYS
-from otpy.cron.database import STATE_FORMAT, Database, T, check_format, span, stored_format
+from otpy.cron._tables import STATE_FORMAT
+from otpy.cron.database import Database, T, check_format, span, stored_format
 from otpy.cron.sqlite import SqliteTransaction
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreError

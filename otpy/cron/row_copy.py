@@ -8,7 +8,7 @@ from collections.abc import Generator, Sequence
 
 from otpy.cron._machines.raft_ledger import Changes
 from otpy.cron._migrations import DEFINITIONS, MIGRATIONS
-from otpy.cron.database import SCHEMA, Row
+from otpy.cron._tables import SCHEMA, Row
 from otpy.runtime.marks import may_use_files
 from otpy.terms.errors import StoreRefused
 

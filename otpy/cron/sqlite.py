@@ -19,15 +19,8 @@ from otpy._system import clocks
 from otpy._system.dates import datetime, utc_time
 from otpy.cron._migrations import ADDED_TABLES, MIGRATIONS
 from otpy.cron._sqlite_lock import JobLock
-from otpy.cron.database import (
-    SCHEMA,
-    STATE_FORMAT,
-    TABLES,
-    Database,
-    Row,
-    check_format,
-    stored_format,
-)
+from otpy.cron._tables import SCHEMA, STATE_FORMAT, TABLES, Row
+from otpy.cron.database import Database, check_format, stored_format
 from otpy.runtime.logger import logger
 from otpy.terms.errors import StoreRefused
 

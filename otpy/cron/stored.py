@@ -31,6 +31,7 @@ from otpy._system.dates import datetime
 from otpy.cron._machines.intervals import Interval, is_once, read_times
 from otpy.cron._machines.slots import REMOVED_REASON, own_key, split_key
 from otpy.cron._migrations import DEFINITIONS
+from otpy.cron._tables import ENDED, FIRST_JOB, PAUSED, RANGES, REMOVED, SECONDS, STORED
 from otpy.cron.claims import Due, slot_id
 from otpy.cron.database import (
     NO_LIMIT,
@@ -44,13 +45,10 @@ from otpy.cron.database import (
 )
 from otpy.cron.definition import Definition
 from otpy.cron.entry import Planned
-from otpy.cron.ledger import STORED, Turn
+from otpy.cron.ledger import Turn
 from otpy.cron.open_slots import REPLACED, REQUESTED
 
 COUNTER = "stored"
-ENDED, REMOVED, PAUSED, FIRST_JOB = range(4)  # ranges
-RANGES = 2**24
-SECONDS = 2**38  # seconds in one range; they reach beyond the year 9999
 MICROS = 1_000_000
 MAX_ORPHANS = 10  # jobs without a node that one transaction looks for
 COLUMNS = "name, schedule, given, last, paused, change"

@@ -12,7 +12,8 @@ from otpy._stores.tables import TABLES
 from otpy._system.dates import datetime
 from otpy.cron import mysql, postgres
 from otpy.cron._sqlite_lock import JobLock
-from otpy.cron.database import Database, Row, Transaction
+from otpy.cron._tables import Row
+from otpy.cron.database import Database, Transaction
 from otpy.cron.mysql_dialect import translated
 from otpy.cron.redis import RedisDatabase
 from otpy.cron.row_copy import no_tables_of_jobs

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from otpy import process
-from otpy.cron.database import TABLES
+from otpy.cron._tables import TABLES
 from tests.cron.ledger_faults import change
 from tests.cron.virtual import HOUR, MINUTE, Ran, World, at
 

@@ -10,7 +10,7 @@ import pytest
 from otpy import StartError, cron, process
 from otpy.cron import Cron
 from otpy.cron._machines.slots import Terms
-from otpy.cron.database import TABLES
+from otpy.cron._tables import TABLES
 from otpy.cron.ledger import Claim, Due, Ledger, instant
 from otpy.cron.slot import SlotTransaction
 from otpy.cron.urls import open_database

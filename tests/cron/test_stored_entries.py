@@ -10,8 +10,9 @@ import pytest
 
 from otpy import cron, process
 from otpy.cron import Entry, MemoryLedger
+from otpy.cron._tables import STORED
 from otpy.cron.client import IDLE_TIME, Clients
-from otpy.cron.ledger import MAX_STEP, STORED, Turn
+from otpy.cron.ledger import MAX_STEP, Turn
 from otpy.cron.scheduler import Scheduler
 from otpy.cron.stored import StoredTable
 from otpy.sys import get_state

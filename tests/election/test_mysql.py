@@ -9,7 +9,7 @@ import pytest
 
 from otpy import BadArgument, MySQL, StoreError, StoreRefused
 from otpy._stores.mysql import mysql_url
-from otpy.cron.database import TABLES
+from otpy.cron._tables import TABLES
 from otpy.cron.urls import open_database
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Taken
