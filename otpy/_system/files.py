@@ -1,10 +1,12 @@
 """Writing, renaming and syncing files."""
 
+import errno
 import os
 import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
@@ -68,6 +70,17 @@ def write_new(path: Path, data: bytes) -> None:
     sync_folder(path.parent)
 
 
+def make_folder(directory: Path, parents_mode: int = 0o777) -> None:
+    """Create a private directory that survives a power cut, unless it exists.
+
+    Missing parents are created with ``parents_mode``. Raises ``OSError``.
+    """
+    missing = list(takewhile(lambda one: not one.is_dir(), (directory, *directory.parents)))
+    for one in reversed(missing):
+        one.mkdir(mode=0o700 if one == directory else parents_mode, exist_ok=True)
+        sync_folder(one.parent)
+
+
 def sync_file(descriptor: int) -> None:
     """Sync an open file to the disk."""
     if sys.platform == "darwin":  # where ``fsync`` leaves the data in the cache of the drive
@@ -80,12 +93,21 @@ def sync_file(descriptor: int) -> None:
 
 
 def sync_folder(directory: Path) -> None:
-    """Sync the entries of a directory to the disk. Windows has no way to do that."""
+    """Sync the entries of a directory to the disk, if that is possible.
+
+    It is not on Windows, on some network drives, or in a directory that the user may not list.
+    """
     if sys.platform == "win32":
         return
-    entry = os.open(directory, os.O_RDONLY)
+    try:
+        entry = os.open(directory, os.O_RDONLY)
+    except PermissionError:
+        return
     try:
         sync_file(entry)
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
     finally:
         os.close(entry)
 

@@ -10,14 +10,13 @@ import codecs
 import contextlib
 import hashlib
 import ipaddress
-import os
 import secrets
 import unicodedata
 from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
-from otpy._system.files import remove_file, rename_to_new, when_free
+from otpy._system.files import make_folder, when_free, write_new
 from otpy._system.users import is_open_to_others
 from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError, WeakCookie
@@ -91,16 +90,12 @@ def check_strength(cookie: str, host: str) -> None:
         )
 
 
-def default_cookie(path: Path | None = None) -> str:
-    """The user's cookie, from ``~/.otpy/cookie``. A missing file is created with mode 0600.
-
-    Raises ``NodeError`` for a file that cannot be used, and if there is no home directory.
-    """
-    return plain(stored_cookie(path))
-
-
 def stored_cookie(path: Path | None = None) -> str:
-    """The user's cookie as the exact text from which keys are derived: see ``default_cookie``."""
+    """The user's cookie from ``~/.otpy/cookie``, as the exact text from which keys are derived.
+
+    A missing file is created with mode 0600. Raises ``NodeError`` for a file that cannot be used,
+    and if there is no home directory.
+    """
     path = path or _home() / ".otpy" / "cookie"
     try:
         data = _stored(path)
@@ -156,17 +151,12 @@ def _home() -> Path:
 
 def _stored(path: Path) -> bytes:
     """The bytes of the cookie's file, which is created if it is missing. Raises ``OSError``."""
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_folder(path.parent)
     if path.is_dir():
         raise NodeError(f"{path} is a directory; expected a file with the cookie")
     if not path.exists():
-        # Written to a draft first, so that two nodes starting at once read the same cookie.
-        draft = path.with_name(f"{path.name}.{secrets.token_hex(8)}")
-        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-            file.write(secrets.token_hex(32))
-        with contextlib.suppress(FileExistsError):
-            rename_to_new(draft, path)
-        remove_file(draft)
+        with contextlib.suppress(FileExistsError):  # another node has started at the same time
+            write_new(path, secrets.token_hex(32).encode())
     if is_open_to_others(path):
         raise NodeError(f"{path} can be read by others; chmod 600 it")
     return when_free(path.read_bytes)

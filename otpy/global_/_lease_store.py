@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 import msgspec
 
-from otpy._system.files import remove_file, replace_file, sync_file, sync_folder
+from otpy._system.files import make_folder, remove_file, replace_file, sync_file, sync_folder
 from otpy.distribution.codec import decode, encode_key, encode_released
 from otpy.distribution.codec.format import BIG
 from otpy.distribution.file_lock import FileLock
@@ -90,7 +90,7 @@ class Directory:
         system unlocks it when this OS process ends, even if forked children run on. Raises
         ``OSError``.
         """
-        _make(self.path)
+        make_folder(self.path, parents_mode=0o700)
         return self._lock.take()
 
     def leave(self) -> None:
@@ -119,16 +119,6 @@ class Directory:
     def remove(self, name: str) -> None:
         """Remove a file if it is there. Raises ``OSError``."""
         remove_file(self.path / name)
-
-
-def _make(directory: Path) -> None:
-    missing: list[Path] = []
-    while not directory.exists():
-        missing.append(directory)
-        directory = directory.parent
-    for one in reversed(missing):
-        one.mkdir(mode=0o700, exist_ok=True)
-        sync_folder(one.parent)
 
 
 class UnusableStateDir(NodeError, OSError):

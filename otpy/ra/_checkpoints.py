@@ -3,7 +3,8 @@
 A checkpoint replaces nothing. One that a power cut has torn, or that is damaged, is not used, and
 the member applies the log instead. So no checkpoint is synced.
 
-The same store has the mark of a member that has stopped because its state differs.
+The same store has the mark of a member that has stopped because its state differs. Nothing
+else records that, so the mark is synced.
 
 There are two stores, as for the log: files, and their twin in memory for tests.
 """
@@ -16,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from otpy._system.files import remove_file, replace_file
+from otpy._system.files import remove_file, replace_file, sync_folder
 from otpy.ra._machines.epochs import lineage
 from otpy.ra._machines.log import Snapshot
 from otpy.ra._machines.messages import pack, read_membership
@@ -133,6 +134,12 @@ class CheckpointFiles(Checkpoints):
         except OSError:
             path.unlink(missing_ok=True)  # a full disk leaves a partial file
             raise
+
+    def set_suspect(self, cluster: str, suspect: bool) -> None:
+        super().set_suspect(cluster, suspect)
+        if suspect:  # the mark is an empty file, so only its name has to reach the disk
+            sync_folder(self.folder)
+            sync_folder(self.folder.parent)
 
     def read(self, cluster: str, index: int) -> bytes:
         return self._path(cluster, index).read_bytes()

@@ -38,7 +38,7 @@ from pathlib import Path
 
 import msgspec
 
-from otpy._system.files import SQLITE_WITHOUT_LOCKS, sync_folder, write_new
+from otpy._system.files import SQLITE_WITHOUT_LOCKS, make_folder, sync_folder, write_new
 from otpy.distribution.file_lock import FileLock
 from otpy.ra._checkpoints import CheckpointFiles
 from otpy.ra._errors import DamagedData, DiskFull, LostWrites, RaftStoreError
@@ -144,7 +144,7 @@ class SqliteStore(Store):
 
     def open(self, node: str) -> list[Found]:
         try:
-            self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            make_folder(self.folder)
             self._take()
             return self._open(node)
         except sqlite3.DatabaseError as error:

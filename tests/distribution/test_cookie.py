@@ -1,12 +1,16 @@
 """The cookie: one secret, however it was written down."""
 
+import errno
 import logging
+import os
 import re
+import stat
 
 import pytest
 
 from otpy import BadArgument, NodeError, discovery, start_node
-from otpy.distribution.cookie import default_cookie, gossip_key, secret_key, spellings
+from otpy._system import files
+from otpy.distribution.cookie import gossip_key, plain, secret_key, spellings, stored_cookie
 from otpy.distribution.transport import Timings
 from otpy.testing import eventually
 from tests.distribution.meshes import meshed
@@ -44,20 +48,75 @@ def test_an_empty_cookie_file_is_named(file, tmp_path, data):
 )
 def test_a_cookie_file_may_be_saved_by_any_editor(file, data):
     file.write_bytes(data)
-    assert default_cookie() == SECRET
+    assert plain(stored_cookie()) == SECRET
 
 
 def test_a_cookie_file_in_another_encoding_is_named(file):
     file.write_bytes("größer".encode("latin-1"))
     with pytest.raises(NodeError, match=re.escape(f"{file} is not UTF-8 text")):
-        default_cookie()
+        stored_cookie()
 
 
 def test_a_directory_in_the_place_of_the_cookie_file_is_said_to_be_one(file):
     file.unlink()
     file.mkdir()
     with pytest.raises(NodeError, match=re.escape(f"{file} is a directory")):
-        default_cookie()
+        stored_cookie()
+
+
+def test_a_new_cookie_is_synced_before_it_gets_its_name(tmp_path, monkeypatch):
+    path = tmp_path / ".otpy" / "cookie"
+    synced = []
+    monkeypatch.setattr(
+        files, "sync_file", lambda file: synced.append((os.fstat(file).st_ino, path.exists()))
+    )
+    monkeypatch.setattr(files, "sync_folder", lambda folder: synced.append((folder, path.exists())))
+    stored_cookie(path)
+    assert synced == [(tmp_path, False), (path.stat().st_ino, False), (path.parent, True)]
+
+
+def test_nodes_that_start_at_once_get_the_same_cookie(tmp_path, monkeypatch):
+    path = tmp_path / "cookie"
+    of_other_node = []
+
+    def start_other_node(_):
+        monkeypatch.setattr(files, "sync_file", lambda _: None)
+        of_other_node.append(stored_cookie(path))
+
+    monkeypatch.setattr(files, "sync_file", start_other_node)
+    assert [stored_cookie(path)] == of_other_node
+    assert list(tmp_path.iterdir()) == [path]
+
+
+def test_a_full_disk_leaves_neither_a_cookie_nor_a_draft(tmp_path, monkeypatch):
+    def fail(_):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(files, "sync_file", fail)
+    with pytest.raises(NodeError, match="No space left on device"):
+        stored_cookie(tmp_path / "cookie")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_home_on_a_drive_that_cannot_sync_folders_gets_a_cookie(tmp_path, monkeypatch):
+    def refuse_folders(file):
+        if stat.S_ISDIR(os.fstat(file).st_mode):
+            raise OSError(errno.EINVAL, "Invalid argument")
+
+    monkeypatch.setattr(files, "sync_file", refuse_folders)
+    assert stored_cookie(tmp_path / ".otpy" / "cookie")
+
+
+def test_a_home_that_cannot_be_listed_gets_a_cookie(tmp_path, monkeypatch):
+    real_open = os.open
+
+    def refuse_home(path, *args, **kwargs):  # a mode would not stop root
+        if path == tmp_path:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return real_open(path, *args, **kwargs)
+
+    monkeypatch.setattr(os, "open", refuse_home)
+    assert stored_cookie(tmp_path / ".otpy" / "cookie")
 
 
 def test_a_home_that_cannot_be_written_to_is_no_obstacle_to_a_cookie_of_ones_own(
@@ -73,7 +132,7 @@ def test_without_a_home_directory_the_error_asks_for_a_cookie(monkeypatch, tmp_p
     monkeypatch.delenv("HOME")
     monkeypatch.setattr("os.getuid", lambda: 2**31 - 3)  # nobody in the table of users
     with pytest.raises(NodeError, match=r"no home directory.*give cookie="):
-        default_cookie()
+        stored_cookie()
 
 
 @pytest.mark.parametrize("cookie", ["\n", "  ", "\ufeff", "a\udcff", 5])

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from otpy.distribution._machines.dialing import Entry
-from otpy.distribution.cookie import check_strength, default_cookie, secret_key
+from otpy.distribution.cookie import check_strength, secret_key, stored_cookie
 from otpy.distribution.directory import Directory, user_directories
 from otpy.distribution.strategies import OpenDirectory
 from otpy.terms.errors import NodeError, NodeNameTaken, WeakCookie
@@ -121,13 +121,13 @@ def test_a_damaged_file_is_no_node(tmp_path: Path) -> None:
 
 def test_a_cookie_is_made_once_and_is_for_its_user_only(tmp_path: Path) -> None:
     path = tmp_path / "otpy" / "cookie"
-    cookie = default_cookie(path)
+    cookie = stored_cookie(path)
     assert len(cookie) == 64
     assert path.stat().st_mode & 0o777 == 0o600
-    assert default_cookie(path) == cookie
+    assert stored_cookie(path) == cookie
     path.chmod(0o644)
     with pytest.raises(NodeError, match="read by others"):
-        default_cookie(path)
+        stored_cookie(path)
 
 
 def test_a_weak_cookie_protects_loopback_only() -> None:

@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 from otpy import start_node
 from otpy.discovery import Static
-from otpy.distribution.cookie import default_cookie
+from otpy.distribution.cookie import stored_cookie
 from otpy.testing import eventually
 from tests.across.released.members import COOKIE, HERE, Member, ask_all
 from tests.helpers.releases import CURRENT
@@ -298,7 +298,7 @@ def leases(target: Path, temporary: Path) -> None:
 
 
 def cookie(target: Path, temporary: Path) -> None:
-    default_cookie(temporary / "cookie")
+    stored_cookie(temporary / "cookie")
     shutil.copyfile(temporary / "cookie", target)
 
 
