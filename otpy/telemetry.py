@@ -460,7 +460,8 @@ PROBLEMS: dict[str, tuple[str, str]] = {
     "election_store": (
         "the election",
         "The database or other store of an election does not answer, or refuses this node's "
-        "requests",
+        "requests. In SQLite, it may also hold a term that nobody renews and that ends far in the "
+        "future, usually because the host's clock was set back",
     ),
     "former_leader": (
         "the election",

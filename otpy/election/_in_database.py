@@ -57,6 +57,13 @@ def in_database(
     ``shop.db``, the names of these files begin with ``shop.db-otpy-``. A leader that freezes inside
     a transaction or a renewal holds the file's lock, and so blocks its successor.
 
+    A term in SQLite ends at a time of the host's clock. If that clock is set back and the leader is
+    gone, nobody leads until the clock is corrected or has caught up. The candidates then report the
+    problem ``election_store``. They do so after one ``ttl`` if the term began before the host
+    booted, or if its start or the file's last change now lies in the future. Otherwise they wait
+    for half of the term's remaining time, because a live leader with a long ``ttl`` may not renew
+    any sooner.
+
     ``direct`` and ``schema`` are the options of ``Postgres``, and you can leave them in place when
     you develop with SQLite. SQLite and MySQL ignore ``direct``. In SQLite, ``schema`` only keeps
     elections with the same name apart. MySQL refuses ``schema``, because its URL names the schema.

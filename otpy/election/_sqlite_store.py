@@ -22,13 +22,15 @@ import sqlite3
 from collections.abc import Generator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory, is_locked
 from otpy._stores.tables import report_vanished
 from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
-from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken
+from otpy.election._sqlite_renewals import Renewals
+from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Unrenewed
 from otpy.terms.errors import StoreError
 
 POLL_INTERVAL = 0.25  # seconds between a follower's attempts to get elected
@@ -52,6 +54,8 @@ class Latest:
 
     holder: str | None
     token: int
+    until: int = 0  # the end of the term according to the row
+    extended_until: int = 0  # the end according to the extension, or 0 if there is none
 
     def loss_of(self, token: int) -> Lost | None:
         """Return why the term with this token is over, or None if it lasts."""
@@ -107,18 +111,19 @@ class SqliteStore(Store[int]):
         # ":memory:" database is lost whenever its connection closes.
         self._keeps_table = not in_test and path != ":memory:"
         self._has_seen_table = False
+        self._renewals = Renewals(ttl)
 
     def acquire(self, session: int | None, timeout: float) -> Acquired[int] | Taken[int]:
         sent = self.now()
         deadline = clocks.monotonic() + timeout
         latest = self._read(timeout)
         if latest.holder not in (None, self.candidate):
-            return Taken(POLL_INTERVAL, token=latest.token)
+            return self._taken(latest)
         with self._transaction("BEGIN IMMEDIATE", deadline - clocks.monotonic()) as connection:
             connection.execute(SCHEMA)
             latest = self._latest(connection)
             if latest.holder not in (None, self.candidate):
-                return Taken(POLL_INTERVAL, token=latest.token)
+                return self._taken(latest)
             token = max(latest.token + 1, _microseconds(clocks.unix_time()))
             connection.execute(HOLD, (self.name, self.candidate, token, self._next_end()))
         self._has_seen_table = True
@@ -150,6 +155,30 @@ class SqliteStore(Store[int]):
     def holder(self, timeout: float) -> Holder | None:
         latest = self._read(timeout)
         return None if latest.holder is None else Holder(latest.holder, latest.token)
+
+    def _taken(self, latest: Latest) -> Taken[int]:
+        """Return the answer to a candidate that has to wait for the end of another's term."""
+        left = max(latest.until, latest.extended_until) / 1_000_000 - clocks.unix_time()
+        is_suspect = partial(self._contradicts_clock, latest)
+        if self._renewals.is_overdue(latest, left, clocks.monotonic(), is_suspect):
+            return Unrenewed(POLL_INTERVAL, token=latest.token, seconds_left=left)
+        return Taken(POLL_INTERVAL, token=latest.token)
+
+    def _contradicts_clock(self, latest: Latest) -> bool:
+        """Return whether a term cannot be that of a live leader on a host with a steady clock.
+
+        That is so if it began before the host booted or in the future, or if the file was written
+        in the future. A difference of up to one ttl does not count.
+        """
+        before_boot = _microseconds(clocks.unix_time() - clocks.boottime()) - self.ttl
+        future = self._next_end()
+        # A token is the time at which its term began, unless an earlier token was greater.
+        if latest.token < before_boot or future < latest.token <= latest.until:
+            return True
+        try:
+            return future < _microseconds(os.stat(self.file.path).st_mtime)
+        except OSError:  # a URI names no file
+            return False
 
     def _extend(self, extensions: Extensions, token: int) -> float | Lost:
         """Renew a term without the write lock."""
@@ -186,9 +215,9 @@ class SqliteStore(Store[int]):
             return Latest(None, 0)
         rows = connection.execute(LATEST, (self.name,)).fetchall()
         candidate, token, until = rows[0] if rows else (None, 0, 0)
-        if 0 < until <= now and self._extensions is not None:
-            until = self._extensions.until(token)
-        return Latest(candidate if until > now else None, token)
+        extended_until = self._extensions.until(token) if self._extensions and until > 0 else 0
+        lasts = max(until, extended_until) > now
+        return Latest(candidate if lasts else None, token, until, extended_until)
 
     @contextmanager
     def _transaction(self, begin: str, timeout: float) -> Generator[sqlite3.Connection, None, None]:

@@ -83,6 +83,13 @@ class Blocked(Taken[S]):
 
 
 @dataclass(frozen=True, slots=True)
+class Unrenewed(Taken[S]):
+    """Like ``Taken``, but nobody renews the term, which ends only in ``seconds_left``."""
+
+    seconds_left: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
 class Lost:
     """The candidate is not the holder any more."""
 
