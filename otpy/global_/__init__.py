@@ -26,11 +26,12 @@ A text such as ``global:sync/0`` in this module names the function's counterpart
 
 ## What a lease guarantees
 
-**No two processes hold a valid lease on one name at the same time**, whatever is cut off, paused or
-restarted. This rests on four conditions:
+**No two processes hold a valid lease on one name at the same time**, even if nodes are cut off,
+frozen or restarted. This rests on four conditions:
 
 - No clock runs more than 1% fast or slow, and clocks keep counting while a machine is suspended.
-  The clocks need not show the same time.
+  A paused virtual machine can break this condition: see ``otpy.Lease.valid``. The clocks need not
+  show the same time.
 - All nodes have the same ``quorum=`` and ``lease_time``. To change the list, use
   ``global_.add_member`` and ``global_.remove_member``, which need the ``state_dir`` described
   below.

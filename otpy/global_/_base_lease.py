@@ -78,9 +78,14 @@ class Lease:
     def valid(self) -> bool:
         """Return whether the term still lasts.
 
-        With a store, Raft or a quorum, True means that no other process can lead now. The lease can
-        still expire right after your check, so also send ``token`` with any work that must not be
-        done twice.
+        With a store, Raft or a quorum, True means that, by this machine's clock, no other process
+        can lead yet. The lease can still expire right after your check, so also send ``token`` with
+        any work that must not be done twice.
+
+        **A paused virtual machine may not notice the pause.** If the hypervisor stops the guest's
+        clock, ``valid()`` can stay True for up to one more lease after the machine resumes, even
+        though another process already leads. Only ``election.fence`` or ``token`` protects a write
+        in that time.
 
         In a ``Task`` that runs on a thread, the result also turns False once the task has been told
         to stop. A loop such as ``while lease.valid():`` therefore ends.

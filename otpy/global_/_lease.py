@@ -47,9 +47,9 @@ class Lease(_base_lease.Lease):
     - The holder may run on any node, even outside the quorum. It renews the lease every quarter of
       ``lease_time``. If the renewals fail, the holder steps down a tenth of ``lease_time`` before
       the lease expires.
-    - If the machine was suspended for longer than the lease, ``valid()`` is False at once, even
-      before the holder is notified. Other nodes may still return the pid of a holder whose lease
-      has just expired.
+    - Once the machine's clock has passed the end of the lease, ``valid()`` is False, even before
+      the holder is notified. See ``otpy.Lease.valid`` for a pause that stops the clock. Other nodes
+      may still return the pid of a holder whose lease has just expired.
     - A node whose ``quorum=`` or ``lease_time`` differs from that of the other nodes gets no lease,
       and logs why. So stop all nodes to change ``lease_time``. With ``quorum=3``, a node grants no
       lease while it sees more than three nodes in the cluster.
