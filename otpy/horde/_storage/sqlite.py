@@ -33,7 +33,9 @@ MISSING = re.compile("no such|has no column")
 class Sqlite(SqliteFile, Dialect):
     schema = TABLE.format(bytes="BLOB", hex="TEXT", time="TEXT", end=INDEX)
     columns = "SELECT name, dflt_value FROM pragma_table_info('otpy_keys')"
-    comment = "SELECT sql FROM sqlite_master WHERE name = 'otpy_keys'"
+    unix_time = "CAST(strftime('%s', CURRENT_TIMESTAMP) AS REAL)"
+    comment = f"SELECT sql, {unix_time} FROM sqlite_master WHERE name = 'otpy_keys'"
+    has_own_clock = False
     request_timeout = TIMEOUT
     can_lend = True
     vendor: Vendor | None = SqliteVendor()

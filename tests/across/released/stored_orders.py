@@ -4,6 +4,7 @@ It is used like ``stored_shop``. Receipts expire after a day, so the writer's cl
 date, and the reader's clock begins two hours after it.
 """
 
+import re
 import threading
 import time
 from collections.abc import Iterator
@@ -21,6 +22,7 @@ from mixed_shop import TIMEOUT, Item
 from tenacity import stop_after_attempt
 
 from otpy import GenServer, Node, Ok, election, gen_server, horde, process, supervisor, task
+from otpy.horde._storage.sql import CREATED
 from otpy.horde._storage.table import table_at
 from otpy.runtime._current import current
 from otpy.testing import eventually
@@ -220,7 +222,9 @@ def check_receipts() -> None:
 def creation_of_table(store: str) -> str | None:
     """Return the text by which a node tells the table of keys from one that has replaced it."""
     with closing(table_at(store, "checkout")) as table, table._request() as sql:
-        return sql.creation()
+        # Releases run this code too, and their method for the creation time has another name.
+        found = re.search(rf"{CREATED} \d+", str(sql.ask(sql.comment)))
+    return None if found is None else found[0]
 
 
 # The lock of ``election.once``.
