@@ -1,9 +1,12 @@
 """Checks of the SQL for receipts and tasks. Each takes an empty table, of a URL or of Django."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from unittest.mock import patch
 
 from otpy import GenServer
+from otpy._system import clocks
 from otpy.horde._routing.key_values import identity
 from otpy.horde._storage import archive, task_rows
 from otpy.horde._storage._machines.books import Books, Receipt, Task
@@ -18,6 +21,8 @@ class Account(GenServer):
 
 
 NOW = 2e9
+WEEK = 7 * RETENTION
+MARGIN = 600  # seconds by which a check stays away from the moment of an expiry
 ANN = identity((Account, "ann"))
 BOB = identity((Account, "bob"))
 SENDER = ("bänk", BOB)
@@ -52,28 +57,88 @@ def receipts_belong_to_one_key_and_are_no_keys(table):
 
 
 def a_receipt_gains_its_reply_and_never_loses_it(table):
-    for given, kept in [(OPEN, OPEN), (OPEN, OPEN), (DONE, DONE), (DONE, DONE), (OPEN, DONE)]:
+    for given, stored in [(OPEN, OPEN), (OPEN, OPEN), (DONE, DONE), (DONE, DONE), (OPEN, DONE)]:
         add(table, ANN, {"a": given})
-        assert found(table, "a") == [kept]
+        assert found(table, "a") == [stored]
+
+
+def let_pass(table, seconds):
+    """Make all rows older, as if the database's clock and all others had advanced."""
+    with table._request() as sql:
+        saved_at = sql.after_save.format(-int(seconds)).replace("+-", "-")
+        alarm = saved_at.replace("saved_at", "alarm")
+        sql.ask(f"UPDATE otpy_keys SET saved_at = {saved_at}, alarm = {alarm}")
+
+
+def expire(table, offset=0.0, limit=10):
+    """Expire receipts on a node whose clock is ``offset`` seconds ahead."""
+    return archive.expire(table, time.time() + offset, limit)
+
+
+def add_now(table, ids, offset=0.0, sender=None):
+    """Archive new receipts on a node whose clock is ``offset`` seconds ahead."""
+    wall = time.time() + offset
+    with patch.object(clocks, "unix_time", lambda: wall):
+        add(table, ANN, dict.fromkeys(ids, Receipt(wall, b"", sender, b"reply")))
+
+
+def kept(table, *ids):
+    return [id_ for id_, receipt in zip(ids, found(table, *ids), strict=True) if receipt]
 
 
 def receipts_expire_page_by_page_and_not_early(table):
-    add(table, ANN, dict.fromkeys("abc", DONE))
-    assert archive.expire(table, NOW + RETENTION - 1, 2) == (0, {})
-    assert [archive.expire(table, NOW + RETENTION, 2)[0] for _ in range(3)] == [2, 1, 0]
-    assert found(table, *"abc") == [None] * 3
+    add_now(table, "abc")
+    let_pass(table, RETENTION - MARGIN)
+    assert expire(table) == (0, {})
+    let_pass(table, 2 * MARGIN)
+    assert [expire(table, limit=2)[0] for _ in range(3)] == [2, 1, 0]
+    assert kept(table, *"abc") == []
 
 
-def a_held_receipt_expires_only_after_its_release(table):
-    add(table, ANN, {"held": HELD, "released": HELD})
-    wall = NOW + 10 * RETENTION
-    rows = {hold.request_id: row for row, hold in archive.expire(table, wall, 10)[1].items()}
-    archive.renew(table, wall, [rows["held"]], [rows["released"]])
-    assert archive.expire(table, wall + HOLD_TIME - 1, 10) == (0, {})
-    holds = {rows["held"]: Hold(SENDER, "held")}
-    assert archive.expire(table, wall + RETENTION - 1, 10) == (1, holds)
-    assert archive.expire(table, wall + RETENTION, 10) == (2, holds)
-    assert found(table, "held", "released") == [HELD, None]
+def a_receipt_from_a_clock_that_is_behind_lasts_a_day(table):
+    add_now(table, "abc", -WEEK)
+    assert [expire(table, limit=2)[0] for _ in range(3)] == [2, 1, 0]  # each is read only once
+    let_pass(table, RETENTION - MARGIN)
+    expire(table)
+    assert kept(table, *"abc") == [*"abc"]
+    let_pass(table, 2 * MARGIN)
+    expire(table)
+    assert kept(table, *"abc") == []
+
+
+def a_clock_that_is_ahead_removes_only_old_receipts(table):
+    add_now(table, ["old"])
+    let_pass(table, 2 * MARGIN)
+    add_now(table, ["young"])
+    let_pass(table, RETENTION - MARGIN)
+    assert expire(table, WEEK) == (1, {})
+    assert kept(table, "old", "young") == ["young"]
+
+
+def other_wrong_clocks_only_delay_the_removal(table):
+    add_now(table, ["ahead"], WEEK)
+    add_now(table, ["right"])
+    let_pass(table, WEEK + RETENTION + MARGIN)
+    expire(table, -WEEK)
+    assert kept(table, "ahead", "right") == ["ahead"]
+    expire(table)
+    assert kept(table, "ahead") == []
+
+
+def a_held_receipt_lasts_a_day_from_its_release(table):
+    add_now(table, ["held", "released", "released behind"], sender=SENDER)
+    let_pass(table, 10 * RETENTION)
+    rows = {hold.request_id: row for row, hold in expire(table)[1].items()}
+    archive.renew(table, time.time(), [rows["held"]], [rows["released"]])
+    let_pass(table, HOLD_TIME - MARGIN)
+    assert expire(table)[1].keys() == {rows["released behind"]}
+    archive.renew(table, time.time() - WEEK, [], [rows["released behind"]])
+    let_pass(table, RETENTION - HOLD_TIME)
+    assert expire(table)[1] == {rows["held"]: Hold(SENDER, "held")}
+    assert kept(table, *rows) == [*rows]
+    let_pass(table, HOLD_TIME + MARGIN)
+    expire(table)
+    assert kept(table, *rows) == ["held"]
 
 
 def a_troubled_row_is_found_and_woken_until_it_recovers(table):
@@ -119,7 +184,10 @@ CHECKS = (
     receipts_belong_to_one_key_and_are_no_keys,
     a_receipt_gains_its_reply_and_never_loses_it,
     receipts_expire_page_by_page_and_not_early,
-    a_held_receipt_expires_only_after_its_release,
+    a_receipt_from_a_clock_that_is_behind_lasts_a_day,
+    a_clock_that_is_ahead_removes_only_old_receipts,
+    other_wrong_clocks_only_delay_the_removal,
+    a_held_receipt_lasts_a_day_from_its_release,
     a_troubled_row_is_found_and_woken_until_it_recovers,
     a_removed_row_loses_its_requests_and_keeps_its_receipts,
     one_batch_archives_several_keys_and_prefers_a_reply,

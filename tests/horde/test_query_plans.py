@@ -76,6 +76,8 @@ def fill(table, analyze):
         table.write([put(("later", n), alarm=NOW + 60) for n in numbers])
         table.write([with_task(("failed", n), None, error="timeout") for n in numbers])
         archive.add(table, [(of(0), {str(n): Receipt(NOW, b"", None) for n in numbers})])
+    with table._request() as sql:
+        sql.ask(f"UPDATE otpy_keys SET alarm = '2020-01-01' WHERE class_name = '{archive.FORMAT}'")
     of_script = put(0)._replace(identity=renamed(of(0), "__main__:Unknown"))
     table.write([of_script, *(put(n, cls=Other) for n in range(PAGE))])
 
@@ -114,7 +116,7 @@ def operations(table):
         "find receipts": lambda: archive.find(table, [(of(0), ["1", "missing"])]),
         "add receipts": lambda: archive.add(table, [(of(0), {"1": done, "new": done})]),
         "renew receipts": lambda: archive.renew(table, NOW, receipts[:2], receipts[2:]),
-        "expire receipts": lambda: archive.expire(table, NOW + archive.RETENTION, PAGE),
+        "expire receipts": lambda: archive.expire(table, NOW, PAGE),
         "troubled task": lambda: task_rows.first_troubled(table),
         "first tasks": lambda: browsing.task_page(table, False, None),
         "further tasks": lambda: browsing.task_page(table, False, (*overdue.cursor, PAGE)),

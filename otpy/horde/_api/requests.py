@@ -100,6 +100,9 @@ def call(
 
     - Each server has its own ids. For at least 24 hours, a repeat gets the first reply or declared
       exception, even if the server has been deleted.
+    - A node whose clock is wrong can lengthen those 24 hours, but cannot shorten them, because the
+      database's clock must agree. SQLite has only the clock of its host, so setting that clock
+      forward does shorten them.
     - A different request with the same id raises ``RequestIdReused``. Even the order of a dict's
       items counts as a difference.
     - Within ``timeout``, otpy repeats the call for you if the server moves, or if another program

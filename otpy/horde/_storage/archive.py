@@ -2,7 +2,11 @@
 
 The ids of these rows have a prefix of their own, as if they belonged to another horde. Queries for
 servers therefore never return them, and a receipt survives the deletion of its server. The column
-``alarm`` has the time at which the receipt expires.
+``alarm`` has the earliest time at which the receipt may expire.
+
+The clock of the node that sets ``alarm`` may be days off, and so may that of the node that deletes
+the receipt. So a receipt is also kept until, by the database's clock, ``RETENTION`` has passed
+since its ``saved_at``.
 
 The receipt of a saved request is *held*: it does not expire while the sender may still repeat the
 request. In such a row, ``identity`` names the sender and the request, and ``alarm`` is the time at
@@ -24,6 +28,7 @@ from otpy.horde._storage.table import Table, _digest, _readable, _timestamp
 from otpy.terms.errors import StoreError
 
 RETENTION = 24 * 3600.0  # seconds for which a receipt is kept
+MIN_AGE = int(RETENTION) + 1  # one second more, because ``saved_at`` may be rounded down
 HOLD_TIME = 3600.0  # seconds between two checks of whether a sender may still repeat a request
 LOCK_WAIT = 1.0  # seconds to wait for another transaction that writes the same receipt
 LOCK_PAUSE = 0.02  # seconds between two attempts to write a locked receipt
@@ -134,12 +139,14 @@ def _attempt(
 def _insert(table: Table, sql: Dialect, identity: bytes, id_: str, receipt: Receipt) -> Change:
     prefix = _prefix(table)
     sender = receipt.sender
+    # Count from now, as ``saved_at`` does, so that ``expire`` rarely has to postpone the row.
+    expires_at = max(receipt.at, clocks.unix_time()) + MIN_AGE
     return Change(
         id=_row_id(prefix, identity, id_),
         expected=None,
         state=msgspec.msgpack.encode((FORMAT, receipt)),
         tag=OPEN if receipt.reply is None else DONE,
-        alarm=_time(sql, receipt.at + (RETENTION if sender is None else HOLD_TIME)),
+        alarm=_time(sql, expires_at if sender is None else receipt.at + HOLD_TIME),
         failures=0,
         identity=b"" if sender is None else msgspec.msgpack.encode(Hold(sender, id_)),
         horde=_readable(f"receipts of {table.horde}", sql),
@@ -160,19 +167,32 @@ def expire(table: Table, wall: float, limit: int) -> tuple[int, dict[str, Hold |
     repeat the request.
     """
     with table._request() as sql:
-        now = _time(sql, wall)
+        [(database_time,)] = sql.ask(f"SELECT {sql.unix_time}")
+        # A node whose clock is ahead would otherwise read every receipt in each round.
+        now = _time(sql, min(wall, database_time))
         rows = sql.ask(
             f"SELECT id, identity FROM otpy_keys {sql.by_alarm} WHERE horde_id = :horde AND "
             f"alarm <= :now ORDER BY alarm LIMIT {limit:d}",
             horde=_prefix(table),
             now=now,
         )
-        if expired := [id_ for id_, hold in rows if not hold]:
-            # COALESCE keeps the planner on the primary key. With a plain comparison, it might scan
-            # the whole index of alarms.
-            is_due = "COALESCE(alarm <= :now, FALSE)"
-            sql.ask(f"DELETE FROM otpy_keys WHERE {is_due} AND {listed(expired)}", now=now)
+        if due := [id_ for id_, hold in rows if not hold]:
+            _delete_or_postpone(sql, due, now, _time(sql, database_time))
     return len(rows), {id_: _hold(hold) for id_, hold in rows if hold}
+
+
+def _delete_or_postpone(sql: Dialect, ids: list[str], now: str, database_now: str) -> None:
+    """Delete the due receipts that are old enough, and correct the ``alarm`` of the others.
+
+    Without that correction, the young receipts would fill every page that ``expire`` reads.
+    """
+    # COALESCE keeps the planner on the primary key. With a plain comparison, it might scan the
+    # whole index of alarms.
+    due = f"COALESCE(alarm <= :now, FALSE) AND {listed(ids)}"
+    expires_at = sql.after_save.format(MIN_AGE)
+    delete = f"DELETE FROM otpy_keys WHERE {expires_at} <= :database_now AND {due}"
+    sql.ask(delete, now=now, database_now=database_now)
+    sql.ask(f"UPDATE otpy_keys SET alarm = {expires_at} WHERE {due}", now=now)
 
 
 def _hold(data: bytes) -> Hold | None:
@@ -186,12 +206,13 @@ def renew(table: Table, wall: float, held: Sequence[str], released: Sequence[str
     """Set the next check of the ``held`` receipts, and let the ``released`` receipts expire.
 
     A released receipt stays for ``RETENTION``, until no delayed copy of its request would be
-    accepted.
+    accepted. That time counts from the release, which therefore sets ``saved_at``.
     """
     with table._request() as sql:
         update = "UPDATE otpy_keys SET alarm = :at"
         if held:
             sql.ask(f"{update} WHERE {listed(held)}", at=_time(sql, wall + HOLD_TIME))
         if released:
-            statement = f"{update}, identity = :nobody WHERE {listed(released)}"
-            sql.ask(statement, at=_time(sql, wall + RETENTION), nobody=b"")
+            release = f"{update}, identity = :nobody, saved_at = {sql.now}"
+            statement = f"{release} WHERE {listed(released)}"
+            sql.ask(statement, at=_time(sql, wall + MIN_AGE), nobody=b"")

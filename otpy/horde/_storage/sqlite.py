@@ -9,6 +9,8 @@ from functools import partial
 from typing import Any
 
 from otpy._stores.sqlite import SqliteFile, SqliteMemory
+from otpy._system import clocks
+from otpy._system.dates import utc_time
 from otpy.horde._rows.change import Statement
 from otpy.horde._rows.vendors import SqliteVendor, Vendor
 from otpy.horde._storage.sql import (
@@ -36,6 +38,7 @@ class Sqlite(SqliteFile, Dialect):
     unix_time = "CAST(strftime('%s', CURRENT_TIMESTAMP) AS REAL)"
     comment = f"SELECT sql, {unix_time} FROM sqlite_master WHERE name = 'otpy_keys'"
     has_own_clock = False
+    after_save = "datetime(saved_at, '+{} seconds')"
     request_timeout = TIMEOUT
     can_lend = True
     vendor: Vendor | None = SqliteVendor()
@@ -167,6 +170,7 @@ class Twin(Memory):
     """The in-memory database of a simulation.
 
     All simulated nodes can share one connection, because no request yields to the scheduler.
+    ``CURRENT_TIMESTAMP`` shows the simulated time, so that receipts expire in a simulation too.
     """
 
     vendor = None
@@ -174,10 +178,15 @@ class Twin(Memory):
     def __init__(self) -> None:
         super().__init__(":memory:")
         self._connection = self._connect()
+        self._connection.create_function("current_timestamp", 0, _current_timestamp)
         weakref.finalize(self, self._connection.close)
 
     def close(self) -> None:
         pass
+
+
+def _current_timestamp() -> str:
+    return f"{utc_time(clocks.unix_time()):%Y-%m-%d %H:%M:%S}"
 
 
 def twin_of(scheduler: Any) -> Twin:

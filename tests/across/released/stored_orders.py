@@ -171,8 +171,17 @@ def read_keys(store: str) -> None:
             with hordes_in(store, WRITTEN + 2 * AN_HOUR, "accounts", "checkout"):
                 check_tasks()
                 check_receipts()
+        backdate_receipts(store)
         with hordes_in(store, WRITTEN + 48 * AN_HOUR, "accounts"):
             eventually(is_first_id_free, TIMEOUT)  # the archive's receipts expire
+
+
+def backdate_receipts(store: str) -> None:
+    """Move the times that the real clock has given to the archive's receipts to ``WRITTEN``."""
+    receipts = "WHERE class_name = 'otpy receipt 1'"
+    with closing(table_at(store, "accounts")) as table, table._request() as sql:
+        sql.ask(f"UPDATE otpy_keys SET saved_at = '2020-01-01' {receipts}")
+        sql.ask(f"UPDATE otpy_keys SET alarm = '2020-01-02' {receipts} AND alarm > '2021-01-01'")
 
 
 def is_first_id_free() -> bool:
