@@ -42,13 +42,14 @@ from otpy.distribution._machines.session import PROTOCOL
 from otpy.runtime._ending.deadlocks import IDLE_CALLS
 from otpy.runtime.remote_limits import HAS_LIMITS, LIMITS
 from otpy.runtime.view import NodeView
-from otpy.terms.handover import DRAINS, PROVES
+from otpy.terms.handover import PROVES
 from otpy.terms.pid import Creation
 
 T = TypeVar("T")
 NAMED_FIELDS = "values 2"  # the node reads version 2 of the encoding: ``codec/format.py``
 # The node can decode exceptions, converted values, and an object's attributes beyond its fields.
 WHOLE_VALUES = "attributes"
+DRAINS = "drain"  # the node's stages know ``Drain`` and ``Flush``
 DIGESTS = "digests"  # the node reads the frames N, S and L
 DIRECT = "direct"  # the node reads the frames U and X
 EXITS = "exits"  # the node reads the frame E

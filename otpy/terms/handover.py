@@ -13,7 +13,6 @@ from typing import Any
 import msgspec
 
 PROVES = "unhandled"
-DRAINS = "drain"  # a word in the hello of a node whose stages know ``Drain`` and ``Flush``
 
 
 class Proof(enum.IntEnum):

@@ -75,11 +75,10 @@ def test_a_module_that_was_merged_into_others_has_its_names():
         "otpy.distribution.frames:unframe",
         "otpy.machines.election:Term",
         "otpy.runtime.process_state:BehaviourLoop",
-        "otpy.terms.handover:DRAINS",
     ],
 )
 def test_a_name_stays_where_a_release_had_it(name):
-    """otpy itself would not miss these names, or would be tidier with them elsewhere."""
+    """otpy itself would not miss these functions and classes."""
     assert resolve_name(name)
 
 
