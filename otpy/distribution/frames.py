@@ -98,11 +98,6 @@ _decode_one = msgspec.msgpack.Decoder(Signal | Stream).decode
 _decode_frame = msgspec.msgpack.Decoder(list[Signal | Stream]).decode
 
 
-def encode_signal(signal: Signal, form: Form = Form.MESSAGE) -> bytes:
-    """The bytes of a signal. Raises ``NotSendable``."""
-    return bytes(encode_signal_apart(signal, form, None, False)[0])
-
-
 def encode_signal_apart(
     signal: Signal, form: Form, outward: Callable[[Any], Any] | None = None, apart: bool = True
 ) -> list[Buffer]:
@@ -197,11 +192,3 @@ def read_large(data: bytes) -> Signal | Stream:
     """The signal, or the run of one message, that came in pieces. Raises ``DecodeError``."""
     held: Signal | Stream = decoding(_decode_one, data)
     return held
-
-
-def unframe(data: bytes) -> list[Signal]:
-    """The signals of one frame, in order. Raises ``DecodeError``."""
-    signals: list[Signal] = []
-    for held in read_frame(data):
-        signals.extend(held.signals() if isinstance(held, Stream) else (held,))
-    return [open_signal(signal) for signal in signals]

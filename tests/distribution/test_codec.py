@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from otpy import Node, Request, global_, process
 from otpy.distribution.codec import DecodeError, decode, encode, encode_key, function_of
-from otpy.distribution.frames import encode_signal, frame, unframe
+from otpy.distribution.frames import frame
 from otpy.terms.errors import NotSendable
 from otpy.terms.messages import Down, NodeUp
 from otpy.terms.names import At, Global
@@ -38,6 +38,7 @@ from tests.distribution.values import (
     same,
     values,
 )
+from tests.helpers.frames import encode_signal, unframe
 
 MADE: list[str] = []  # whose ``__post_init__`` ran
 

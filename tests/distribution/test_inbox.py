@@ -13,12 +13,13 @@ import pytest
 
 from otpy.distribution.codec import encode
 from otpy.distribution.fragments import pieces
-from otpy.distribution.frames import encode_run, encode_signal, frame, run_head
+from otpy.distribution.frames import encode_run, frame, run_head
 from otpy.distribution.inbox import NO_FULL_COLLECTION, Inbox
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.signals import CallSignal, Message, ReplySignal, Signal
 from tests.distribution.fakes import FakeDelivery, FakeNode, Note
+from tests.helpers.frames import encode_signal
 
 P, Q = Pid(1, "a@h", 2, 1), Pid(1, "a@h", 2, 2)  # of the peer
 X, Y = Pid(1, "b@h", 2, 1), Pid(1, "b@h", 2, 2)  # here

@@ -18,10 +18,11 @@ from otpy.distribution.codec import (
     encode_released,
     encode_stored,
 )
-from otpy.distribution.frames import encode_signal, frame, unframe
+from otpy.distribution.frames import frame
 from otpy.terms.signals import ExitSignal
 from tests.distribution.releases import release
 from tests.distribution.values import PID, Order
+from tests.helpers.frames import encode_signal, unframe
 
 
 def moved_to_the_end():

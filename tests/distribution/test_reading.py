@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from otpy.distribution.codec import ITEMS_PER_STEP, Form, encode
-from otpy.distribution.frames import encode_run, encode_signal, encode_signal_apart, run_head
+from otpy.distribution.frames import encode_run, encode_signal_apart, run_head
 from otpy.distribution.reading import signal_around
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
@@ -27,6 +27,7 @@ from otpy.terms.signals import (
 )
 from tests.distribution.reading import read
 from tests.distribution.values import same, values
+from tests.helpers.frames import encode_signal
 
 PID, OTHER, REF = Pid(1, "a@h", 2, 192), Pid(1, "b@h", 2, 3), Ref(1, "a@h", 2, 3, 4)
 

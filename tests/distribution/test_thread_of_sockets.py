@@ -13,7 +13,6 @@ import zmq
 from otpy import At, GenServer, Node, Ok, Pid, gen_server, global_, process, self_pid, start_node
 from otpy.distribution.codec import Form
 from otpy.distribution.fragments import PIECE_BYTES
-from otpy.distribution.frames import unframe
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.outbox import Outbox
 from otpy.distribution.routing import Routing
@@ -23,6 +22,7 @@ from otpy.runtime._current import current
 from otpy.runtime.scheduler import Scheduler
 from otpy.terms.signals import Message
 from otpy.testing import eventually
+from tests.helpers.frames import unframe
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 COOKIE = "cookie of the tests"

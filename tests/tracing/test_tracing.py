@@ -21,9 +21,9 @@ from otpy import (
     task,
     timer,
 )
-from otpy.distribution.frames import encode_signal
 from otpy.terms.signals import CastSignal
 from otpy.testing import eventually
+from tests.helpers.frames import encode_signal
 
 pytest.importorskip("opentelemetry.sdk", reason="there is no SDK of OpenTelemetry")
 

@@ -20,11 +20,11 @@ import time
 from typing import Any
 
 from otpy import At, Node, NodeDown, NodeUp, ReceiveTimeout, process
-from otpy.distribution.frames import unframe
 from otpy.distribution.mesh import Mesh
 from otpy.distribution.routing import Routing
 from otpy.distribution.start import start_mesh
 from tests.across.chaos.checker import AWARE, BLIND, Checker
+from tests.helpers.frames import unframe
 
 SINK = "sink"
 PERIOD = 0.01  # seconds between the bursts of a sender

@@ -42,7 +42,6 @@ from otpy import (
     start_node,
     supervisor,
 )
-from otpy.distribution.frames import encode_signal
 from otpy.terms.signals import CastSignal
 from otpy.testing import eventually
 
@@ -347,6 +346,11 @@ def send_odd(kind: str, name: str, to: str) -> list[Any]:
     A cast of 5 is changed so that it has an unknown tag ("signal"), one field more ("field"), or
     a value of an unknown tag ("value"); a "frame" is of an unknown kind.
     """
+    try:
+        from otpy.distribution.frames import encode_signal  # otpy 0.7 and earlier
+    except ImportError:
+        from tests.helpers.frames import encode_signal
+
     cast = CastSignal(self_pid(), At(name, to), 5)
     fields = msgspec.msgpack.decode(encode_signal(cast))
     match kind:

@@ -71,14 +71,12 @@ def test_a_module_that_was_merged_into_others_has_its_names():
 @pytest.mark.parametrize(
     "name",
     [
-        "otpy.distribution.frames:encode_signal",
-        "otpy.distribution.frames:unframe",
         "otpy.machines.election:Term",
         "otpy.runtime.process_state:BehaviourLoop",
     ],
 )
 def test_a_name_stays_where_a_release_had_it(name):
-    """otpy itself would not miss these functions and classes."""
+    """These are aliases of renamed classes, which otpy itself would not miss."""
     assert resolve_name(name)
 
 

@@ -1,0 +1,17 @@
+"""Whole signals as bytes and back, for tests that write or read what nodes send each other."""
+
+from otpy.distribution.codec import Form
+from otpy.distribution.frames import Stream, encode_signal_apart, open_signal, read_frame
+
+
+def encode_signal(signal, form=Form.MESSAGE):
+    """Return the bytes of a signal. Raises ``NotSendable``."""
+    return bytes(encode_signal_apart(signal, form, None, False)[0])
+
+
+def unframe(data):
+    """Return the signals of one frame, in order. Raises ``DecodeError``."""
+    signals = []
+    for held in read_frame(data):
+        signals.extend(held.signals() if isinstance(held, Stream) else (held,))
+    return [open_signal(signal) for signal in signals]
