@@ -8,6 +8,7 @@ import os
 import re
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import unquote
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
@@ -22,7 +23,12 @@ Params = dict[str, Any]  # libpq's parameters, for one host
 
 SEVERAL = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT"}  # one item for each host
 FILES = ("sslrootcert", "sslcert", "sslkey", "sslcrl")
+# From the weakest to the strictest. asyncpg's ``ssl=`` has the same values, with the same meanings.
 SSL_MODES = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+# Options that tune an engine with asyncpg, and say nothing about how to reach the server.
+ENGINE_OPTIONS = ("prepared_statement_cache_size", "command_timeout")
+# A URL up to its query. libpq looks for the user and password first, so they may contain a "?".
+BEFORE_QUERY = re.compile(r"postgresql://(?:[^@/]*@)?[^?]*")
 DEFAULTS: Params = {
     "fallback_application_name": "otpy",
     "client_encoding": "utf8",
@@ -60,19 +66,50 @@ def _for_libpq(conninfo: str) -> str:
     return f"postgresql://{user.replace('@', '%40')}{at}{hosts}{mark}{query}{slash}{rest}"
 
 
-def _parse(conninfo: str) -> Conninfo:
+def _without_asyncpg(conninfo: str) -> tuple[str, list[str]]:
+    """Return a URL without the options of asyncpg, and the TLS modes that its ``ssl=`` asks for.
+
+    ``ssl=true`` stays in the URL, because it is libpq's own spelling of ``sslmode=require``.
+    """
+    base = BEFORE_QUERY.match(conninfo)
+    if base is None or base[0] == conninfo:
+        return conninfo, []
+    kept: list[str] = []
+    modes: list[str] = []
+    for option in conninfo[base.end() + 1 :].split("&"):
+        name, _, value = map(unquote, option.partition("="))
+        mode = value.lower().replace("_", "-")  # asyncpg also takes "verify_full"
+        if name == "ssl" and mode in SSL_MODES:
+            modes.append(mode)
+        elif name not in ENGINE_OPTIONS:
+            kept.append(option)
+    return f"{base[0]}?{'&'.join(kept)}", modes
+
+
+def _options(conninfo: str) -> Params:
+    """Return the options of a connection string, under libpq's names. Raises ``BadArgument``."""
+    text, modes = _without_asyncpg(conninfo)
     try:
-        given: Params = conninfo_to_dict(conninfo)
+        given: Params = conninfo_to_dict(text)
     except UnicodeError:  # hide this error, because its message would show part of the password
         raise BadArgument("a part is not valid UTF-8; write a % in a password as %25") from None
     except psycopg.Error as error:
-        why = str(error).strip().replace(conninfo, "...")
-        hint = " (write asyncpg's ssl= as sslmode=)" if why.endswith('"ssl"') else ""
-        raise BadArgument(why + hint) from None
+        why = str(error).strip().replace(text, "...")
+        if why.endswith('"ssl"'):
+            why += f" (in a URL, ssl= takes one of {', '.join(SSL_MODES)})"
+        raise BadArgument(why) from None
     if "sslmode" in given:
-        given["sslmode"] = given["sslmode"].lower()
-        if given["sslmode"] not in SSL_MODES:
-            raise BadArgument(f"sslmode={given['sslmode']}: expected one of {', '.join(SSL_MODES)}")
+        mode = given["sslmode"].lower()
+        if mode not in SSL_MODES:
+            raise BadArgument(f"sslmode={mode}: expected one of {', '.join(SSL_MODES)}")
+        modes.append(mode)
+    if modes:
+        given["sslmode"] = max(modes, key=SSL_MODES.index)
+    return given
+
+
+def _parse(conninfo: str) -> Conninfo:
+    given = _options(conninfo)
     for name in FILES:
         path = given.get(name)
         if path and path != "system" and not os.path.isfile(path):

@@ -120,7 +120,7 @@ def test_a_signal_to_a_web_server_ends_its_wait_for_the_database(caplog):
 
 
 @pytest.mark.parametrize(
-    ("url", "remedy"), [(URL.replace("nt", "%Bb"), "as %25"), (f"{URL}?ssl=require", "as sslmode=")]
+    ("url", "remedy"), [(URL.replace("nt", "%Bb"), "as %25"), (f"{URL}?ssl=yes", "ssl= takes one")]
 )
 def test_a_url_that_libpq_refuses_gets_its_remedy(url, remedy):
     pytest.importorskip("psycopg")
