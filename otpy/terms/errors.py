@@ -383,6 +383,12 @@ class LeaseLost(OtpyError):
 
     The transaction is not committed. The one exception is a connection that breaks during the
     commit: the commit may then have succeeded, but only before the next leader began.
+
+    Expect this error after a freeze or an outage. If it keeps coming, your job may be starving the
+    renewals of its own lease, and then it never commits. If one long call holds the GIL, give the
+    election a ``ttl`` that is well above the time of that call. If the job takes all connections of
+    a pooler, give the election the database's own URL as ``url``. Passing that URL as ``direct``
+    does not help, because renewals do not use it.
     """
 
 

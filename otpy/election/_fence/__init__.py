@@ -17,6 +17,9 @@ they also work through a connection pooler.
 | ``mark.py``, ``sweep.py`` | the SQL of the two rules |
 | ``leases.py`` | what the node knows about the terms of the calling code |
 | ``guard.py`` | the steps around each statement and commit, for all libraries |
+| ``followers.py`` | the warning for a former leader that goes on writing |
+| ``side_effects.py`` | the notes on errors that the fence has caused |
+| ``statements.py`` | the patterns of SQL for that warning and those notes |
 | ``for_*.py`` | the hooks into SQLAlchemy, Django and plain connections |
 | ``api.py`` | ``election.fence`` |
 """

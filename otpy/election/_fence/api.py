@@ -32,8 +32,10 @@ def fence(database: object) -> None:
       call covers all its connections, even the open ones, and a second call does nothing.
     - An alias from Django's ``DATABASES``. One call is enough here, too, but not in your settings.
     - A connection of psycopg, psycopg2 or sqlite3. The call covers one transaction, so make it
-      first in each, and outside any savepoint. If the next leader ends the transaction later on,
-      you get the driver's error. For an ``AsyncConnection``, await ``aio.election.fence``.
+      first in each, and outside any savepoint. With psycopg, make it inside the block of
+      ``connection.transaction()``, because after the call that block would be only a savepoint, and
+      would commit nothing. If the next leader ends the transaction later on, you get the driver's
+      error. For an ``AsyncConnection``, await ``aio.election.fence``.
 
     **Which code is fenced.** A ``Leader`` is fenced from ``elected`` until ``surrendered`` has
     returned, and a child with ``election=`` for its whole life. So is what they start meanwhile:
@@ -49,10 +51,26 @@ def fence(database: object) -> None:
     followers, plain threads, processes without a link, and the function of ``election.once``. If a
     leader is elected in another way, such as by ``Global`` or ``Etcd``, you get one warning.
 
+    Cron jobs, durable servers and saved tasks are not fenced either, because they run outside any
+    term. To fence cron jobs, start ``Cron`` as a child with ``election=``. In a durable server,
+    keep the data in the state or in a ``horde.Row``, or write it from a saved task. In a saved
+    task, put ``horde.task_id()`` into a unique column, so that a second attempt cannot write again.
+
+    **Former leaders.** A ``Leader`` lives on as a follower, and so do its timers and its chains of
+    ``handle_continue``. If it then writes through a fenced engine or alias, the write goes through,
+    and you get one warning for that process. otpy recognizes a write by the keyword ``INSERT``,
+    ``UPDATE``, ``DELETE`` or ``MERGE``, so it misses a function or procedure that writes. There is
+    no warning in ``surrendered`` or ``terminate``. Nor is there one while the process handles a
+    call or a cast, since you may want a follower to serve those.
+
     **Statements.** The fence adds one statement to each transaction of a term, even if that only
     reads. With autocommit it also adds ``BEGIN`` and ``COMMIT``, so a procedure cannot commit by
     itself. A statement that cannot run in a transaction, such as ``VACUUM``, runs after a check of
-    the lease, with one warning. You may begin a transaction with ``SET TRANSACTION``.
+    the lease, with one warning. To call a procedure that commits, use an engine or alias without a
+    fence.
+
+    You may begin a transaction with ``SET TRANSACTION``, if you send it by itself, as a plain
+    string with no comment in front. On a plain connection, send it before you call this function.
 
     With REPEATABLE READ or SERIALIZABLE, the fence's statement takes the snapshot, so a
     ``LOCK TABLE`` of yours comes after the snapshot. otpy does not see what you send through

@@ -8,14 +8,20 @@ from typing import Any, TypeVar
 
 from otpy._stores.postgres import sqlstate
 from otpy.election._fence import leases
+from otpy.election._fence.followers import warn_of_write
 from otpy.election._fence.mark import Mark
+from otpy.election._fence.side_effects import (
+    NOT_IN_TRANSACTION,
+    explain_late_mode,
+    explain_refused_commit,
+)
+from otpy.election._fence.statements import has_query
 from otpy.runtime._ending import origins
 from otpy.terms.errors import BadArgument, LeaseLost, OtpyError
 
 T = TypeVar("T")
 
 IDLE = 0  # libpq's transaction status when no transaction is open
-NOT_IN_TRANSACTION = "25001"  # the SQLSTATE of a statement such as VACUUM in a transaction
 # Single statements that neither write nor lock. A former leader must be able to roll back, and
 # PostgreSQL refuses SET TRANSACTION after the mark.
 NEEDS_NO_MARK = re.compile(r"\s*(BEGIN|START|SET|SHOW|ROLLBACK|RELEASE)\b[^;]*[;\s]*\Z", re.I)
@@ -35,12 +41,14 @@ class Transaction:
         self.marks: list[Mark] = []
         # A rollback to a savepoint releases the locks that were taken after it, marks included.
         self.may_have_older_savepoint = True
+        self.may_have_query = True  # False while the user is known to have sent no query
         self.is_committing = False
 
     def begin(self) -> None:
         """Reset this record for the connection's next transaction."""
         self.marks = []
         self.may_have_older_savepoint = False
+        self.may_have_query = False
         self.is_committing = False
 
 
@@ -80,8 +88,10 @@ class Guard(ABC):
         try:
             if NEEDS_NO_MARK.match(text):
                 return run()
+            warn_of_write(statement)
             marks = self.check_leases()
             if not marks:
+                transaction.may_have_query = True
                 transaction.may_have_older_savepoint = True
                 return run()
             if PREPARES.match(text):
@@ -90,8 +100,14 @@ class Guard(ABC):
                 self.mark(marks)
             # The connection is still idle if it has autocommit. It may also be idle after the user
             # has sent COMMIT as SQL, because some drivers then begin no new transaction.
-            return self._in_own_transaction(marks, text, run) if self.is_idle() else run()
+            return self._in_own_transaction(marks, statement, run) if self.is_idle() else run()
+        except Exception as error:
+            if transaction.marks and not transaction.may_have_query:
+                explain_late_mode(error, statement)
+            raise
         finally:
+            if not transaction.may_have_query:
+                transaction.may_have_query = has_query(statement)
             end = ENDS.match(text)
             if end and (not end["savepoint"] or transaction.may_have_older_savepoint):
                 transaction.marks = []
@@ -147,8 +163,9 @@ class Guard(ABC):
             )
         return lost
 
-    def _in_own_transaction(self, marks: list[Mark], text: str, run: Callable[[], T]) -> T:
+    def _in_own_transaction(self, marks: list[Mark], statement: object, run: Callable[[], T]) -> T:
         """Wrap an autocommit statement in BEGIN and COMMIT, because a mark needs a transaction."""
+        text = str(statement)
         self.transaction.begin()
         try:
             self.send("BEGIN")
@@ -158,6 +175,7 @@ class Guard(ABC):
             # The rollback fails if the connection is broken, which ``error`` already reports.
             with suppress(Exception):
                 self.send("ROLLBACK")
+            explain_refused_commit(error, statement)
             if sqlstate(error) != NOT_IN_TRANSACTION or ";" in text.rstrip("; \n"):
                 raise
         else:

@@ -62,7 +62,7 @@ def with_terms(function: Callable[..., T], *args: Any) -> T:
 
 def current_terms() -> list["Term"]:
     """Return the terms for which the calling code works, the innermost first."""
-    origin = _current_origin()
+    origin = current_origin()
     return [] if origin is None else terms_of(*origin)
 
 
@@ -84,11 +84,12 @@ def pass_on_terms(linked: Process) -> None:
 def context_for_helper() -> Context:
     """Return a copy of the context, for code that works for the caller on another thread."""
     context = copy_context()
-    context.run(ORIGIN.set, _current_origin())
+    context.run(ORIGIN.set, current_origin())
     return context
 
 
-def _current_origin() -> Origin | None:
+def current_origin() -> Origin | None:
+    """Return the process for which the calling code works, or None if there is none."""
     origin = ORIGIN.get()
     for proc in (current_or_none(), THREAD.proc):
         # Skip a process that has neither a function nor a server loop. Such a process only provides

@@ -4,7 +4,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from django.db import connection, transaction
+from django.db import InternalError, connection, transaction
 from django.test import TestCase
 
 from billing.models import Subscription
@@ -31,10 +31,10 @@ def elect(start_supervised, request, monkeypatch):
     turn_off_watches(monkeypatch)
     leaders = []
 
-    class Billing(Job, election=DatabaseElection(request.node.name, ttl=300)):
-        pass
+    def elect(job=Job):
+        class Billing(job, election=DatabaseElection(request.node.name, ttl=300)):
+            pass
 
-    def elect():
         if leaders:
             sql("UPDATE otpy_elections SET until = 'epoch'")
         leaders.append(start_supervised(Billing, id=len(leaders), restart="temporary"))
@@ -155,6 +155,41 @@ def test_vacuum_and_set_transaction_work(elect):
     leader = elect()
     inside(leader, sql, "VACUUM billing_subscription")
     assert inside(leader, serializable) == (1, "serializable")
+
+
+@commits
+@only_on("postgresql")
+def test_a_procedure_that_cannot_commit_names_the_fence(elect):
+    sql("DO $$ BEGIN COMMIT; END $$")
+    with pytest.raises(InternalError, match="alias without a fence"):
+        inside(elect(), sql, "DO $$ BEGIN COMMIT; END $$")
+
+
+class Poller(Job):
+    def handle_info(self, customer, state):
+        subscribe(customer)
+
+
+class AsyncPoller(Job):
+    async def handle_call(self, function, from_, state):
+        return super().handle_call(function, from_, state)
+
+    async def handle_info(self, customer, state):
+        await Subscription.objects.acreate(customer=customer)
+
+
+@commits
+@only_on("postgresql")
+@pytest.mark.parametrize("job", [Poller, AsyncPoller])
+def test_a_former_leader_that_goes_on_writing_gets_one_warning(elect, job, caplog):
+    old = elect(job)
+    elect()
+    election.resign(old)
+    assert not leads(old)
+    for customer in ("ada", "bob"):
+        process.send(old, customer)
+    eventually(lambda: customers() == ["ada", "bob"], 60)
+    assert caplog.text.count("but goes on writing") == 1
 
 
 @commits

@@ -45,7 +45,7 @@ def test_a_former_leader_is_refused_although_it_believes_in_its_lease(shop, driv
     inside(old, write, engine)
     new = shop.successor()
     assert inside(old, lambda: election.lease().valid())
-    with pytest.raises(LeaseLost, match=f"term in '{shop.name}' is over.*needs no action"):
+    with pytest.raises(LeaseLost, match=f"term in '{shop.name}' is over.*no action.*ttl=.*own URL"):
         inside(old, write, engine)
     assert not leads(old)
     inside(new, write, engine)

@@ -1,0 +1,75 @@
+"""An error names the fence if the same statements work outside a term, and only then."""
+
+import traceback
+
+import pytest
+from psycopg import sql
+from sqlalchemy import exc
+
+from tests.election.fence.shop import inside
+
+SERIALIZABLE = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
+PROCEDURE = "CREATE OR REPLACE PROCEDURE maintain() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'"
+IN_TRANSACTION = [
+    [f"/* report */ {SERIALIZABLE}"],
+    [f"{SERIALIZABLE}; SELECT 1"],
+    ["LOCK invoice", SERIALIZABLE],
+    ["-- report\nSET LOCAL lock_timeout = 0", SERIALIZABLE],
+    [sql.SQL("SET TRANSACTION ISOLATION LEVEL {}").format(sql.SQL("SERIALIZABLE"))],
+]
+WITH_AUTOCOMMIT = [
+    ["CALL maintain()"],
+    ["DO $$ BEGIN COMMIT; END $$"],
+    ["BEGIN ISOLATION LEVEL SERIALIZABLE; COMMIT"],
+]
+
+
+def error_of(engine, statements):
+    """Return the traceback with which a transaction fails, or None."""
+    try:
+        with engine.begin() as connection:
+            for statement in statements:
+                connection.exec_driver_sql(statement)
+    except exc.DBAPIError as error:
+        return "".join(traceback.format_exception(error, limit=0))
+    return None
+
+
+@pytest.mark.parametrize(
+    ("driver", "level", "statements"),
+    [
+        *(("psycopg", "READ COMMITTED", one) for one in IN_TRANSACTION),
+        *(("psycopg", "AUTOCOMMIT", one) for one in WITH_AUTOCOMMIT),
+        *((one, "READ COMMITTED", IN_TRANSACTION[0]) for one in ("psycopg2", "asyncpg")),
+        *((one, "AUTOCOMMIT", WITH_AUTOCOMMIT[0]) for one in ("psycopg2", "asyncpg")),
+    ],
+)
+def test_an_error_that_only_the_fence_causes_says_so(shop, driver, level, statements):
+    shop.server.sql(PROCEDURE)
+    engine = shop.engine(driver, isolation_level=level)
+    leader, follower = shop.leader(), shop.candidate()
+    assert inside(follower, error_of, engine, statements) is None
+    assert inside(leader, error_of, engine, statements).count("election.fence") == 1
+
+
+@pytest.mark.parametrize(
+    ("level", "statements"),
+    [
+        ("READ COMMITTED", ["SELECT 1", SERIALIZABLE]),
+        ("READ COMMITTED", ["SELECT 1", f"/* report */ {SERIALIZABLE}"]),
+        ("READ COMMITTED", [f"SELECT 1; {SERIALIZABLE}"]),
+        ("READ COMMITTED", ["SET LOCAL lock_timeout = 0; SELECT 1", SERIALIZABLE]),
+        ("READ COMMITTED", ["SAVEPOINT one", SERIALIZABLE]),
+        ("READ COMMITTED", ["VACUUM invoice"]),
+        ("READ COMMITTED", ["CALL maintain()"]),
+        ("AUTOCOMMIT", ["BEGIN", "CALL maintain()"]),
+        ("AUTOCOMMIT", ["SELECT 1; CALL maintain()"]),
+        ("AUTOCOMMIT", ["SELECT 1; VACUUM invoice"]),
+    ],
+)
+def test_an_error_that_also_comes_without_the_fence_does_not_blame_it(shop, level, statements):
+    shop.server.sql(PROCEDURE)
+    engine = shop.engine(isolation_level=level)
+    leader, follower = shop.leader(), shop.candidate()
+    assert inside(follower, error_of, engine, statements) is not None
+    assert "election.fence" not in inside(leader, error_of, engine, statements)
