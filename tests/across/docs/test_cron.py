@@ -1,8 +1,11 @@
 """The nightly job of ``docs/cron.md`` does what the page says, on nodes that share only a URL."""
 
+import os
 import re
+import signal
 from contextlib import ExitStack
 
+import psycopg
 import pytest
 
 from otpy import cron
@@ -59,3 +62,64 @@ def test_a_report_whose_node_is_killed_is_logged_and_not_repeated(start, tmp_pat
     b.prints(re.findall(r'an error that ends with "(.*?)"', " ".join(PAGE.split()))[0])
     until(lambda: cron.last_run("report", ledger=postgres_url).state == "interrupted")
     assert SENDING not in b.text
+
+
+# The first node freezes between the job's read and its write, and says how that job has ended.
+FREEZE = """
+import signal, threading
+from sqlalchemy import event
+from models import Base
+
+def bill_and_tell():
+    try:
+        bill()
+    except Exception as error:
+        print("the job ended with", type(error).__name__, flush=True)
+    else:
+        print("the job ended with a commit", flush=True)
+
+def freeze(*_):
+    print("freezing", flush=True)
+    signal.pthread_kill(threading.get_ident(), signal.SIGSTOP)
+
+if "FREEZES" in os.environ:
+    Base.metadata.create_all(engine)
+    event.listen(Session, "before_flush", freeze, once=True)
+
+options = {"claim_time": 2, """
+
+
+@pytest.mark.parametrize(
+    ("is_elected", "ending", "numbers"),
+    [(True, "LeaseLost", [1]), pytest.param(False, "a commit", [1, 1], marks=pytest.mark.full_run)],
+)
+def test_a_frozen_job_commits_to_postgres_unless_cron_is_elected(
+    is_elected, ending, numbers, tmp_path, env, postgres_url
+):
+    models = re.search(r"(?s)# models.py\n(.*?)```", (DOCS / "one-job.md").read_text())[1]
+    (tmp_path / "models.py").write_text(models)
+    program = re.search(r"(?s)# fenced.py\n(.*?)```", PAGE)[1].replace("options = {", FREEZE)
+    program = program.replace('"0 * * * *", bill', '"0 3 29 2 *", bill_and_tell')
+    if not is_elected:
+        program += "children = [(Cron, options)]"
+    (tmp_path / "fenced.py").write_text(program)
+    env["DATABASE_URL"] = postgres_url.replace("postgresql", "postgresql+psycopg")
+
+    with ExitStack() as started:
+        database = started.enter_context(psycopg.connect(postgres_url, autocommit=True))
+        a = started.enter_context(OtpyRun(tmp_path, "fenced:children", "a", env | {"FREEZES": "1"}))
+        a.prints("runs fenced:children")
+        database.execute("INSERT INTO orders (billed) VALUES (false)")
+        until(lambda: cron.get("billing", ledger=postgres_url))
+        cron.run_now("billing", ledger=postgres_url)
+        a.prints("freezing")
+        try:
+            env["OTPY_COOKIE"] = "b" * 32  # so that this node does not wait for the frozen one
+            b = started.enter_context(OtpyRun(tmp_path, "fenced:children", "b", env))
+            until(lambda: cron.last_run("billing", ledger=postgres_url).state == "interrupted")
+            cron.run_now("billing", ledger=postgres_url)
+            b.prints("the job ended with a commit")
+        finally:
+            os.kill(int(re.search(r"as process (\d+)", a.text)[1]), signal.SIGCONT)
+        a.prints(f"the job ended with {ending}")
+        assert [number for (number,) in database.execute("SELECT number FROM invoices")] == numbers

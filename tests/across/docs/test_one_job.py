@@ -13,6 +13,7 @@ import pytest
 from sqlalchemy import NullPool, create_engine
 from websockets.sync.server import serve
 
+from otpy import Leader, Reply, election
 from tests.across.docs.terminal import OtpyRun, run_pytest
 from tests.helpers.paths import DOCS, ROOT
 from tests.helpers.programs import PYTHON
@@ -112,6 +113,21 @@ def test_a_transaction_with_the_token_may_not_stay_idle(postgres_url, tmp_path, 
     with create_engine(for_sqlalchemy(postgres_url), poolclass=NullPool).begin() as db:
         check_token(db)
         assert db.exec_driver_sql("SHOW idle_in_transaction_session_timeout").scalar() == "10s"
+
+
+def test_the_lines_for_psycopg_commit_in_a_term_on_postgres(postgres_url, start_supervised):
+    lines = re.search(r"```python\n(with connection.transaction.*?)```", PAGE, re.DOTALL)[1]
+    execute(postgres_url, "CREATE TABLE orders AS SELECT false AS billed")
+
+    class Billing(Leader, election=election.in_database("billing", postgres_url, 300)):
+        def handle_call(self, _, from_, connection):
+            exec(lines, {"connection": connection, "election": election})
+            return Reply(None)
+
+    with psycopg.connect(postgres_url) as kept, psycopg.connect(postgres_url) as reader:
+        start_supervised((Billing, kept))
+        election.call(Billing, "bill", 60)
+        assert reader.execute("SELECT billed FROM orders").fetchall() == [(True,)]
 
 
 def test_the_loop_of_a_long_job_ends_with_the_lease():
