@@ -65,6 +65,7 @@ class Traffic:
             "seconds": round(time.monotonic() - began),
             "calls a second": round((self.calls - before) / (time.monotonic() - began)),
             "slowest": round(slowest, 1),
+            "longest collection": max(erpc.call(x, take_longest_collection) for x in node.list_()),
             "running": erpc.call(node.list_()[0], running),
             "doubtful": len(self.doubtful),
             "wrong": self.wrong[:10],
@@ -84,6 +85,26 @@ def running_here():
     return len(find(current().node, "counters").keys)
 
 
+class CollectionTimer:
+    """A callback of the garbage collector, which notes the CPU time of the longest collection."""
+
+    began = longest = 0.0
+
+    def __call__(self, phase, info):
+        if phase == "start":
+            self.began = time.thread_time()
+        else:
+            self.longest = max(self.longest, time.thread_time() - self.began)
+
+
+COLLECTIONS = CollectionTimer()
+
+
+def take_longest_collection():
+    longest, COLLECTIONS.longest = COLLECTIONS.longest, 0.0
+    return round(longest, 2)
+
+
 def freeze_survivors(phase, info):
     if phase == "stop" and info["generation"] == 2:
         gc.freeze()
@@ -101,6 +122,7 @@ def obey():
 
 
 def host():
+    gc.callbacks.append(COLLECTIONS)
     if os.environ["FREEZE"] == "True":
         gc.callbacks.append(freeze_survivors)
     store, limit = os.environ["STORE"], int(os.environ["LIMIT"])
