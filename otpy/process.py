@@ -64,7 +64,8 @@ that code, such as a failing ``__repr__``, harms at most the process that it con
 
 Python's garbage collector visits every object in a full collection, so more processes mean longer
 pauses. If you have very many, call ``otpy.tools.garbage.freeze()`` once after they have started.
-Later collections then skip all the objects that existed at that moment.
+Later collections then skip all the objects that existed at that moment. For servers that come and
+go, the manual's page on speed has a recipe.
 
 ## Versions of Python
 
