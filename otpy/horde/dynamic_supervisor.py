@@ -305,7 +305,7 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
       caused its start.
     - The time without a request goes on counting when a server moves to another node, so idle
       servers stop even if your workers are recycled more often. It starts again from zero if the
-      node is lost, or if either node runs otpy 0.7.
+      node is lost.
 
     ``max_running_keys`` limits the number of servers that this node keeps in memory. Above the
     limit, the least recently used servers stop as if they were idle. Servers whose state is not
