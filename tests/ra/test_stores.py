@@ -299,7 +299,7 @@ def test_rlog_07_a_new_file_counts_when_its_folder_is_synced(tmp_path, monkeypat
     store = SqliteStore(tmp_path / "data")
     store.open("a@h")
     store.close()
-    assert synced == [str(tmp_path / "data")]
+    assert synced == [str(tmp_path), str(tmp_path / "data")]  # the folder is new, too
 
 
 def test_rlog_06_an_empty_file_does_not_keep_a_node_from_starting(tmp_path):
