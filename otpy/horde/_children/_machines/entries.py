@@ -17,7 +17,7 @@ deploys.
 
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import Any, Literal
+from typing import Any, ClassVar, Literal
 
 import msgspec
 
@@ -39,6 +39,8 @@ SCORE_BITS = 8
 
 class Facts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The fields of an entry that otpy 0.2 does not have."""
+
+    __released_fields__: ClassVar[int] = 6  # the number of fields that otpy 0.7 and earlier know
 
     born: float = 0.0  # when the child was added, in seconds since 1970; 0 if otpy 0.2 added it
     ran: bool = False  # True once the child has started, or may have started on a lost node
