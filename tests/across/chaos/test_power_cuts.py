@@ -43,6 +43,18 @@ class Disk:
         if self.path.is_mount():
             run(["umount", self.path])
 
+    def restart(self):
+        """Mount a copy of the image, so that nothing that the kernel has in memory survives.
+
+        A mount namespace of another test may keep the old file system alive, and a second mount of
+        the same image would then get that file system, which is shut down.
+        """
+        self.unmount()
+        copy = self.image.with_suffix(".copy")
+        run(["cp", "--sparse=always", self.image, copy])
+        copy.replace(self.image)
+        self.mount()
+
     def cut_power(self):
         import fcntl  # Windows lacks the module
 
@@ -84,8 +96,7 @@ def run_until_power_cut(disk, tmp_path):
             result = node.satisfies(re.compile(r"result (\w+)\.").search)[1]
             control.write_text("not synced")
             disk.cut_power()
-        disk.unmount()
-        disk.mount()
+        disk.restart()
         assert not control.exists() or not control.read_text(), "the power cut has lost nothing"
         return result
 
@@ -110,6 +121,5 @@ def test_a_raft_member_remembers_that_its_state_has_differed(disk):
     checkpoints = CheckpointFiles(disk.path / "checkpoints")
     checkpoints.set_suspect("hits", True)
     disk.cut_power()
-    disk.unmount()
-    disk.mount()
+    disk.restart()
     assert checkpoints.is_suspect("hits")
