@@ -21,7 +21,7 @@ READY_FOR_QUERY = b"Z\0\0\0\5"
 CLIENT = """
 import sys, time
 from otpy._stores.owner import without_node
-from otpy._stores.postgres import database_of
+from otpy._stores.postgres_driver import database_of
 
 query = "SELECT repeat('x', 5800) FROM generate_series(1, 5)"
 with without_node({}):
