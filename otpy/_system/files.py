@@ -71,14 +71,20 @@ def write_new(path: Path, data: bytes) -> None:
 
 
 def make_folder(directory: Path, parents_mode: int = 0o777) -> None:
-    """Create a private directory that survives a power cut, unless it exists.
+    """Create a private directory, unless it exists, and sync its entry in the parent.
 
-    Missing parents are created with ``parents_mode``. Raises ``OSError``.
+    Missing parents are created with ``parents_mode``. A parent belongs to the user, who may not be
+    allowed to list it, or may keep it on a network drive that cannot sync directories. Such a
+    parent is not synced. Raises ``OSError``.
     """
     missing = list(takewhile(lambda one: not one.is_dir(), (directory, *directory.parents)))
     for one in reversed(missing):
         one.mkdir(mode=0o700 if one == directory else parents_mode, exist_ok=True)
-        sync_folder(one.parent)
+        try:
+            sync_folder(one.parent)
+        except OSError as error:
+            if error.errno not in (errno.EACCES, errno.EPERM, errno.EINVAL):
+                raise
 
 
 def sync_file(descriptor: int) -> None:
@@ -93,21 +99,12 @@ def sync_file(descriptor: int) -> None:
 
 
 def sync_folder(directory: Path) -> None:
-    """Sync the entries of a directory to the disk, if that is possible.
-
-    It is not on Windows, on some network drives, or in a directory that the user may not list.
-    """
+    """Sync the entries of a directory to the disk. Windows has no way to do that."""
     if sys.platform == "win32":
         return
-    try:
-        entry = os.open(directory, os.O_RDONLY)
-    except PermissionError:
-        return
+    entry = os.open(directory, os.O_RDONLY)
     try:
         sync_file(entry)
-    except OSError as error:
-        if error.errno != errno.EINVAL:
-            raise
     finally:
         os.close(entry)
 

@@ -7,7 +7,6 @@ its own key therefore tries the keys of the other ``spellings``.
 """
 
 import codecs
-import contextlib
 import hashlib
 import ipaddress
 import secrets
@@ -155,8 +154,13 @@ def _stored(path: Path) -> bytes:
     if path.is_dir():
         raise NodeError(f"{path} is a directory; expected a file with the cookie")
     if not path.exists():
-        with contextlib.suppress(FileExistsError):  # another node has started at the same time
+        try:
             write_new(path, secrets.token_hex(32).encode())
+        except OSError:
+            # Another node may have been faster. Or the drive cannot sync the folder, in which case
+            # a power cut leaves no cookie at worst, and the next start creates one.
+            if not path.exists():
+                raise
     if is_open_to_others(path):
         raise NodeError(f"{path} can be read by others; chmod 600 it")
     return when_free(path.read_bytes)

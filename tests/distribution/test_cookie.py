@@ -4,7 +4,6 @@ import errno
 import logging
 import os
 import re
-import stat
 
 import pytest
 
@@ -14,6 +13,7 @@ from otpy.distribution.cookie import gossip_key, plain, secret_key, spellings, s
 from otpy.distribution.transport import Timings
 from otpy.testing import eventually
 from tests.distribution.meshes import meshed
+from tests.helpers.drives import refuse_to_sync_folders
 
 A, B = "a@127.0.0.1", "b@127.0.0.1"
 SECRET = "a1b2c3d4e5f60718293a4b5c6d7e8f90"
@@ -99,11 +99,7 @@ def test_a_full_disk_leaves_neither_a_cookie_nor_a_draft(tmp_path, monkeypatch):
 
 
 def test_a_home_on_a_drive_that_cannot_sync_folders_gets_a_cookie(tmp_path, monkeypatch):
-    def refuse_folders(file):
-        if stat.S_ISDIR(os.fstat(file).st_mode):
-            raise OSError(errno.EINVAL, "Invalid argument")
-
-    monkeypatch.setattr(files, "sync_file", refuse_folders)
+    refuse_to_sync_folders(monkeypatch)
     assert stored_cookie(tmp_path / ".otpy" / "cookie")
 
 

@@ -19,6 +19,7 @@ from otpy.global_._lease_store import FLOOR, LOCK, Directory, LeaseStore, Stored
 from otpy.global_._machines.lease_granter import FEW_NAMES, Record
 from otpy.global_._machines.lease_messages import Quorum
 from tests.helpers import programs
+from tests.helpers.drives import refuse_to_sync_folders
 from tests.helpers.paths import FORMATS
 
 NAME = "a@127.0.0.1"
@@ -84,6 +85,15 @@ def test_a_record_is_on_the_disk_before_its_name_is_and_that_before_the_write_re
     draft = file.with_suffix(".new")
     assert trace == [("fsync", draft), ("rename", draft), ("fsync", tmp_path)]
     assert left(store, tmp_path).records == (record("x"),)
+
+
+@pytest.mark.linux
+def test_a_write_fails_if_its_name_cannot_be_synced(tmp_path, monkeypatch) -> None:
+    store = LeaseStore(Directory(tmp_path), NAME)
+    kept = store.load()
+    refuse_to_sync_folders(monkeypatch)
+    with pytest.raises(OSError, match="Invalid argument"):
+        store.write(kept.incarnation, record("x"))
 
 
 @pytest.mark.linux

@@ -16,6 +16,7 @@ from otpy.ra._machines.messages import COMMAND
 from otpy.ra._sqlite import CHECKPOINT_BYTES, FILE, SqliteStore
 from otpy.ra._store import TRIM_ENTRIES, MemberConfig, MemoryStore
 from otpy.ra._wal import read_wal
+from tests.helpers.drives import refuse_to_sync_folders
 from tests.helpers.paths import FORMATS
 from tests.helpers.simulations import small_and_full
 from tests.ra.stored import ABC, CONFIG, entries, write
@@ -300,6 +301,13 @@ def test_rlog_07_a_new_file_counts_when_its_folder_is_synced(tmp_path, monkeypat
     store.open("a@h")
     store.close()
     assert synced == [str(tmp_path), str(tmp_path / "data")]  # the folder is new, too
+
+
+@pytest.mark.linux
+def test_rlog_07_a_drive_that_cannot_sync_the_folder_is_refused(tmp_path, monkeypatch):
+    refuse_to_sync_folders(monkeypatch)
+    with pytest.raises(RaftStoreError, match="Invalid argument"):
+        SqliteStore(tmp_path / "data").open("a@h")
 
 
 def test_rlog_06_an_empty_file_does_not_keep_a_node_from_starting(tmp_path):
