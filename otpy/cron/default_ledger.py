@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from otpy._system.files import sync_folder
+from otpy._system.files import make_folder
 from otpy.cron.entry import Call, Planned
 from otpy.cron.sqlite import SqliteDatabase
 from otpy.runtime._current import current_or_none
@@ -56,10 +56,8 @@ class DefaultDatabase(SqliteDatabase):
             )
         folder = Path(self.path).parent
         try:
-            for one in (folder.parent, folder):
-                if not one.is_dir():
-                    one.mkdir(mode=0o700, exist_ok=True)
-                    sync_folder(one.parent)
+            Path.home().stat()  # a missing home directory is not ours to create
+            make_folder(folder, parents_mode=0o700)
         except OSError as error:
             raise StoreRefused(
                 f"cron cannot keep its ledger in {folder} ({error.strerror}); {GIVE}"
