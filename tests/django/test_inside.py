@@ -61,6 +61,22 @@ def test_outside_tests_keys_are_stored_in_the_real_database(project, kind):
     assert list(billing.sql("SELECT horde, key_text FROM otpy_keys")) == [("counters", "ann")]
 
 
+@pytest.mark.parametrize("kind", ["postgres", pytest.param("mariadb", marks=LONG)])
+@pytest.mark.parametrize(("setup", "warnings"), [("", 1), ("setup_test_environment()", 0)])
+def test_a_wrong_clock_is_reported_outside_the_tests(project, kind, setup, warnings):
+    program = f"""
+import time
+from otpy._system import clocks
+from django.test.utils import setup_test_environment
+from probe_tree import count_in_a_new_horde
+clocks.unix_time = lambda: time.time() + 300
+{setup}
+count_in_a_new_horde()
+"""
+    output = project(kind).run("manage.py", "shell", "-c", program)
+    assert output.count("seconds ahead of that of the database") == warnings, output
+
+
 def test_production_works_with_a_django_that_lacks_the_private_names(project):
     billing = project("postgres")
     program = "import probe_other_django; probe_other_django.use_ledger_and_keys()"

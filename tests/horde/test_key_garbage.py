@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import logging
+import threading
 import weakref
 from collections import Counter
 from contextlib import suppress
@@ -25,6 +26,7 @@ from otpy import (
     task,
 )
 from otpy.horde import dynamic_supervisor
+from otpy.runtime.scheduler import GreenProcess
 from otpy.testing import eventually
 from tests.helpers.nodes import cluster as cluster
 from tests.horde.carts import Store
@@ -33,6 +35,7 @@ KEYS = 20
 TIMEOUT = 30.0
 STARTED = []  # the pids of all servers
 SERVERS = weakref.WeakValueDictionary()  # the instances that are in memory, by pid
+GATE = threading.Barrier(2)  # where an offloaded call meets the test
 
 
 class Plain(GenServer, green=True):
@@ -86,6 +89,11 @@ class Awaiting(Plain):
 class Restarted(OnThread, restart="transient", every=3600, max_queue=100):
     def handle_tick(self, items):
         pass
+
+
+class Offloading(Plain):
+    def handle_cast(self, request, items):
+        process.blocking(lambda: [GATE.wait(TIMEOUT) for _ in ("has begun", "may end")])
 
 
 class SelfSaving(Store, Plain):
@@ -176,6 +184,27 @@ def test_a_key_that_has_ended_leaves_no_cycle(start_supervised, tmp_path, cls, h
     start_supervised(keys(tmp_path, has_table, idle_timeout=0.2 if how == "idle" else None))
     gc.collect()
     assert_freed([end((cls, key), has_table, how) for key in range(KEYS)])
+
+
+@pytest.mark.parametrize("has_table", [False, True])
+def test_a_key_that_is_killed_in_an_offloaded_call_leaves_no_cycle(
+    start_supervised, tmp_path, has_table
+):
+    start_supervised(keys(tmp_path, has_table))
+    gc.collect()
+    pids = [use((Offloading, key), has_table) for key in range(KEYS)]
+    for key, pid in enumerate(pids):
+        horde.cast("keys", (Offloading, key), "offload")
+        GATE.wait(TIMEOUT)
+        process.exit(pid, "kill")
+        eventually(lambda pid=pid: pid not in SERVERS, TIMEOUT)
+        GATE.wait(TIMEOUT)
+
+    def in_memory():  # the node keeps such processes for longer than their servers
+        return sum(type(one) is GreenProcess and one.pid in pids for one in gc.get_objects())
+
+    eventually(lambda: in_memory() < KEYS / 2, TIMEOUT)
+    assert_freed(pids)
 
 
 @every_kind

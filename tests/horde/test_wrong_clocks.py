@@ -5,6 +5,7 @@ import time
 from pathlib import Path
 
 import pytest
+from freezegun import freeze_time
 
 from otpy._system import clocks
 from otpy.horde._storage.clock_check import MAX_WARNINGS, WARNING_PERIOD, ClockCheck
@@ -58,6 +59,15 @@ def test_there_is_no_warning_for_sqlite_or_in_a_test(db, request, monkeypatch, c
     monkeypatch.setattr(clocks, "unix_time", lambda: time.time() + WEEK)
     db.table().tags([["0"]])
     assert len(warned(caplog)) == (0 if is_test or db.kind == "sqlite" else 1)
+
+
+def test_there_is_no_warning_in_frozen_time(as_in_production, caplog):
+    check = ClockCheck("shop")
+    with freeze_time("2020-01-01"):
+        check.note(WEEK, 0, WEEK)
+    assert warned(caplog) == []
+    check.note(WEEK, 0, WEEK)
+    assert len(warned(caplog)) == 1
 
 
 @only("postgres", "mariadb")

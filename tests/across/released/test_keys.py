@@ -96,6 +96,23 @@ def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new
     assert old.complaints() == new.complaints() == ""
 
 
+@pytest.mark.parametrize("limit", [{}, {"max_children": 100}], ids=["keys", "entries"])
+@each_compatible_release
+def test_keys_with_an_idle_timeout_move_in_both_directions_and_then_stop(old_and_new, limit):
+    """This version sends the idle time along, which a release must ignore."""
+    (old, new), options = old_and_new, {"idle_timeout": 600, **limit}
+    new.ask("mixed_keys:open_horde", str(new.folder), options)
+    assert answers(old, "append", "first", kinds=["Moving"]) == {1}
+    hand_over(new, old, options)
+    assert answers(new, "append", "second", kinds=["Moving"]) == {2}
+    hand_over(old, new, options)
+    assert answers(old, "append", "third", kinds=["Moving"]) == {3}
+    hand_over(new, old, options)
+    hand_over(old, new, options | {"idle_timeout": 0.5})
+    new.ask("mixed_keys:has_running", 0)
+    assert old.complaints() == new.complaints() == ""
+
+
 @pytest.mark.full_run
 @pytest.mark.parametrize("release", [FOURTH])
 def test_stored_states_does_not_ask_a_node_of_04(old_and_new):

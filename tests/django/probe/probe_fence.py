@@ -8,7 +8,7 @@ from django.db import InternalError, connection, transaction
 from django.test import TestCase
 
 from billing.models import Subscription
-from otpy import BadArgument, election, gen_server, process, task
+from otpy import BadArgument, Stop, election, gen_server, process, task
 from otpy.django import DatabaseElection
 from otpy.election import LeaseLost
 from otpy.election._fence.for_django import FENCED
@@ -190,6 +190,44 @@ def test_a_former_leader_that_goes_on_writing_gets_one_warning(elect, job, caplo
         process.send(old, customer)
     eventually(lambda: customers() == ["ada", "bob"], 60)
     assert caplog.text.count("but goes on writing") == 1
+
+
+class Polite(Job):
+    def handle_cast(self, customer, state):
+        subscribe(customer)
+
+    def handle_info(self, message, state):
+        return Stop("normal") if customers() else None
+
+    def terminate(self, reason, state):
+        subscribe("terminate")
+
+
+@commits
+@only_on("postgresql")
+def test_requests_reads_and_last_words_of_a_former_leader_get_no_warning(elect, caplog):
+    old = elect(Polite)
+    elect()
+    election.resign(old)
+    assert not leads(old)
+    inside(old, subscribe, "call")
+    gen_server.cast(old, "cast")
+    process.send(old, "read and stop")
+    eventually(lambda: customers() == ["call", "cast", "terminate"], 60)
+    assert "but goes on writing" not in caplog.text
+
+
+@commits
+@only_on("postgresql")
+def test_a_write_in_surrendered_gets_no_warning(elect, caplog):
+    class Leaving(Job):
+        def surrendered(self, state):
+            if not customers():
+                subscribe("surrendered")
+
+    election.resign(elect(Leaving))
+    eventually(lambda: customers() == ["surrendered"], 60)
+    assert "but goes on writing" not in caplog.text
 
 
 @commits
