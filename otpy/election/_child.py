@@ -19,7 +19,9 @@ from otpy.behaviours._supervision.dropped_casts import DroppedCasts
 from otpy.behaviours._ticker import UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, ElectedSpec
 from otpy.behaviours.results import NoReply, Ok, Stop
-from otpy.election._elector import LOG, LostTerm, Options, Resign
+from otpy.election._elector import LostTerm, Options
+from otpy.election._messages import Resign
+from otpy.election._reports import LOG
 from otpy.election.behaviour import Election, Leader, LeaderLoop, store_election
 from otpy.election.store import StoreElection
 from otpy.global_._base_lease import Lease

@@ -1,5 +1,8 @@
 """A candidate in an election that an outside store decides: what to ask it, and when.
 
+``Campaign`` makes all decisions of an elector. It keeps one request under way at a time, gives up
+a request that hangs, and passes the answers to its ``Candidate``, which follows the table below.
+
 The store lets its holder go ``ttl`` seconds after the last renewal, by its own clock. A term ends
 earlier than that: ``ttl`` less a margin after the instant *before* that renewal was sent.
 
@@ -23,10 +26,39 @@ A renewal that is answered after the end of the term does not revive it. The *se
 candidate has in the store. Where the store cannot lose a holder, the ttl is infinite.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any, Literal, cast
 
+from otpy.election._answers import Acquired, Holder, Lost, Taken
+from otpy.election._messages import (
+    Answer,
+    Answered,
+    CheckHolder,
+    Denied,
+    Effect,
+    Elected,
+    Ended,
+    EndTerm,
+    Failed,
+    GiveUp,
+    Here,
+    Observed,
+    Probe,
+    RenewalFailed,
+    Request,
+    Resign,
+    Send,
+    Stalled,
+    Started,
+    Stopped,
+    Surrendered,
+    TermRecord,
+    Why,
+)
+from otpy.global_._machines.lease import MARGIN_SHARE
 from otpy.terms._doubling import Doubling
+from otpy.terms.errors import StoreError, StoreRefused
 
 # The fraction of the ttl by which a leader ends its term before its lease expires in the store.
 # This margin is needed because the store's clock may run faster than the node's.
@@ -36,12 +68,14 @@ DEADLINES_PER_TTL = 3  # deadlines of requests that fit into one ttl
 PAUSES = Doubling(0.1, 2.0)  # seconds between attempts while the store does not answer
 RELEASE_TIME = 5.0  # seconds of attempts to give back the key of a process that has ended
 RESIGNED_PAUSE = 1.0  # seconds in which another candidate can be elected
+GRACE = 0.25  # the share by which a request may exceed its time before its process is killed
+START_TIMEOUT = 1.0  # seconds for which the start of a candidate waits for the first answer
+OBSERVER_INTERVAL = 0.5  # seconds between polls while nobody leads, or a poll is local
+LONGEST_MARGIN = 0.5  # seconds; an OS process gets no more after a lost term
 
 FOREVER = float("inf")
 
 State = Literal["following", "leading", "leaving", "over"]
-Request = Literal["acquire", "renew", "release"]
-Why = Literal["resigned", "expired", "key_gone", "other_holder", "stopped", "stalled"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,34 +87,15 @@ class Ask:
     timeout: float
 
 
-@dataclass(eq=False, slots=True)
-class TermRecord:
-    """A term of a leader. Other threads read ``until`` to learn whether it still lasts."""
+@dataclass(frozen=True, slots=True)
+class Pending:
+    """The request that is under way, and the time at which it is given up."""
 
-    token: int | None
-    until: float
-    why: Why | None = None  # why the term has ended, or None while it lasts
+    what: Request
+    deadline: float
 
 
 Term = TermRecord  # its name in release 0.2, where this module was ``otpy.machines.election``
-
-
-@dataclass(frozen=True, slots=True)
-class Elected:
-    """The candidate leads from now on."""
-
-    term: TermRecord
-
-
-@dataclass(frozen=True, slots=True)
-class Ended:
-    """The term is over; its process must be notified."""
-
-    term: TermRecord
-    why: Why
-
-
-Effect = Elected | Ended
 
 
 class Candidate:
@@ -100,6 +115,12 @@ class Candidate:
         # After the process has ended, the time at which to stop trying to release the key. The key
         # then expires by itself.
         self.last_try = FOREVER
+        self.kept_until = now  # after a resignation: until when no other can be elected
+
+    @property
+    def leads(self) -> bool:
+        """True while the store may have this candidate as its holder."""
+        return self.state in ("leading", "leaving")
 
     @property
     def lasts(self) -> float:
@@ -130,7 +151,7 @@ class Candidate:
 
     # Answers.
 
-    def acquired(self, sent: float, token: int | None, session: Any, now: float) -> list[Effect]:
+    def acquired(self, sent: float, token: int | None, session: Any, now: float) -> list[Elected]:
         """The store has shown this candidate as the holder."""
         self.failures = 0
         self.session = session
@@ -215,9 +236,10 @@ class Candidate:
             self.due = min(self.due, max(now, self.not_before))
 
     def resign(self, now: float) -> list[Effect]:
-        """End the term, because its process wants that."""
-        if self.state != "leading":
+        """End the term, because its process wants that. The key stays until ``surrendered``."""
+        if self.term is None:
             return []
+        self.kept_until = self.term.until
         effects = self._end("resigned")
         self.pause = RESIGNED_PAUSE
         return effects
@@ -261,3 +283,191 @@ class Candidate:
         self.failures = 0
         self.pause = 0.0
         return [Ended(term, why)]
+
+
+class Campaign:
+    """The decisions of one elector, from the start of its candidate until nothing of it is left.
+
+    The elector calls ``advance``, waits for a message until ``wake_time``, passes that message to
+    ``handle``, and repeats. ``draw`` returns a random number from 0 to 1.
+    """
+
+    def __init__(
+        self,
+        ttl: float,
+        now: float,
+        draw: Callable[[], float],
+        *,
+        is_observer: bool = False,
+        stall_limit: float | None = None,
+    ) -> None:
+        self.candidate = Candidate(ttl, now)
+        self.draw = draw
+        self.is_observer = is_observer
+        self.stall_limit = stall_limit
+        self.number = 0  # of the latest request
+        self.pending: Pending | None = None
+        self.start_until = now + START_TIMEOUT  # infinite once the start is over
+        self.may_hold = False  # whether a request without an answer may have left the key to it
+        self.probed_at = FOREVER  # since when a ``Probe`` waits for its answer
+
+    @property
+    def is_finished(self) -> bool:
+        """True if the candidate's process has ended, and there is nothing more to give back."""
+        return self.candidate.over and self.pending is None and not self.may_hold
+
+    def wake_time(self, has_isolated_task: bool) -> float:
+        """Return the time at which ``advance`` is due, unless a message comes first."""
+        term = self.candidate.term
+        wake = self.candidate.wake if self.pending is None else self.pending.deadline
+        if term is not None:
+            wake = min(wake, term.until - self._margin(has_isolated_task))
+        return min(wake, self.start_until)
+
+    def advance(self, now: float, *, may_lead: bool, has_isolated_task: bool) -> list[Effect]:
+        """Do what is due. ``may_lead`` is False while the candidate's tree drains or stops."""
+        effects = self.candidate.tick(now + self._margin(has_isolated_task))
+        if now >= self.start_until:
+            effects += self._finish_start()
+        if self.pending is None:
+            effects += self._ask(now, may_lead)
+        elif now >= self.pending.deadline:
+            effects += [GiveUp(), *self.failed(StoreError("no answer in time"), now)]
+        return effects
+
+    def handle(self, message: object, now: float) -> list[Effect]:
+        """Handle a message to the elector, and ignore it if it is unknown or out of date."""
+        candidate = self.candidate
+        match message:
+            case Answer(number, result) if number == self.number:
+                if isinstance(result, Exception):
+                    return self.failed(result, now)
+                return self._answered(result, now)
+            case CheckHolder() | (str("lease_lost"), _):
+                candidate.changed(now)
+            case Surrendered():
+                candidate.surrendered(now)
+            case Resign():
+                return candidate.resign(now)
+            case EndTerm(term, why) if term is candidate.term:
+                return candidate.resign(now) if why == "resigned" else candidate.lost(why, now)
+            case Here():
+                self.probed_at = FOREVER
+            case Stalled():
+                return candidate.stall(now)
+        return []
+
+    def failed(self, error: Exception, now: float) -> list[Effect]:
+        """The pending request, if there is one, will have no usable answer."""
+        if self.pending is None:
+            return []
+        candidate = self.candidate
+        what = self.pending.what
+        self.pending = None
+        is_over = candidate.state == "over"
+        may_leave_key = what == "acquire" or (what == "release" and not is_over)
+        if may_leave_key and not isinstance(error, StoreRefused):
+            self.may_hold = candidate.ttl < FOREVER
+        refusal = self._finish_start(error) if isinstance(error, StoreRefused) else []
+        effects: list[Effect] = [*refusal, Failed(error, is_problem=not (refusal or is_over))]
+        if (term := candidate.term) is not None:
+            effects.append(RenewalFailed(term.token, term.until, error))
+        effects += candidate.failed(now, self.draw())
+        return effects + self._finish_start()
+
+    def stop(self, now: float) -> list[Effect]:
+        """The candidate's process has ended, and its code has stopped."""
+        term = self.candidate.term
+        self.candidate.stop(now)
+        # The release comes before the report, because other candidates wait for the key.
+        effects = self.advance(now, may_lead=False, has_isolated_task=False)
+        return effects if term is None else [*effects, Stopped(term)]
+
+    def _margin(self, has_isolated_task: bool) -> float:
+        """Return the seconds by which a term ends early, so that an isolated task can clean up."""
+        return min(LONGEST_MARGIN, MARGIN_SHARE * self.candidate.ttl) if has_isolated_task else 0.0
+
+    def _finish_start(self, refusal: StoreRefused | None = None) -> list[Effect]:
+        if self.start_until == FOREVER:
+            return []
+        self.start_until = FOREVER
+        return [Started(refusal)]
+
+    # Requests.
+
+    def _ask(self, now: float, may_lead: bool) -> list[Effect]:
+        """Make the request that is due, if any."""
+        candidate = self.candidate
+        if candidate.over:
+            if not self.may_hold:
+                return []
+            self.may_hold = False  # one attempt; after that the key is left to its ttl
+            return [self._send(Ask("withdraw", None, candidate.timeout), now)]
+        ask = candidate.next(now)
+        match ask:
+            case None:
+                return []
+            case Ask("renew"):
+                return self._renew(ask, now)
+            case Ask("release", None):
+                candidate.released(now)
+                return []
+            case Ask("acquire", session, timeout) if self.is_observer:
+                ask = Ask("holder", session, timeout)
+            case Ask("acquire", session, timeout) if not may_lead:
+                # The candidate must not be elected now, so it leaves the store's queue. If the
+                # store has already granted the lease, the candidate releases it.
+                ask = Ask("withdraw" if session is None else "release", session, timeout)
+        return [self._send(ask, now)]
+
+    def _renew(self, ask: Ask, now: float) -> list[Effect]:
+        """Renew the key, unless the process has not reacted for longer than ``stall_limit``.
+
+        Unlike ``Stalled``, a probe also notices other code that blocks the candidate's event loop.
+        """
+        if self.stall_limit is None:
+            return [self._send(ask, now)]
+        self.probed_at = min(self.probed_at, now)
+        if now - self.probed_at > self.stall_limit:
+            return [Probe(), *self.candidate.stall(now)]
+        return [Probe(), self._send(ask, now)]
+
+    def _send(self, ask: Ask, now: float) -> Send:
+        self.number += 1
+        self.pending = Pending(ask.what, now + ask.timeout * (1 + GRACE))
+        return Send(self.number, ask.what, ask.session, ask.timeout)
+
+    def _answered(self, result: Any, now: float) -> list[Effect]:
+        """Handle the answer to the latest request, unless that request was given up."""
+        if self.pending is None:
+            return []
+        candidate = self.candidate
+        what = self.pending.what
+        self.pending = None
+        self.may_hold = False
+        # The start must be over before ``elected`` runs.
+        effects: list[Effect] = [Answered(result), *self._finish_start()]
+        poll_interval = OBSERVER_INTERVAL if candidate.ttl == FOREVER else candidate.ttl
+        match what, result:
+            case "acquire", Acquired():
+                self.probed_at = FOREVER
+                grant: Acquired[Any] = cast("Any", result)
+                for elected in candidate.acquired(grant.sent, grant.token, grant.session, now):
+                    effects.append(Elected(elected.term, grant.lease, grant.fence))
+            case "acquire", Taken():
+                taken: Taken[Any] = cast("Any", result)
+                effects.append(Denied(taken))
+                candidate.refused(taken.again, taken.session, now)
+            case "holder", Holder() | None:
+                effects.append(Observed(result))
+                # A store may notify of the end of a term, but not of the next leader.
+                candidate.refused(OBSERVER_INTERVAL if result is None else poll_interval, None, now)
+            case "withdraw", _:
+                candidate.refused(poll_interval, None, now)
+            case "renew", Lost():
+                effects += candidate.lost(result.why, now)
+            case "renew", _:
+                effects += candidate.renewed(result, now)
+            case _:
+                candidate.released(now)
+        return effects

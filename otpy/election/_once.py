@@ -11,8 +11,9 @@ from otpy.behaviours._supervision.children import AWAITED_CANDIDATE, CALL_OFF, S
 from otpy.behaviours.child_spec import ChildSpec
 from otpy.behaviours.results import IGNORE, Ignore, Stop
 from otpy.election._child import ChildCandidate, check_election
-from otpy.election._elector import LOG, Resign
 from otpy.election._lock import LockKeeper, MayBegin, MustWait, WithLock, has_code
+from otpy.election._messages import Resign
+from otpy.election._reports import LOG
 from otpy.election._requests import look_up
 from otpy.election.behaviour import Election, store_election
 from otpy.election.names import GlobalElection

@@ -4,11 +4,11 @@ The *requester* makes the requests of one elector, and the *watcher* waits until
 changed. ``look_up`` runs in a third. The connections of each close when it ends.
 """
 
-from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Any
 
 from otpy import process
 from otpy.election._machine import FOREVER
+from otpy.election._messages import Answer, CheckHolder
 from otpy.election.store import Holder, Store, StoreElection
 from otpy.runtime._current import current
 from otpy.runtime.logger import logger
@@ -21,27 +21,11 @@ from otpy.terms.reasons import KILL
 from otpy.terms.texts import shown, text_of
 
 LOG = logger("otpy.election")
-GRACE = 0.25  # the share by which a request may exceed its time before its process is killed
-LOOKUP_GRACE = 1.0  # seconds for which ``look_up`` then waits for a store that ignores its timeout
+LOOKUP_GRACE = 1.0  # seconds for which ``look_up`` waits for a store that ignores its timeout
 LONGEST_LOOKUP = 86_400.0  # seconds; sockets take no infinite timeout
 PAUSES = Doubling(0.05, 1.0)  # seconds that the watcher waits when changes follow each other
 WATCH_LEASES = 12  # ttls of one wait of the watcher, which costs a request in some stores
 WATCH_TIMEOUT = 60.0  # seconds of one wait in an election without a ttl
-
-Request = Literal["acquire", "renew", "release", "holder", "withdraw"]
-
-
-@dataclass(frozen=True, slots=True)
-class Answer:
-    """The result of the request with that number, or the error that it raised."""
-
-    number: int
-    result: Any = None
-
-
-@dataclass(frozen=True, slots=True)
-class CheckHolder:
-    """The holder may have changed."""
 
 
 def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:

@@ -12,12 +12,19 @@ keep secrets out of its messages.
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, fields
 from typing import Any, ClassVar, Generic, Literal, TypeVar
 
 from otpy import process
+from otpy.election._answers import Acquired as Acquired
+from otpy.election._answers import Blocked as Blocked
+from otpy.election._answers import Delayed as Delayed
+from otpy.election._answers import Holder as Holder
+from otpy.election._answers import Lost as Lost
+from otpy.election._answers import Taken as Taken
+from otpy.election._answers import Undecided as Undecided
+from otpy.election._answers import Unrenewed as Unrenewed
 from otpy.election._fence.mark import Mark
-from otpy.global_._base_lease import Lease
 from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
@@ -34,74 +41,6 @@ Fence = Mark | Literal["sqlite", "stand_in"] | None
 TTL = 5.0  # seconds
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node knows
-
-
-@dataclass(frozen=True, slots=True)
-class Acquired(Generic[S]):
-    """The candidate is the holder: the store has shown it as such after the key was taken.
-
-    ``sent`` is the time just before the request from which the store counts the ttl. ``token`` is
-    None where the store has none, and ``lease`` a lease that the store itself keeps. Only
-    otpy's own stores set ``fence``.
-    """
-
-    sent: float
-    token: int | None
-    session: S
-    lease: Lease | None = None
-    fence: Fence = field(default=None, compare=False, repr=False)
-
-
-@dataclass(frozen=True, slots=True)
-class Taken(Generic[S]):
-    """Another candidate is the holder. ``acquire`` must be called again within ``again`` seconds.
-
-    That is when the key may be free, or when the session must be kept alive. With ``token``,
-    the holder's, a follower can notice that tokens have gone back.
-    """
-
-    again: float
-    session: S | None = None
-    token: int | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Undecided(Taken[S]):
-    """The candidate must wait as after ``Taken``, although no holder is known."""
-
-
-@dataclass(frozen=True, slots=True)
-class Delayed(Taken[S]):
-    """Like ``Taken``, but nobody is the holder: the store waits for a term that it has lost."""
-
-
-@dataclass(frozen=True, slots=True)
-class Blocked(Taken[S]):
-    """Like ``Taken``, but the candidate waits because a former leader's transaction is open."""
-
-    cause: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Unrenewed(Taken[S]):
-    """Like ``Taken``, but nobody renews the term, which ends only in ``seconds_left``."""
-
-    seconds_left: float = 0.0
-
-
-@dataclass(frozen=True, slots=True)
-class Lost:
-    """The candidate is not the holder any more."""
-
-    why: Literal["key_gone", "other_holder"]
-
-
-@dataclass(frozen=True, slots=True)
-class Holder:
-    """The holder as the store names it. ``candidate`` is the text that it gave for itself."""
-
-    candidate: str
-    token: int | None
 
 
 class Store(ABC, Generic[S]):

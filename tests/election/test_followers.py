@@ -89,5 +89,5 @@ def test_nobody_leads_while_a_new_redis_waits_for_a_lease_that_it_may_have_lost(
 ):
     start_supervised(job(own_server("redis").election("job", 600)))
     (elector,) = node.own(election._elector.Elections).electors.values()
-    eventually(lambda: elector.follows)
+    eventually(lambda: elector.reports.follows)
     assert lacks_leader(node) == (True, True)

@@ -3,8 +3,8 @@
 import sys
 from typing import Any
 
-from otpy.election._elector import LOG
 from otpy.election._fence.guard import unsupported
+from otpy.election._reports import LOG
 from otpy.runtime.framework import has_django_settings
 from otpy.terms.errors import BadArgument, WouldBlockLoop
 from otpy.terms.plain import class_name

@@ -2,8 +2,9 @@
 
 from contextvars import ContextVar
 
-from otpy.election._elector import LOG, ElectedTerm
+from otpy.election._elector import ElectedTerm
 from otpy.election._fence.statements import is_write
+from otpy.election._reports import LOG
 from otpy.runtime._ending.origins import current_origin
 from otpy.runtime._mistakes import warn_once
 from otpy.terms.texts import shown

@@ -8,10 +8,11 @@ from itertools import takewhile
 
 from otpy._stores.postgres import NO_RIGHT, NO_SCHEMA, NO_TABLE, quoted
 from otpy.behaviours._singleton.name_term import NameTerm
-from otpy.election._elector import LOG, ElectedTerm
+from otpy.election._elector import ElectedTerm
 from otpy.election._fence.mark import NOT_THE_HOLDER, ON_REPLICA, Mark
 from otpy.election._fence.sweep import RIGHT_TO_LIST
-from otpy.election._requests import CheckHolder
+from otpy.election._messages import CheckHolder
+from otpy.election._reports import LOG
 from otpy.runtime._ending.term import Term
 from otpy.runtime._mistakes import warn_once
 from otpy.terms._doubling import Doubling

@@ -3,7 +3,7 @@
 import time
 
 from otpy import election
-from otpy.election._machine import TermRecord
+from otpy.election._messages import TermRecord
 from otpy.runtime.logger import logger
 
 

@@ -5,7 +5,7 @@ from sqlalchemy import exc, text
 
 from otpy import BadArgument, StoreRefused, election, process
 from otpy.election import LeaseLost
-from otpy.election._requests import CheckHolder
+from otpy.election._messages import CheckHolder
 from otpy.runtime._current import current
 from otpy.testing import eventually
 from tests.election.fence.shop import INSERT, inside, leads, write

@@ -9,11 +9,12 @@ import heapq
 import itertools
 from random import Random
 
-from otpy.election._machine import Candidate, Elected, Ended
+from otpy.election import _machine
+from otpy.election._messages import Answer, CheckHolder, Elected, Ended, Resign, Send, Surrendered
+from otpy.election.store import Acquired, Lost, Taken
 
 TTL = 1.0
 SKEW = 0.009  # of a clock's rate, up or down: together below the machine's margin
-DEADLINE = TTL / 3
 
 
 class KeyStore:
@@ -24,7 +25,8 @@ class KeyStore:
         self.holder = None  # candidate, token, until in true time
         self.tokens = itertools.count(1)
 
-    def serve(self, what, who, session, now):
+    def serve(self, request, who, sent, now):
+        what, session = request.what, request.session
         holder = self.holder
         if holder is not None and holder[2] <= now:
             holder = self.holder = None
@@ -32,12 +34,12 @@ class KeyStore:
         if what == "acquire":
             if holder is None or holder[0] == who:
                 self.holder = (who, next(self.tokens), until)
-                return ("held", self.holder[1])
-            return ("taken", holder[2] - now)
+                return Acquired(sent, self.holder[1], self.holder[1])
+            return Taken(holder[2] - now)
         if holder is None or holder[:2] != (who, session):
-            return ("lost", None)
+            return Lost("other_holder") if what == "renew" else None
         self.holder = (who, session, until) if what == "renew" else None
-        return ("done", None)
+        return sent if what == "renew" else None
 
     def restart(self, now):
         if self.holder is not None:
@@ -45,16 +47,15 @@ class KeyStore:
 
 
 class Player:
-    """A candidate with its elector and its process."""
+    """The clock, the mailbox and the process around the real machine of an elector."""
 
-    def __init__(self, world, name, kind):
+    def __init__(self, world, name, machine):
         self.world, self.name = world, name
         self.rate = 1 + world.draw.uniform(-SKEW, SKEW)
         self.offset = world.draw.uniform(0, 1000)
-        self.machine = kind(TTL, self.clock())
+        self.campaign = machine.Campaign(TTL, self.clock(), world.draw.random)
         self.paused_until = 0.0
-        self.asked = None
-        self.number = 0
+        self.timer = None  # the latest timer; the others are cancelled
         self.term = None
         self.begun = self.ended = 0
 
@@ -84,67 +85,32 @@ class Player:
                 case Ended(term):
                     assert term is self.term, "a term ended that never began"
                     self.ended += 1
-                    self.world.after(self.world.draw.choice((0, 0.01, TTL)), self.surrendered)
+                    delay = self.world.draw.choice((0, 0.01, TTL))
+                    self.world.after(delay, lambda: self.receive(Surrendered()))
+                case Send():
+                    self.world.request(self, effect)
 
-    def surrendered(self):
-        self.machine.surrendered(self.clock())
-        self.step()
-
-    def step(self):
-        """Do what is due, then sleep until something is."""
-        world = self.world
+    def receive(self, message=None):
+        """Handle a message as soon as the node runs, and then sleep until something is due."""
+        world, campaign = self.world, self.campaign
         if world.now < self.paused_until:
-            world.after(self.paused_until - world.now, self.step)
+            world.after(self.paused_until - world.now, lambda: self.receive(message))
             return
         now = self.clock()
-        self.apply(self.machine.tick(now))
-        if self.asked is not None:
-            return
-        ask = self.machine.next(now)
-        if ask is None:
-            wake = min(self.machine.wake, now + 10)
-            world.after(max(0.0001, (wake - now) / self.rate), self.step)
-            return
-        self.number += 1
-        self.asked = (self.number, ask.what, now)
-        world.request(self, self.number, ask.what, ask.session)
-        world.after(max(ask.timeout, 0.001) / self.rate, lambda n=self.number: self.give_up(n))
+        self.apply(campaign.handle(message, now))
+        self.apply(campaign.advance(now, may_lead=True, has_isolated_task=False))
 
-    def give_up(self, number):
-        if self.asked is not None and self.asked[0] == number:
-            if self.world.now < self.paused_until:
-                self.world.after(self.paused_until - self.world.now, lambda: self.give_up(number))
-                return
-            self.asked = None
-            self.apply(self.machine.failed(self.clock(), self.world.draw.random()))
-            self.step()
+        def timer():
+            if self.timer is timer:
+                self.receive()
 
-    def answer(self, number, result):
-        if self.world.now < self.paused_until:
-            self.world.after(
-                self.paused_until - self.world.now, lambda: self.answer(number, result)
-            )
-            return
-        if self.asked is None or self.asked[0] != number:
-            return
-        (_, what, sent), self.asked = self.asked, None
-        now, machine = self.clock(), self.machine
-        match what, result:
-            case "acquire", ("held", token):
-                self.apply(machine.acquired(sent, token, token, now))
-            case "acquire", (_, left):
-                machine.refused(left, None, now)
-            case "renew", ("done", _):
-                self.apply(machine.renewed(sent, now))
-            case "renew", _:
-                self.apply(machine.lost("other_holder", now))
-            case _:
-                machine.released(now)
-        self.step()
+        self.timer = timer
+        seconds = campaign.wake_time(has_isolated_task=False) - now
+        world.after(max(0.0001, seconds / self.rate), timer)
 
 
 class World:
-    def __init__(self, seed, kind=Candidate, players=3):
+    def __init__(self, seed, machine, players=3):
         self.draw = Random(seed)
         self.now = 0.0
         self.events, self.numbers = [], itertools.count()
@@ -153,14 +119,15 @@ class World:
         self.store = KeyStore(self.draw)
         self.calm = False
         self.by_hand = ("delete",) if seed % 4 == 0 else ()
-        self.players = [Player(self, name, kind) for name in range(players)]
+        self.players = [Player(self, name, machine) for name in range(players)]
         for player in self.players:
-            self.after(self.draw.random(), player.step)
+            self.after(self.draw.random(), player.receive)
 
     def after(self, seconds, event):
         heapq.heappush(self.events, (self.now + seconds, next(self.numbers), event))
 
-    def request(self, player, number, what, session):
+    def request(self, player, request):
+        sent = player.clock()
         draw = self.draw
         slow = 0.001 if self.calm else draw.choice((0.001, 0.001, 0.01, 0.3, 1.5))
         lost = 0 if self.calm else draw.random()
@@ -168,9 +135,9 @@ class World:
             return
 
         def arrive():
-            result = self.store.serve(what, player.name, session, self.now)
+            result = self.store.serve(request, player.name, sent, self.now)
             if lost < 0.8:
-                self.after(slow, lambda: player.answer(number, result))
+                self.after(slow, lambda: player.receive(Answer(request.number, result)))
 
         self.after(draw.random() * slow, arrive)
 
@@ -186,15 +153,10 @@ class World:
                 if self.store.holder is not None:
                     self.deleted.add(self.store.holder[1])
                 self.store.holder = None
-            case what:
-                player = self.draw.choice(self.players)
-                if self.now >= player.paused_until:
-                    if what == "resign":
-                        player.apply(player.machine.resign(player.clock()))
-                    else:
-                        player.machine.changed(player.clock())
-                    if player.asked is None:
-                        player.step()
+            case "resign":
+                self.draw.choice(self.players).receive(Resign())
+            case "look":
+                self.draw.choice(self.players).receive(CheckHolder())
         if not self.calm:
             self.after(self.draw.expovariate(1 / TTL), self.fault)
 
@@ -209,9 +171,9 @@ class World:
         self.now = until
 
 
-def play(seed, kind=Candidate):
+def play(seed, machine=_machine):
     """Play one history; return the number of terms."""
-    world = World(seed, kind)
+    world = World(seed, machine)
     world.after(1.0, world.fault)
     world.run(30.0)
     world.calm = True

@@ -2,14 +2,8 @@
 
 import pytest
 
-from otpy.election._machine import (
-    PAUSES,
-    RELEASE_TIME,
-    RESIGNED_PAUSE,
-    Ask,
-    Candidate,
-    Ended,
-)
+from otpy.election._machine import PAUSES, RELEASE_TIME, RESIGNED_PAUSE, Ask, Candidate
+from otpy.election._messages import Ended
 
 TTL, START = 10.0, 100.0
 

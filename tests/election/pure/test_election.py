@@ -9,6 +9,7 @@ import pytest
 
 from otpy.election._machine import Candidate
 from tests.election.pure.elections import play
+from tests.election.pure.mistakes import MISTAKES
 
 SEEDS = int(os.environ.get("OTPY_ELECTION_SEEDS", "400"))
 
@@ -24,65 +25,26 @@ def test_never_two_valid_leases_and_tokens_grow():
     assert terms > 4 * SEEDS, "hardly anybody ever led: the search shows nothing"
 
 
-class CountsFromTheAnswer(Candidate):
-    def acquired(self, sent, token, session, now):
-        return super().acquired(now, token, session, now)
-
-    def renewed(self, sent, now):
-        return super().renewed(now, now)
-
-
-class TrustsLateRenewals(Candidate):
-    def renewed(self, sent, now):
-        if self.term is not None:
-            self.term.until = max(self.term.until, now + 0.001)
-        return super().renewed(sent, now)
-
-    def tick(self, now):
-        return []
-
-
-class NeverLetsGo(Candidate):
-    """It leads for as long as nobody says otherwise."""
-
-    def acquired(self, sent, token, session, now):
-        effects = super().acquired(sent, token, session, now)
-        if self.term is not None:
-            self.term.until = float("inf")
-        return effects
-
-
-class HasNoMargin(Candidate):
-    @property
-    def lasts(self):
-        return self.ttl * 1.02
-
-
-class KeepsItsLossToItself(Candidate):
-    def lost(self, why, now):
-        super().lost(why, now)
-        return []
-
-
 @pytest.mark.parametrize(
-    ("mistake", "first"),  # the seed that shows it at present
+    "mistake",
     [
-        (CountsFromTheAnswer, 14),
-        (TrustsLateRenewals, 1),
-        (NeverLetsGo, 2),
-        (HasNoMargin, 6),
-        (KeepsItsLossToItself, 4),
+        "a grant counts from its answer",
+        "a renewal counts from its answer",
+        "a term lasts until the store objects",
+        "a term outlasts the ttl",
+        "a lost key is not announced",
     ],
 )
 @pytest.mark.full_run
-def test_a_mistake_is_found(mistake, first):
-    with pytest.raises(AssertionError):
-        search(mistake, first)
+def test_a_mistake_is_found(mistake):
+    machine = MISTAKES[mistake].planted()
+    with pytest.raises(AssertionError, match=r"lead at|nobody leads"):
+        search(machine)
 
 
-def search(kind, first=0):
-    for seed in range(first, first + 2000):
-        play(seed, kind)
+def search(machine):
+    for seed in range(2000):
+        play(seed, machine)
 
 
 def test_elec_12_a_late_renewal_does_not_revive_the_term():
