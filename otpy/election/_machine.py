@@ -22,8 +22,8 @@ earlier than that: ``ttl`` less a margin after the instant *before* that renewal
 |           | it stalls, and the ttl is infinite       | ``Ask("release")``; still leaving      |
 | any       | the process has ended                    | ``Ask("release")``, then over          |
 
-A renewal that is answered after the end of the term does not revive it. The *session* is what the
-candidate has in the store. Where the store cannot lose a holder, the ttl is infinite.
+A renewal that is answered or fails after the end of the term changes nothing. The *session* is what
+the candidate has in the store. Where the store cannot lose a holder, the ttl is infinite.
 """
 
 from collections.abc import Callable
@@ -162,7 +162,7 @@ class Candidate:
             return []
         self.state = "leading"
         self.term = TermRecord(token, sent + self.lasts)
-        self.due = sent + self.ttl / RENEWALS_PER_TTL
+        self.due = self._next_renewal(sent, now)
         return [Elected(self.term)]
 
     def refused(self, again: float, session: Any, now: float) -> None:
@@ -181,8 +181,15 @@ class Candidate:
             return self._end("expired")
         self.failures = 0
         term.until = max(term.until, sent + self.lasts)
-        self.due = max(now, sent + self.ttl / RENEWALS_PER_TTL)
+        self.due = self._next_renewal(sent, now)
         return []
+
+    def _next_renewal(self, sent: float, now: float) -> float:
+        # The answer may be older than a change that was noticed meanwhile. Without a ttl, no
+        # regular renewal would ever find that out.
+        if self.has_changed and self.ttl == FOREVER:
+            return now
+        return max(now, sent + self.ttl / RENEWALS_PER_TTL)
 
     def lost(self, why: Why, now: float) -> list[Effect]:
         """The store says that this candidate does not hold the key."""
@@ -230,6 +237,7 @@ class Candidate:
     def changed(self, now: float) -> None:
         """The holder of the key may have changed."""
         if self.state == "leading":
+            self.has_changed = True
             self.due = min(self.due, now)
         elif self.state == "following":
             self.has_changed = True
@@ -309,7 +317,11 @@ class Campaign:
         self.pending: Pending | None = None
         self.start_until = now + START_TIMEOUT  # infinite once the start is over
         self.may_hold = False  # whether a request without an answer may have left the key to it
+        self.is_releasing = False  # whether a follower's release may still reach the store
         self.probed_at = FOREVER  # since when a ``Probe`` waits for its answer
+        # A former leader leaves the key alone until it has surrendered. After a failure it still
+        # looks up the holder, so that the node reports an outage only for as long as that lasts.
+        self.next_lookup = FOREVER
 
     @property
     def is_finished(self) -> bool:
@@ -322,7 +334,7 @@ class Campaign:
         wake = self.candidate.wake if self.pending is None else self.pending.deadline
         if term is not None:
             wake = min(wake, term.until - self._margin(has_isolated_task))
-        return min(wake, self.start_until)
+        return min(wake, self.start_until, self.next_lookup)
 
     def advance(self, now: float, *, may_lead: bool, has_isolated_task: bool) -> list[Effect]:
         """Do what is due. ``may_lead`` is False while the candidate's tree drains or stops."""
@@ -368,11 +380,17 @@ class Campaign:
         may_leave_key = what == "acquire" or (what == "release" and not is_over)
         if may_leave_key and not isinstance(error, StoreRefused):
             self.may_hold = candidate.ttl < FOREVER
+        self.is_releasing = what == "release" and candidate.state == "following"
         refusal = self._finish_start(error) if isinstance(error, StoreRefused) else []
         effects: list[Effect] = [*refusal, Failed(error, is_problem=not (refusal or is_over))]
         if (term := candidate.term) is not None:
             effects.append(RenewalFailed(term.token, term.until, error))
-        effects += candidate.failed(now, self.draw())
+        # A renewal may outlast its term. The candidate must not take that for a failed release,
+        # or it would ask for the key again while its process still works.
+        if candidate.state != "leaving" or what == "release":
+            effects += candidate.failed(now, self.draw())
+        if candidate.leads:
+            self.next_lookup = now + candidate.timeout
         return effects + self._finish_start()
 
     def stop(self, now: float) -> list[Effect]:
@@ -405,6 +423,8 @@ class Campaign:
             return [self._send(Ask("withdraw", None, candidate.timeout), now)]
         ask = candidate.next(now)
         match ask:
+            case None if now >= self.next_lookup:
+                ask = Ask("holder", None, candidate.timeout)
             case None:
                 return []
             case Ask("renew"):
@@ -418,6 +438,10 @@ class Campaign:
                 # The candidate must not be elected now, so it leaves the store's queue. If the
                 # store has already granted the lease, the candidate releases it.
                 ask = Ask("withdraw" if session is None else "release", session, timeout)
+            case Ask("acquire", _, timeout) if self.is_releasing:
+                # If that release arrived late, it would free a key that was won with this session.
+                candidate.session = None
+                ask = Ask("acquire", None, timeout)
         return [self._send(ask, now)]
 
     def _renew(self, ask: Ask, now: float) -> list[Effect]:
@@ -434,6 +458,7 @@ class Campaign:
 
     def _send(self, ask: Ask, now: float) -> Send:
         self.number += 1
+        self.next_lookup = FOREVER
         self.pending = Pending(ask.what, now + ask.timeout * (1 + GRACE))
         return Send(self.number, ask.what, ask.session, ask.timeout)
 
@@ -444,7 +469,7 @@ class Campaign:
         candidate = self.candidate
         what = self.pending.what
         self.pending = None
-        self.may_hold = False
+        self.may_hold = self.is_releasing = False
         # The start must be over before ``elected`` runs.
         effects: list[Effect] = [Answered(result), *self._finish_start()]
         poll_interval = OBSERVER_INTERVAL if candidate.ttl == FOREVER else candidate.ttl
@@ -458,6 +483,8 @@ class Campaign:
                 taken: Taken[Any] = cast("Any", result)
                 effects.append(Denied(taken))
                 candidate.refused(taken.again, taken.session, now)
+            case "holder", _ if not self.is_observer:
+                pass  # the answer only shows that the store is back
             case "holder", Holder() | None:
                 effects.append(Observed(result))
                 # A store may notify of the end of a term, but not of the next leader.
