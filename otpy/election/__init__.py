@@ -102,8 +102,8 @@ The store keeps one record for each election, which names the leader and has a t
 last renewal. For example, if a renewal with ``ttl=10`` is sent at 12:00:00 and arrives a second
 later, the store keeps the record until 12:00:11, but the leader relies on it only until 12:00:10 at
 the latest. So ``lease.valid()`` turns false before the store lets anybody else lead, even if the
-store no longer answers. This relies on the leader's clock: see ``otpy.Lease.valid`` for a pause
-that stops it.
+store no longer answers. This relies on the leader's clock, which must run at most 2% slower than
+the store's. See ``otpy.Lease.valid`` for a pause that stops it.
 
 ## Servers and credentials
 
