@@ -512,6 +512,18 @@ class Turn:
         self.made.write(f"UPDATE otpy_cron_slot SET state = state {which}", *values)
         return self.made.rows(f"SELECT state FROM otpy_cron_slot {which}", *values) == [("done",)]
 
+    def taken_over(self, claims: Sequence[Claim]) -> list[Claim]:
+        """Return those of the claims whose slots have a later attempt by now."""
+        if not claims:
+            return []
+        keys = [(claim.name, claim.slot) for claim in claims]
+        self.need(lambda past: past.slots(keys))
+        sql = "SELECT name, slot, attempt FROM otpy_cron_slot WHERE name = ? AND slot = ?"
+        latest = {(name, slot): number for name, slot, number in select_each(self.made, sql, keys)}
+        return [
+            claim for claim in claims if latest.get((claim.name, claim.slot), 0) > claim.attempt
+        ]
+
     def renew(self, claims: Collection[Claim]) -> None:
         """Keep the slots that this node runs.
 

@@ -196,7 +196,7 @@ class Settlement:
                     rows = [one for one in rows if (one.name, one.slot) != (claim.name, claim.slot)]
                     rows.append(self._restore(claim))
                 elif (row.state, row.attempt) != ("done", claim.attempt):  # by slot.transaction()
-                    self.verdicts.lost.append((claim, "another node has taken it for dead"))
+                    self.verdicts.lost.append((claim, machine.LOST_REASON))
         return rows
 
     def _restore(self, claim: Claim) -> _Row:

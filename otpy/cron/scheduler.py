@@ -29,7 +29,7 @@ from otpy.behaviours._singleton.claims import is_leaving
 from otpy.behaviours.child_spec import AnyOptions, ChildSpec, check_may_start
 from otpy.behaviours.results import Ok, Reply
 from otpy.cron import _questions
-from otpy.cron._machines.slots import DIED
+from otpy.cron._machines.slots import DIED, LOST_REASON
 from otpy.cron.claims import Claim, End, Verdicts
 from otpy.cron.database import EPOCH, Database, instant, micros
 from otpy.cron.default_ledger import ON_EVERY_HOST, DefaultDatabase
@@ -164,7 +164,7 @@ class Cron(GenServer["Scheduler"]):
       waits up to 8 seconds before it treats another node as dead.
     - A node that was treated as dead may come back. It then kills the jobs whose slots it has lost.
       If a job has ended meanwhile and its slot is marked "interrupted", the node records the real
-      outcome.
+      outcome. A node that is stopping kills only the jobs that another node has started again.
     - If a node freezes while it has locked the ledger, a database server ends the transaction after
       a few seconds. PostgreSQL takes 3 seconds, and Raft and Redis free the lock after 5.
     - SQLite cannot end another program's transaction. If a debugger or ``docker pause`` stops a
@@ -687,7 +687,10 @@ class Scheduler:
             gen_server.reply(item.from_, self.requests.answer(item.request, item.from_))
 
     def write_down(self, leave: bool = False) -> bool:
-        """Record ends, and keep the claims of the jobs that go on while this process stops."""
+        """Record ends, and keep the claims of the jobs that go on while this process stops.
+
+        Kill a job that another node runs again. Any other job may still finish, and be recorded.
+        """
         until = self.node.deadline.end_of(RECORDING if leave else SAVING, self.pid)
         left = max(LEAST_REQUEST_TIME, until - self.node.clock.now())
         usual = self.database.request_timeout
@@ -695,6 +698,7 @@ class Scheduler:
         try:
             self.check_job_transactions()
             with self.ledger.turn() as turn:
+                lost = [] if leave else turn.taken_over(self.jobs.claims())
                 turn.finish_all(self.ends)
                 turn.renew(self.jobs.claims())
                 if leave:
@@ -710,6 +714,8 @@ class Scheduler:
         self.silent = False
         self.ends.clear()
         self.committed()
+        for claim in lost:
+            self.jobs.stop(claim, LOST_REASON)
         return True
 
 

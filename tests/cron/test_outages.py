@@ -218,6 +218,24 @@ def test_a_slot_runs_again_whose_transaction_waited_in_vain_for_the_ledger(fault
     assert states(world) == [("done", 2)]
 
 
+@pytest.mark.parametrize(("promise", "attempts"), [("at_most_once", 1), ("at_least_once", 2)])
+def test_a_stopping_node_that_was_cut_off_kills_its_job_only_if_another_node_repeats_it(
+    faults, promise, attempts
+):
+    job, world = Ran(2 * MINUTE), World()
+    crontab = [(ONCE, job, {"promise": promise})]
+    world.start(crontab, shutdown=HOUR)
+    world.until("2026-01-01T00:01:01")
+    world.start(crontab, "b@sim")
+    faults.cut_off = {"a@sim"}
+    world.sim.run(process.exit, world.trees["a@sim"], "shutdown")
+    world.let_pass(MINUTE)
+    faults.cut_off = set()
+    world.let_pass(2 * MINUTE)
+    assert (len(job.runs), len(job.ended)) == (attempts, 1)
+    assert states(world, "b@sim") == [("done", attempts)]
+
+
 def test_a_node_that_stops_waits_a_moment_to_record_an_end(faults):
     world = World()
 

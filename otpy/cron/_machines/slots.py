@@ -47,6 +47,7 @@ MAX_ROWS = 100  # slots that are left out with a row of their own, after one out
 FIRST_WINDOW = timedelta(seconds=60)  # the first window in which the latest slots are looked for
 MAX_NODE_DEATHS = 20  # nodes that may die while they run one slot, before it is given up
 DIED = "its node died"  # the reason of a slot whose claim has lapsed
+LOST_REASON = "another node has taken it for dead"
 REMOVED_REASON = "its entry was removed"
 REPLACED_REASON = "its entry was replaced"
 STILL_RUNNING = "was still running"  # the text after the slot that has kept another one out

@@ -184,6 +184,8 @@ class LedgerSuite:
         with two.turn() as turn:
             assert turn.finish(End(second, "done"))
             assert not turn.finish(End(second, "failed"))
+        with one.turn() as turn:
+            assert turn.taken_over([first, second]) == [first]
 
     def test_the_slot_of_a_dead_node_is_taken_over(self, database: Database) -> None:
         dead, other = Ledger(database, "dead"), Ledger(database, "other")  # claims lapse at once
