@@ -2,6 +2,9 @@
 
 The *requester* makes the requests of one elector, and the *watcher* waits until the holder may have
 changed. ``look_up`` runs in a third. The connections of each close when it ends.
+
+The elector gives a request up by killing the requester, before it makes the next request. The
+requester's thread may run on, but it calls no further method of the store.
 """
 
 from typing import Any
@@ -10,7 +13,7 @@ from otpy import process
 from otpy.election._machine import FOREVER
 from otpy.election._messages import Answer, CheckHolder
 from otpy.election.store import Holder, Store, StoreElection
-from otpy.runtime._current import current
+from otpy.runtime._current import check_thread, current
 from otpy.runtime.logger import logger
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import NotDistributed, ReceiveTimeout, StoreError, StoreRefused
@@ -39,6 +42,7 @@ def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
         try:
             if store is None:
                 store = election.store(candidate, current().node.clock.boottime)
+            check_thread()
             match what:
                 case "acquire":
                     result = store.acquire(session, timeout)
@@ -58,14 +62,17 @@ def serve(election: StoreElection, leader: Pid, elector: Pid) -> None:
 def _withdraw(store: Store[Any], candidate: str, timeout: float) -> Holder | None:
     """Give the key back if a request whose answer was lost has left it with this candidate.
 
-    Return the holder if that is another candidate.
+    Return the holder if that is another candidate. Raises ``ProcessExit`` between two steps if the
+    request was given up, because the key may then belong to a new term of this candidate.
     """
     clock = current().node.clock
     until = clock.now() + timeout
     holder = store.holder(timeout)
     if holder is None or holder.candidate != candidate:
         return holder
+    check_thread()
     session = store.acquire(None, until - clock.now()).session
+    check_thread()
     if session is not None:
         store.release(session, until - clock.now())
     return None

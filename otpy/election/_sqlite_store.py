@@ -13,13 +13,21 @@ that transaction. These rules keep the term alive:
 - Each term has its own extension, so a former leader cannot overwrite that of its successor.
 - otpy 0.6 knows only the row, and may take it as soon as a long transaction ends. The leader is
   waiting for the lock at that time, so it learns of this at once.
+
+Nothing can interrupt a wait for the disk, so a request that was given up may resume at any line,
+beside the candidate's later requests. These rules keep it from shortening their term:
+
+- A request computes the end of a term only while it has the lock of the row, or of the extension.
+  So it never overwrites a later renewal.
+- A renewal removes only the extension that it has read before it computed the end in the row.
+- A request that was given up takes no key, because the new token would have no extension.
 """
 
 import hashlib
 import os
 import re
 import sqlite3
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -31,6 +39,7 @@ from otpy._system import clocks
 from otpy.election._machine import DEADLINES_PER_TTL, RENEWALS_PER_TTL
 from otpy.election._sqlite_renewals import Renewals
 from otpy.election.store import Acquired, Holder, Lost, Now, Store, Taken, Unrenewed
+from otpy.runtime._current import check_thread
 from otpy.terms.errors import StoreError
 
 POLL_INTERVAL = 0.25  # seconds between a follower's attempts to get elected
@@ -65,7 +74,12 @@ class Latest:
 
 
 class Extensions:
-    """The renewals of one election that were made while its database was locked."""
+    """The renewals of one election that were made while its database was locked.
+
+    An extension is written to a *draft*, which is then renamed. As in Git, the draft also serves as
+    a lock: only the request that has created it may change the extension. A draft that a crash
+    leaves behind blocks nobody, because its term is never renewed again.
+    """
 
     def __init__(self, database: str, name: str) -> None:
         digest = hashlib.sha256(name.encode()).hexdigest()[:16]
@@ -74,6 +88,18 @@ class Extensions:
     def _path(self, token: int) -> Path:
         return Path(f"{self._prefix}-{token}")
 
+    def _draft(self, token: int) -> Path:
+        return Path(f"{self._path(token)}.new")
+
+    def _lock(self, token: int) -> Path:
+        """Create the draft and return it. Raises ``FileExistsError`` if another request has it."""
+        draft = self._draft(token)
+        try:
+            draft.touch(exist_ok=False)
+        except FileExistsError:
+            raise FileExistsError(f"an earlier renewal is still writing {draft}") from None
+        return draft
+
     def until(self, token: int) -> int:
         """Return the time until which a term has been extended, or 0."""
         try:
@@ -81,17 +107,32 @@ class Extensions:
         except (FileNotFoundError, ValueError):  # a power cut may leave an empty file
             return 0
 
-    def write(self, token: int, until: int) -> None:
-        """Extend a term."""
-        draft = Path(f"{self._path(token)}.new")
-        draft.write_bytes(EXTENSION_FORMAT + b"%d" % until)
-        draft.chmod(0o644)  # the other candidates may run as other users
-        draft.replace(self._path(token))
+    def write(self, token: int, next_end: Callable[[], int]) -> None:
+        """Extend a term until the time that ``next_end`` returns."""
+        draft = self._lock(token)
+        try:
+            draft.write_bytes(EXTENSION_FORMAT + b"%d" % next_end())
+            draft.chmod(0o644)  # the other candidates may run as other users
+            draft.replace(self._path(token))
+        except OSError:
+            draft.unlink(missing_ok=True)
+            raise
+
+    def remove_if_unchanged(self, token: int, until: int) -> None:
+        """Remove the extension of a term that goes on, if the extension still has this end."""
+        with suppress(OSError):  # the next renewal tries again
+            draft = self._lock(token)
+            try:
+                if self.until(token) == until:
+                    self._path(token).unlink()
+            finally:
+                draft.unlink()
 
     def remove(self, token: int) -> None:
-        """Remove the extension of a term, if it has one."""
-        with suppress(OSError):
-            self._path(token).unlink()
+        """Remove the files of a term that is over."""
+        for path in (self._draft(token), self._path(token)):
+            with suppress(OSError):
+                path.unlink()
 
 
 class SqliteStore(Store[int]):
@@ -120,6 +161,8 @@ class SqliteStore(Store[int]):
         if latest.holder not in (None, self.candidate):
             return self._taken(latest)
         with self._transaction("BEGIN IMMEDIATE", deadline - clocks.monotonic()) as connection:
+            # If the request is given up after this check, the next one must wait for the lock.
+            check_thread()
             connection.execute(SCHEMA)
             latest = self._latest(connection)
             if latest.holder not in (None, self.candidate):
@@ -136,14 +179,16 @@ class SqliteStore(Store[int]):
             # With BEGIN IMMEDIATE, the commit would hold the write lock while it waits for the
             # application's readers. SQLite would then fail any reader that tried to write.
             with self._transaction("BEGIN EXCLUSIVE", timeout * LOCK_SHARE) as connection:
-                if lost := self._latest(connection).loss_of(session):
+                latest = self._latest(connection)
+                if lost := latest.loss_of(session):
                     return lost
                 connection.execute(HOLD, (self.name, self.candidate, session, self._next_end()))
         except StoreError as error:
             if self._extensions is None or not is_locked(error.__cause__):
                 raise
             return self._extend(self._extensions, session)
-        self._remove_extension(session)
+        if self._extensions is not None and latest.extended_until:
+            self._extensions.remove_if_unchanged(session, latest.extended_until)
         return sent
 
     def release(self, session: int, timeout: float) -> None:
@@ -188,7 +233,7 @@ class SqliteStore(Store[int]):
                 return lost
         sent = self.now()
         with self._store_errors():
-            extensions.write(token, self._next_end())
+            extensions.write(token, self._next_end)
         return sent
 
     def _remove_extension(self, token: int) -> None:

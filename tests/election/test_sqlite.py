@@ -3,7 +3,9 @@
 import sqlite3
 import time
 from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -98,6 +100,32 @@ def test_an_extended_term_ends_and_leaves_no_file(stores, application, clock, fi
         clock.now += TTL
     assert isinstance(two.acquire(None, BRIEFLY), Acquired)
     assert not extensions(file)
+
+
+def test_a_renewal_removes_an_extension_from_before_the_clock_was_set_back(
+    stores, application, clock, file
+):
+    one, two = stores
+    token = one.acquire(None, BRIEFLY).token
+    application.execute("BEGIN IMMEDIATE")
+    one.renew(token, BRIEFLY)
+    application.execute("COMMIT")
+    clock.now -= 100
+    one.renew(token, BRIEFLY)
+    assert not extensions(file)
+    clock.now += TTL
+    assert isinstance(two.acquire(None, BRIEFLY), Acquired)
+
+
+def test_a_failed_extension_does_not_prevent_the_next(stores, application, clock, monkeypatch):
+    one, _ = stores
+    token = one.acquire(None, BRIEFLY).token
+    application.execute("BEGIN IMMEDIATE")
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "write_bytes", Mock(side_effect=OSError("the disk is full")))
+        with pytest.raises(StoreError, match="the disk is full"):
+            one.renew(token, BRIEFLY)
+    assert one.renew(token, BRIEFLY) == clock.now
 
 
 def test_a_former_leader_cannot_extend_the_term_of_its_successor(stores, application, clock):
