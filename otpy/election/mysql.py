@@ -8,6 +8,9 @@ These rules make it safe:
 - A token is greater than the one in the row, than any that the candidate has seen, and at least
   the server's time. So tokens grow when the data is lost, too.
 - If a candidate misses a row that it has seen, nobody is elected for one ttl.
+- A statement sees the time at which it began, and a later renewal may overtake it while it waits
+  for a lock. So taking or renewing a term only ever moves its end forward. After the clock was set
+  back, another statement moves the end back, unless the row has changed since it was read.
 
 MySQL has no notifications. Instead the leader holds a named lock, for which the others wait. The
 lock only saves them from polling, and decides nothing.
@@ -62,20 +65,24 @@ SCHEMA: Final = """CREATE TABLE IF NOT EXISTS otpy_elections (
 RIGHTS: Final = "GRANT SELECT, INSERT, UPDATE ON otpy_elections TO ..."
 INSPECT: Final = """SELECT table_comment FROM information_schema.tables
 WHERE table_schema = DATABASE() AND table_name = 'otpy_elections'"""
-HOLDER: Final = f"""SELECT candidate, token, `until` - {NOW} FROM otpy_elections
+HOLDER: Final = f"""SELECT candidate, token, `until` - {NOW}, `until` FROM otpy_elections
 WHERE name = %(name)s AND `until` > {NOW}"""
+# The end moves by at least a microsecond, so that ``SHORTEN`` notices every renewal.
+NEXT_END: Final = f"GREATEST(`until` + 1, {NOW} + %(ttl)s)"
 TAKE: Final = f"""
 INSERT INTO otpy_elections VALUES (%(name)s, '', 0, IF(%(token)s, {NOW} + %(ttl)s, 0))
 ON DUPLICATE KEY UPDATE name = name;
 UPDATE otpy_elections SET
     candidate = %(candidate)s,
     token = GREATEST(token + 1, %(token)s + 1, {NOW}),
-    `until` = {NOW} + %(ttl)s
+    `until` = {NEXT_END}
 WHERE name = %(name)s AND (`until` <= {NOW} OR candidate = %(candidate)s);
 {HOLDER}"""
-RENEW: Final = f"""UPDATE otpy_elections SET `until` = {NOW} + %(ttl)s
+RENEW: Final = f"""UPDATE otpy_elections SET `until` = {NEXT_END}
 WHERE name = %(name)s AND token = %(token)s AND `until` > {NOW};
 {HOLDER}"""
+SHORTEN: Final = f"""UPDATE otpy_elections SET `until` = {NOW} + %(ttl)s
+WHERE name = %(name)s AND token = %(token)s AND `until` = %(seen_end)s"""
 LATEST: Final = f"SELECT token, `until` > {NOW} FROM otpy_elections WHERE name = %(name)s"
 RELEASE: Final = "UPDATE otpy_elections SET `until` = 0 WHERE name = %(name)s AND token = %(token)s"
 LOCK: Final = "DO GET_LOCK(%(lock)s, 0)"
@@ -147,7 +154,7 @@ class MySQLStore(Store[int]):
             if code_of(error) in NO_RIGHT:
                 raise StoreRefused(f"{error}. Its owner must run:\n{SCHEMA};\n{RIGHTS};") from None
             raise
-        holder, token, left = found.rows[0] if found.rows else (b"", 0, 0)
+        holder, token, left = found.rows[0][:3] if found.rows else (b"", 0, 0)
         self.seen = max(self.seen, token)
         if taken.count and holder == self.candidate.encode():
             self._lock(token, until)
@@ -159,6 +166,9 @@ class MySQLStore(Store[int]):
         self.seen = max(self.seen, session)
         results = self.ask_unless_missing(RENEW, until, session)
         if results and results[0].count:
+            left, end = results[-1].rows[0][2:] if results[-1].rows else (0, 0)
+            if left > self.ttl * MICROSECONDS:  # the clock was set back
+                self.ask(SHORTEN, until, session, seen_end=end)
             self._lock(session, until)
             return sent
         return Lost("other_holder" if _holder(results) else "key_gone")
@@ -272,5 +282,5 @@ def _holder(results: "list[Result]") -> Holder | None:
     """Return the holder from results that end with that of ``HOLDER``."""
     if not (results and results[-1].rows):
         return None
-    ((candidate, token, _),) = results[-1].rows
+    ((candidate, token, *_),) = results[-1].rows
     return Holder(candidate.decode(errors="replace"), token) if candidate else None

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from otpy import BadArgument, MySQL, StoreError, StoreRefused
-from otpy._stores.mysql import mysql_url
+from otpy._stores.mysql import NOW, mysql_url
 from otpy.cron._tables import TABLES
 from otpy.cron.urls import open_database
 from otpy.election._machine import MAX_DRIFT
@@ -231,3 +231,59 @@ def test_the_migrations_of_an_empty_database_begin_with_its_tables(server, datab
             server.sql(statement, database=database)
         ledger.open()
     assert "otpy cron sql" not in caplog.text
+
+
+def seconds_left(server, database):
+    ((left,),) = server.sql(f"SELECT `until` - {NOW} FROM {database}.otpy_elections")
+    return left / 1_000_000
+
+
+def store_with_shifted_clock(election, seconds):
+    """Return a store whose statements the server takes to have begun that much later."""
+    store = election.store("one", now)
+    store.ask(f"SET timestamp = {time.time() + seconds}", time.monotonic() + 30)
+    return store
+
+
+@pytest.mark.every_case
+@pytest.mark.parametrize("what", ["acquire", "renew"])
+def test_a_statement_that_has_waited_does_not_shorten_the_term(server, database, url, what):
+    election = MySQL("job", url, ttl=1000)
+    held = election.store("one", now).acquire(None, 30)
+    late = store_with_shifted_clock(election, -500)
+    ask = late.ask
+
+    def lose_the_answer(statements, *arguments):
+        results = ask(statements, *arguments)
+        if "UPDATE" in statements:
+            raise StoreError("no answer in time")
+        return results
+
+    late.ask = lose_the_answer
+    with pytest.raises(StoreError, match="no answer in time"):
+        getattr(late, what)(held.session, 30)
+    assert seconds_left(server, database) > 750
+
+
+def test_a_renewal_shortens_the_term_after_the_clock_was_set_back(server, database, url):
+    election = MySQL("job", url, ttl=1000)
+    held = store_with_shifted_clock(election, 5000).acquire(None, 30)
+    assert seconds_left(server, database) > 5000
+    election.store("one", now).renew(held.session, 30)
+    assert 750 < seconds_left(server, database) <= 1000
+
+
+def test_a_late_correction_for_the_clock_does_not_undo_a_renewal(server, database, url):
+    election = MySQL("job", url, ttl=1000)
+    held = store_with_shifted_clock(election, 5000).acquire(None, 30)
+    late = store_with_shifted_clock(election, -500)
+    ask = late.ask
+
+    def be_overtaken(statements, *arguments, **values):
+        if "seen_end" in values:
+            election.store("one", now).renew(held.session, 30)
+        return ask(statements, *arguments, **values)
+
+    late.ask = be_overtaken
+    late.renew(held.session, 30)
+    assert 750 < seconds_left(server, database) <= 1000
