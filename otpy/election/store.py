@@ -56,7 +56,7 @@ class Store(ABC, Generic[S]):
 
     @abstractmethod
     def release(self, session: S, timeout: float) -> None:
-        """Remove everything that the session has in the store, and nothing of a successor's."""
+        """Remove everything that the session has in the store, and nothing of a later term's."""
 
     @abstractmethod
     def holder(self, timeout: float) -> Holder | None:
@@ -128,9 +128,17 @@ class StoreElection(ABC):
     ``renew``, ``release`` and ``holder``, and check your classes with
     ``testing.suites.ElectionSuite``. A ``Store`` must follow these rules:
 
-    - Its methods run in a process with a thread of its own, one at a time, and may block. They
-      should end within ``timeout`` seconds. If they do not, the process is killed, which closes the
-      sockets that it owns (``process.own``).
+    - Its methods run in a process with a thread of its own, and may block. They should end within
+      ``timeout`` seconds. If one does not, otpy gives the request up and kills the process, which
+      closes the sockets that it owns (``process.own``).
+    - otpy never calls one ``Store`` from two threads at once. But a method that was given up may
+      run on while a new ``Store`` makes the same candidate's next requests. So anything that your
+      ``Store`` objects share must be thread-safe.
+    - A request that was given up or has failed may still reach the server, even after the candidate
+      has renewed its lease or been elected again. Such a request may end the term, so that the next
+      ``renew`` returns ``Lost``. **It must never let another candidate take the key before the
+      lease runs out.** For example, give each term a new session, even if its candidate holds the
+      key already, so that a late ``release`` of the old session does nothing.
     - A request whose answer is lost may have been carried out. Repeating it must do no harm, and
       ``acquire`` must succeed for the candidate that the store has as its holder already.
     - The methods raise ``StoreError`` if there is no usable answer, and ``StoreRefused`` if it

@@ -1,15 +1,18 @@
 """The suite for stores of elections. ``election/store.py`` has the rules that it checks."""
 
+import math
 import secrets
 import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
+from otpy.election._machine import MAX_DRIFT
 from otpy.election.store import Acquired, Holder, Lost, Store, StoreElection, Taken
 from otpy.runtime.ports import SystemClock
 from otpy.terms.errors import StoreError
@@ -88,6 +91,29 @@ def token_of(held: Acquired[Any] | Holder | None) -> int:
     return held.token
 
 
+def skip_without_ttl(election: StoreElection) -> None:
+    """Skip a test of late requests if the election's requests have no deadline."""
+    if election.seconds == math.inf:
+        pytest.skip("without a ttl, no request is given up")
+
+
+def check_lease_outlasts(
+    late_request: Callable[[], object], election: StoreElection, rival: Store[Any], sent: float
+) -> None:
+    """Make a request, and check that the rival waits for the lease that counts from ``sent``."""
+    with suppress(StoreError):  # nobody waits for the answer to a late request
+        late_request()
+    until = sent + election.seconds * (1 - MAX_DRIFT)
+    session = None
+    while now() < until:
+        with suppress(StoreError):
+            answer = rival.acquire(session, TIMEOUT)
+            is_safe = isinstance(answer, Taken) or now() >= until
+            assert is_safe, "a late request has freed the key of a valid lease, so two would lead"
+            session = answer.session
+        time.sleep(STEP)
+
+
 class ElectionSuite:
     """The tests of a ``StoreElection``. They need the fixture ``server``, a ``StoreServer``."""
 
@@ -155,7 +181,7 @@ class ElectionSuite:
     ) -> None:
         held = wait_until_held(one, 0.0)
         successor = wait_until_held(two, expiry)
-        assert now() > held.sent + election.seconds * 0.98, "two holders at once"
+        assert now() > held.sent + election.seconds * (1 - MAX_DRIFT), "two holders at once"
         assert token_of(successor) > token_of(held)
         assert isinstance(one.renew(held.session, TIMEOUT), Lost)
         one.release(held.session, TIMEOUT)
@@ -197,6 +223,47 @@ class ElectionSuite:
         again = wait_until_held(election.store("one", now), expiry)
         assert token_of(again) >= token_of(first)
         assert isinstance(one.renew(again.session, TIMEOUT), float)
+
+    # In the next tests, a request of ``one`` was given up, so the candidate has gone on with a new
+    # ``Store``. The request arrives only after that.
+
+    def test_a_late_acquire_does_not_free_the_key(
+        self, election: StoreElection, one: Store[Any], two: Store[Any]
+    ) -> None:
+        skip_without_ttl(election)
+        new_store = election.store("one", now)
+        held = wait_until_held(new_store, 0.0)
+        check_lease_outlasts(lambda: one.acquire(None, TIMEOUT), election, two, held.sent)
+
+    def test_a_late_renewal_does_not_free_the_key(
+        self, election: StoreElection, one: Store[Any], two: Store[Any], expiry: float
+    ) -> None:
+        skip_without_ttl(election)
+        old = wait_until_held(one, 0.0)
+        new_store = election.store("one", now)
+        held = wait_until_held(new_store, expiry)
+        check_lease_outlasts(lambda: one.renew(old.session, TIMEOUT), election, two, held.sent)
+
+    def test_a_late_release_does_not_free_the_key(
+        self, election: StoreElection, one: Store[Any], two: Store[Any], expiry: float
+    ) -> None:
+        skip_without_ttl(election)
+        old = wait_until_held(one, 0.0)
+        new_store = election.store("one", now)
+        held = wait_until_held(new_store, expiry)
+        check_lease_outlasts(lambda: one.release(old.session, TIMEOUT), election, two, held.sent)
+
+    def test_a_late_withdrawal_does_not_free_the_key(
+        self, election: StoreElection, one: Store[Any], two: Store[Any], expiry: float
+    ) -> None:
+        skip_without_ttl(election)
+        # To give back a key whose session it has never learned, a candidate takes the key again.
+        first_store = election.store("one", now)
+        wait_until_held(first_store, 0.0)
+        old = wait_until_held(one, expiry)
+        new_store = election.store("one", now)
+        held = wait_until_held(new_store, expiry)
+        check_lease_outlasts(lambda: one.release(old.session, TIMEOUT), election, two, held.sent)
 
     @lasting
     def test_one_winner_in_every_race(self, election: StoreElection, one: Store[Any]) -> None:
