@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Generic, Literal, TypeVar
 
 if TYPE_CHECKING:
-    from otpy.election.store import Fence
+    from otpy.election._fence.mark import Fence
     from otpy.global_._base_lease import Lease
 
 S = TypeVar("S")

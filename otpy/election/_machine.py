@@ -347,7 +347,7 @@ class Campaign:
             effects += [GiveUp(), *self.failed(StoreError("no answer in time"), now)]
         return effects
 
-    def handle(self, message: object, now: float) -> list[Effect]:
+    def handle(self, message: Any, now: float) -> list[Effect]:
         """Handle a message to the elector, and ignore it if it is unknown or out of date."""
         candidate = self.candidate
         match message:

@@ -13,7 +13,7 @@ keep secrets out of its messages.
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass, fields
-from typing import Any, ClassVar, Generic, Literal, TypeVar
+from typing import Any, ClassVar, Generic, TypeVar
 
 from otpy import process
 from otpy.election._answers import Acquired as Acquired
@@ -24,7 +24,7 @@ from otpy.election._answers import Lost as Lost
 from otpy.election._answers import Taken as Taken
 from otpy.election._answers import Undecided as Undecided
 from otpy.election._answers import Unrenewed as Unrenewed
-from otpy.election._fence.mark import Mark
+from otpy.election._fence.mark import Fence as Fence
 from otpy.runtime.arguments import store_seconds
 from otpy.terms.errors import BadArgument
 from otpy.terms.names import pid_from_stored
@@ -35,9 +35,6 @@ from otpy.terms.values import is_seconds, is_tuple
 
 S = TypeVar("S")
 Now = Callable[[], float]  # seconds of a clock that also advances while the machine is suspended
-# Tells ``election.fence`` where an election is held: in PostgreSQL (a ``Mark``), in SQLite, in
-# memory in place of a database ("stand_in"), or anywhere else (None).
-Fence = Mark | Literal["sqlite", "stand_in"] | None
 TTL = 5.0  # seconds
 LONGEST_NAME = 1000  # bytes; an index and a notice take no more than a few thousand
 POLL_INTERVAL = 0.1  # seconds between two polls of the holder that this node knows

@@ -398,6 +398,11 @@ MOVED: tuple[tuple[str, str, str], ...] = (
     ("otpy.cron.scheduler", "otpy.cron.slot", "Slot SlotLost"),
     ("otpy.election._elector", "otpy.global_._base_lease", "Lease"),
     (
+        "otpy.election.store",
+        "otpy.election._answers",
+        "Acquired Blocked Delayed Holder Lost Taken Undecided Unrenewed",
+    ),
+    (
         "otpy.ra._applier",
         "otpy.ra._answers",
         "Applied Rejected cast_if_connected send_if_connected",

@@ -3,6 +3,7 @@
 import hashlib
 from dataclasses import dataclass
 from functools import cached_property
+from typing import Literal
 
 from otpy._stores.postgres import quoted
 
@@ -63,3 +64,8 @@ END $otpy_fence$"""
 def _text(value: str) -> str:
     """Return an SQL expression for a string, which works whatever the connection's settings."""
     return f"""(convert_from(decode('{value.encode().hex()}', 'hex'), 'UTF8') COLLATE "default")"""
+
+
+# Tells ``election.fence`` where an election is held: in PostgreSQL (a ``Mark``), in SQLite, in
+# memory in place of a database ("stand_in"), or anywhere else (None).
+Fence = Mark | Literal["sqlite", "stand_in"] | None
