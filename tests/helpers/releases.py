@@ -14,10 +14,19 @@ import otpy
 from tests.helpers import needs
 from tests.helpers.paths import ROOT
 
-RELEASES = ("26b2935", "f66ed9f3", "3b507f0f", "55a48abe", "4fdd99d1", "59ad14cd", "b5db1345")
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = RELEASES  # 0.1 to 0.7
+RELEASES = (
+    "26b2935",
+    "f66ed9f3",
+    "3b507f0f",
+    "55a48abe",
+    "4fdd99d1",
+    "59ad14cd",
+    "b5db1345",
+    "2a7ba325",
+)
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH = RELEASES  # 0.1 to 0.8
 LATEST = RELEASES[-1]
-COMPATIBLE = (FOURTH, FIFTH, SIXTH, SEVENTH)  # their nodes share every subsystem with this version
+COMPATIBLE = (FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH)  # they share every subsystem with this version
 OUTDATED = (SECOND, THIRD)  # they have Raft, hordes and stages, in which this version refuses them
 CURRENT = Path(otpy.__file__).parents[1]  # the folder that has the otpy under test
 

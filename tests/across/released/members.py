@@ -16,6 +16,7 @@ from tests.helpers.logs import without_watchdog
 from tests.helpers.paths import ROOT
 from tests.helpers.programs import PYTHON
 from tests.helpers.releases import CURRENT, home_of
+from tests.helpers.terminal import Terminal
 
 Version = str  # "current", or the commit of a release
 HERE = Path(__file__).parent
@@ -54,6 +55,19 @@ def running_with(otpy_home: Path, *words: Any, **options: Any) -> AbstractContex
     """Run Python with the ``otpy`` in this folder during a block. Input and output are pipes."""
     usual = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "env": environment_for(otpy_home)}
     return programs.running([PYTHON, *words], preload=PRELOAD, **usual | options)
+
+
+def leading_with(otpy_home: Path, short: str, database: Path) -> Terminal:
+    """Start ``otpy lead warmer`` with an election in SQLite. Its program prints ``token=N``."""
+    options = ["--name", f"{short}@127.0.0.1", "--directory", str(database.with_name(short))]
+    program = ["sh", "-c", "echo token=$OTPY_TOKEN; exec sleep 600"]
+    variables = {"OTPY_ELECTION": f"sqlite:///{database}", "OTPY_COOKIE": COOKIE}
+    return Terminal(
+        [PYTHON, "-m", "otpy", "lead", "warmer", *options, "--", *program],
+        preload=PRELOAD,
+        cwd=database.parent,
+        env=environment_for(otpy_home) | variables,
+    )
 
 
 class Member:

@@ -18,6 +18,7 @@ from otpy import ra
 PLAIN = "Atom BroadcastDispatcher DemandDispatcher Dns Gossip PartitionDispatcher RequestIds Static"
 # The release itself cannot pickle and load these.
 NEVER_PICKLED = ("Memory", "Producer", "ProducerConsumer", "SimulationFailed", "StoreElection")
+WITHOUT_INSTANCES = ("Command",)  # it inherits the fields of ``Task``, but cannot be called
 # Where the name of a parameter does not do as its value.
 ARGUMENTS = {
     "At": {"node": "a@host"},
@@ -36,7 +37,7 @@ ARGUMENTS = {
 def is_value(found):
     if not inspect.isclass(found):
         return type(found).__module__.startswith("otpy.") and not callable(found)
-    return found.__name__ not in NEVER_PICKLED and (
+    return found.__name__ not in (*NEVER_PICKLED, *WITHOUT_INSTANCES) and (
         issubclass(found, msgspec.Struct | tuple | BaseException | enum.Enum)
         or dataclasses.is_dataclass(found)
         or found.__name__ in PLAIN.split()

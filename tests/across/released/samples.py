@@ -6,13 +6,19 @@ import shutil
 import pytest
 
 from tests.helpers.paths import FORMATS
-from tests.helpers.releases import FIFTH, FOURTH, SIXTH, THIRD, releases_since
+from tests.helpers.releases import FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, releases_since
+
+# The next release writes all their formats in the same way, so only a full run reads their samples.
+REPEATED = (SEVENTH,)
 
 
 def each_sample(name, *older, since=THIRD):
     """Run a test with this ``sample`` of each release that has it, and with older samples."""
     names = [*older, *(f"{release}/{name}" for release in releases_since(since))]
-    cases = [pytest.param(FORMATS / one, id=one, marks=pytest.mark.every_case) for one in names]
+    cases = []
+    for one in names:
+        mark = pytest.mark.full_run if one.startswith(REPEATED) else pytest.mark.every_case
+        cases.append(pytest.param(FORMATS / one, id=one, marks=mark))
     return pytest.mark.parametrize("sample", cases)
 
 

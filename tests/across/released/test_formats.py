@@ -5,11 +5,13 @@ written. ``test_formats_in_stores.py`` has the samples that need a server.
 """
 
 import json
+import re
 import shutil
 import sqlite3
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,9 +26,12 @@ from otpy.distribution._unlisted import UnlistedNodes
 from otpy.distribution.directory import Directory
 from otpy.distribution.file_lock import FileLock
 from otpy.election._fence.mark import Mark
+from otpy.horde._storage import archive
+from otpy.horde._storage.sqlite import Sqlite
+from otpy.horde._storage.table import table_at
 from otpy.testing import eventually
 from tests.across.released import mixed_keys
-from tests.across.released.members import Start, ask_all
+from tests.across.released.members import Start, ask_all, leading_with
 from tests.across.released.samples import (
     check_keys,
     check_ledger,
@@ -35,7 +40,7 @@ from tests.across.released.samples import (
     succeed_leader,
 )
 from tests.helpers.paths import FORMATS
-from tests.helpers.releases import FIFTH, FOURTH, SEVENTH, SIXTH
+from tests.helpers.releases import CURRENT, EIGHTH, FIFTH, FOURTH, SEVENTH, SIXTH
 
 LEASES = FORMATS / "otpy-lease-1"
 VALUES: dict[str, Any] = json.loads((LEASES / "values.json").read_text())
@@ -317,6 +322,24 @@ def test_the_fence_has_the_lock_that_a_release_has_taken(sample) -> None:
     assert mark.lock == stored["lock"]
 
 
+@each_sample("lead.db", since=EIGHTH)
+def test_otpy_lead_goes_on_with_the_token_of_its_stored_election(sample, tmp_path) -> None:
+    file = copied(sample, tmp_path / "shop.db")
+    with closing(sqlite3.connect(file, isolation_level=None)) as database:
+        # Tokens follow the clock, so a successor would exceed the original without reading it.
+        end_term = "UPDATE otpy_elections SET until = 0, token = token * 2 RETURNING token"
+        ((token,),) = database.execute(end_term)
+    with leading_with(CURRENT, "b", file) as lead:
+        assert int(lead.satisfies(re.compile(r"token=(\d+)").search)[1]) > token
+
+
+@each_sample("values-commands", since=EIGHTH)
+def test_stored_commands_are_read_whole_and_keep_their_ids(reader, sample) -> None:
+    plain, *others = reader.ask("stored_commands:read_values", str(sample))
+    assert plain == "sleep 60"
+    assert all(re.search(r" #[0-9a-f]{8}$", id_) for id_ in others)
+
+
 @each_sample("keys.db")
 def test_a_saved_key_goes_on_with_its_state_and_the_next_version(
     sample, tmp_path, start_supervised
@@ -331,6 +354,24 @@ def test_a_saved_key_goes_on_with_its_state_and_the_next_version(
 def test_stored_keys_keep_their_states_alarms_tasks_and_receipts(reader, sample, tmp_path) -> None:
     file = copied(sample, tmp_path / "store.db")
     check_keys(reader, f"sqlite:///{file}", sample)
+
+
+@each_sample("store.db", since=EIGHTH)
+def test_a_stored_receipt_lasts_a_day_from_its_saved_at(sample, tmp_path, monkeypatch) -> None:
+    file = copied(sample, tmp_path / "store.db")
+    receipts = "WHERE class_name = 'otpy receipt 1' AND length(identity) = 0"  # none that is held
+    query = f"SELECT count(*), max(saved_at) FROM otpy_keys {receipts}"
+    with (
+        closing(sqlite3.connect(file, isolation_level=None)) as database,
+        closing(table_at(f"sqlite:///{file}", "accounts")) as table,
+    ):
+        ((count, saved_at),) = database.execute(query)
+        database.execute(f"UPDATE otpy_keys SET alarm = '2020-01-01' {receipts}")  # a wrong clock
+        for hours, remaining in ((23, count), (25, 0)):
+            now = datetime.fromisoformat(f"{saved_at}Z").timestamp() + hours * 3600
+            monkeypatch.setattr(Sqlite, "unix_time", str(now))
+            archive.expire(table, now, limit=100)
+            assert database.execute(query).fetchall()[0][0] == remaining
 
 
 @each_sample("store.db", since=FIFTH)

@@ -99,7 +99,7 @@ def test_a_deploy_that_adds_a_store_keeps_the_states_and_stores_them(old_and_new
 @pytest.mark.parametrize("limit", [{}, {"max_children": 100}], ids=["keys", "entries"])
 @each_compatible_release
 def test_keys_with_an_idle_timeout_move_in_both_directions_and_then_stop(old_and_new, limit):
-    """This version sends the idle time along, which a release must ignore."""
+    """This version sends the idle time along, which releases before 0.8 must ignore."""
     (old, new), options = old_and_new, {"idle_timeout": 600, **limit}
     new.ask("mixed_keys:open_horde", str(new.folder), options)
     assert answers(old, "append", "first", kinds=["Moving"]) == {1}

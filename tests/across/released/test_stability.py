@@ -25,6 +25,9 @@ SAMPLES = {
         "otpy-values-2-attributes */values-attributes"
     ),
     "stored typed requests | none | 0.4": "*/values-attributes */store.db",
+    "the child specs of `Command` as values, and the digests in their ids | none | 0.8": (
+        "*/values-commands"
+    ),
     "Raft's log and snapshots in `raft.db` | 2 | 0.2": "otpy-raft-[12]* */raft.zip",
     "Raft's checkpoints | 1 | 0.2": "otpy-raft-checkpoint-1 */raft.zip",
     "the encoding of Raft's commands and states | 2 | 0.3": "otpy-raft-state-2 */raft.zip",
@@ -58,6 +61,7 @@ SAMPLES = {
     "the prefix of a delayed task's linked trace | none | 0.6": TABLES_OF_KEYS,
     "the prefix of the error of a task whose function has returned | none | 0.6": TABLES_OF_KEYS,
     "the archive of receipts in `otpy_keys` | `otpy receipt 1` | 0.5": SAVED_TASKS,
+    "a receipt's `saved_at` as its age | `otpy receipt 1` | 0.8": TABLES_OF_KEYS,
     "the digests of request ids, and the fingerprints of requests | none | 0.5": SAVED_TASKS,
     "the suffix `-troubled` of rows with failed or stuck tasks | none | 0.5": TABLES_OF_KEYS,
     "the marks of scripts in the column `tag` | none | 0.5": TABLES_OF_KEYS,
@@ -75,6 +79,7 @@ SAMPLES = {
     "the renewals of an election beside a locked SQLite file | `otpy extension 1` | 0.7": (
         "otpy-extension-1.db-* */renewal"
     ),
+    "the election of `otpy lead` | none | 0.8": "*/lead.db",
     "the number of the lock of `election.fence` | none | 0.7": "otpy-fence-lock.json */fence.json",
     "the number of the lock of `election.once` | none | 0.5": "*/once.json",
     "the versions that `save_state` gets | none | 0.3": "*/keys.db",

@@ -3,7 +3,7 @@
 ``python write_formats.py FOLDER`` writes each folder or file that does not exist yet. Nodes of the
 release do the writing, with the programs whose names begin with ``stored_``.
 
-It needs otpy 0.7 or later. Its earlier forms wrote the samples of 0.3 to 0.6, and those of 0.2,
+It needs otpy 0.8 or later. Its earlier forms wrote the samples of 0.3 to 0.7, and those of 0.2,
 which are directly in ``tests/formats``.
 """
 
@@ -23,7 +23,7 @@ from otpy import start_node
 from otpy.discovery import Static
 from otpy.distribution.cookie import stored_cookie
 from otpy.testing import eventually
-from tests.across.released.members import COOKIE, HERE, Member, ask_all
+from tests.across.released.members import COOKIE, HERE, Member, ask_all, leading_with
 from tests.helpers.releases import CURRENT
 from tests.helpers.servers import consul, etcd, kubernetes, mariadb, postgres, redis
 
@@ -221,6 +221,21 @@ def election_values(target: Path, temporary: Path) -> None:
     member.stop()
 
 
+def election_of_lead(target: Path, temporary: Path) -> None:
+    """The SQLite database of ``otpy lead``, while its program runs."""
+    with leading_with(CURRENT, "a", temporary / "shop.db") as lead:
+        lead.prints("token=")
+        with closing(sqlite3.connect(temporary / "shop.db")) as database:
+            database.execute("VACUUM INTO ?", [str(target)])
+
+
+def command_values(target: Path, temporary: Path) -> None:
+    """Child specs of ``Command``, as Raft or a durable server would store them."""
+    member = start(temporary)
+    member.ask("stored_commands:write_values", str(target))
+    member.stop()
+
+
 def lock_of_fence(target: Path, temporary: Path) -> None:
     """The lock that PostgreSQL has granted to a fenced transaction."""
     member = start(temporary)
@@ -342,6 +357,7 @@ WRITERS = {
     "elections.json": election_records,
     "fence.json": lock_of_fence,
     "keys.db": saved_keys,
+    "lead.db": election_of_lead,
     "leases": leases,
     "mysql.sql": mysql_tables,
     "nodes": directory_of_nodes,
@@ -356,6 +372,7 @@ WRITERS = {
     "store.db": stored_keys,
     "values": values,
     "values-attributes": values_with_attributes,
+    "values-commands": command_values,
     "values-elections": election_values,
 }
 
