@@ -3,7 +3,8 @@
 Each node runs ``mixed_shop``, whose client makes requests all the time. Nothing that a client was
 answered may be lost or done twice, no request to a key may fail, no two leaders may overlap, and no
 node may meet a value that it cannot read. The shop includes ``mixed_auctions``, from 0.5 on also
-``mixed_orders``, from 0.6 on ``mixed_shelves``, and from 0.7 on ``mixed_billing``.
+``mixed_orders``, from 0.6 on ``mixed_shelves``, from 0.7 on ``mixed_billing``, and from 0.8 on
+``mixed_printer``.
 """
 
 import re
@@ -14,7 +15,14 @@ from itertools import pairwise
 import pytest
 
 from tests.across.released.members import Member, Start, Version, ask_all, clusters_in
-from tests.helpers.releases import FIFTH, SEVENTH, SIXTH, each_compatible_release, releases_since
+from tests.helpers.releases import (
+    EIGHTH,
+    FIFTH,
+    SEVENTH,
+    SIXTH,
+    each_compatible_release,
+    releases_since,
+)
 
 HARM = re.compile(
     r"Traceback|unreadable|cannot (be )?read|malformed|fields here|not loaded|differs"
@@ -46,6 +54,7 @@ class Deploy:
         self.has_orders = release in releases_since(FIFTH)
         self.has_shelves = release in releases_since(SIXTH)
         self.has_billing = release in releases_since(SEVENTH)
+        self.has_printer = release in releases_since(EIGHTH)
         self.node_options = {"imports": "mixed_auctions", **node_options}
         if self.has_orders:
             self.node_options["imports"] = "mixed_shelves" if self.has_shelves else "mixed_orders"
@@ -83,6 +92,8 @@ class Deploy:
             member.ask("mixed_shop:start_requests", self.lives[short])
         if self.has_billing:
             self.start_billing(new, first)
+        if self.has_printer:
+            self.move_printer([*new.values()], first)
         if member.name in self.with_raft:  # each version gets to lead the other
             member.ask("mixed_shop:lead_raft")
         member.ask("mixed_shop:add_reminders", self.names)
@@ -106,6 +117,25 @@ class Deploy:
         ask_all(others, "mixed_billing:stop_billing")
         successor.ask("mixed_billing:await_bill", url, self.lives[last])
         ask_all(others, "mixed_billing:resume_billing")
+
+    def move_printer(self, new: list[Member], first: bool) -> None:
+        """Add the new nodes to the printer's horde, and move the printer to the last of them."""
+        members, successor, folder = [*self.running.values()], new[-1], str(new[-1].folder)
+        names = [member.name for member in members]
+        ask_all(new, "mixed_printer:join_printers")
+        ask_all(members, "mixed_printer:await_members", names)
+        if first:
+            successor.ask("mixed_printer:start_printer", folder)
+        host, stops = successor.ask("mixed_printer:await_printer", folder)
+        others = [member for member in members if member is not successor]
+        others.sort(key=lambda member: member.name == host)  # so the printer moves only once
+        for member in others:
+            member.ask("mixed_printer:leave_printers")
+        if host != successor.name:
+            stops += 1
+        assert successor.ask("mixed_printer:await_printer", folder) == [successor.name, stops]
+        ask_all(others, "mixed_printer:rejoin_printers")
+        ask_all(members, "mixed_printer:await_members", names)
 
     def stop_requests(self, short: str) -> None:
         member = self.running[short]
