@@ -7,10 +7,12 @@ import pytest
 
 from otpy import (
     BadArgument,
+    CallExit,
     CallTimeout,
     MaybeHandled,
     NotSendable,
     Stop,
+    StoreError,
     aio,
     gen_server,
     horde,
@@ -18,6 +20,8 @@ from otpy import (
     process,
     task,
 )
+from otpy.horde._key.receipts import MAX_BYTES_IN_ROW
+from otpy.horde._storage.table import Table
 from tests.horde.key_shop import A, B, errors
 from tests.horde.stored_shop import batches as batches
 from tests.horde.stored_shop import sql
@@ -200,6 +204,37 @@ def test_simultaneous_repeats_are_handled_once(workshop, batches):
     )
     assert replies == replies[:40] * 3
     assert sorted(s.saved()) == [*range(40)]
+
+
+@pytest.mark.always
+@pytest.mark.parametrize("occasion", ["next call", "deletion"])
+def test_a_receipt_is_archived_only_after_its_change_is_saved(workshop, monkeypatch, occasion):
+    """Otherwise, the repeat after a kill would get the reply of a payment that was lost."""
+
+    def pay(notes):
+        notes.append("paid")
+        return bytes(MAX_BYTES_IN_ROW)  # so the receipt is due for the archive at once
+
+    def fail(table, changes):
+        raise StoreError("the server's row is locked, but the archive is not")
+
+    s, payment = workshop(hosts="a"), running(pay)
+    s.once("first", Worker.note("ordered"))
+    with monkeypatch.context() as outage:
+        outage.setattr(Table, "write", fail)
+        with pytest.raises(CallTimeout):
+            s.once("payment", payment, timeout=0.5)
+        if occasion == "deletion":
+            with pytest.raises(CallExit):
+                s.sim.call(A, partial(horde.delete, "carts", (Worker, "ann"), timeout=0.5))
+        else:
+            with pytest.raises(CallExit):
+                s.once("next", Worker.notes(), timeout=0.5)
+        s.restart_all()
+    s.once("payment", payment)
+    assert s.saved() == ["ordered", "paid"]
+    s.once("next", Worker.notes())
+    assert archived(s) == 2
 
 
 def test_a_call_that_has_crashed_can_be_repeated(workshop):

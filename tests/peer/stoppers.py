@@ -26,6 +26,12 @@ trap 'echo signal >> "$0"; wait; exit 0' TERM
 echo "ready $$" >> "$0"
 wait
 """
+# This one notes every signal, also a repeated one, and ends only when the test allows it.
+NOTES_SIGNALS = """
+trap 'echo signal >> "$0"' TERM
+echo "ready $$" >> "$0"
+until [ -e "$0.go" ]; do sleep 0.01; done
+"""
 
 
 class Journal:
@@ -244,6 +250,11 @@ def runs_program(journal, args):
         subprocess.run(args, check=True)
     finally:
         journal.write("finally")
+
+
+def runs_programs(commands):
+    for program in [subprocess.Popen(args) for args in commands]:
+        program.wait()
 
 
 def runs_program_beside_a_sleep_of_otpy(journal, args):

@@ -27,7 +27,15 @@ from otpy._system.signals import spare_signals
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
 from tests.peer import stoppers
-from tests.peer.stoppers import CLEANS_UP, Interrupted, Journal, Nudged, Runs, Terminated
+from tests.peer.stoppers import (
+    CLEANS_UP,
+    NOTES_SIGNALS,
+    Interrupted,
+    Journal,
+    Nudged,
+    Runs,
+    Terminated,
+)
 
 pytestmark = pytest.mark.usefixtures("forks")
 WAIT = 30  # seconds, which is less than the ``shutdown`` of the tasks
@@ -226,6 +234,29 @@ def test_without_a_handler_the_programs_get_the_signal_and_are_awaited(
     journal.allow_end()
     assert tree.exit_reason() == "shutdown"
     assert [one for one in journal.events() if one != "finally"] == ["ready", "signal", "clean"]
+    assert warnings() == []
+
+
+@pytest.mark.always
+def test_each_of_several_programs_gets_the_signal_once(tmp_path, warnings):
+    """Each end of a program begins a new search, which also finds the ones already signalled."""
+    programs = [Journal(tmp_path / f"program {number}") for number in range(2)]
+    helpers = [Journal(tmp_path / f"helper {number}") for number in range(2)]
+    pairs = list(zip(programs, helpers, strict=True))
+    script = f'sh -c "$2" "$1" & {NOTES_SIGNALS}'
+    commands = [["sh", "-c", script, *pair, NOTES_SIGNALS] for pair in pairs]
+    tree = Tree(Terminated, stoppers.runs_programs, commands)
+    eventually(lambda: all(one.pids() for one in programs + helpers))
+    tree.stop()
+    eventually(lambda: all("signal" in one.lines() for one in programs))
+    for program, helper in pairs:
+        assert helper.events() == ["ready"]
+        program.allow_end()
+        eventually(lambda orphan=helper: "signal" in orphan.lines())
+    for helper in helpers:
+        helper.allow_end()
+    assert tree.exit_reason() == "shutdown"
+    assert [one.events() for one in programs + helpers] == [["ready", "signal"]] * 4
     assert warnings() == []
 
 
