@@ -15,6 +15,7 @@ from types import FunctionType
 from typing import Any, Generic, Protocol, TypeAlias, TypeGuard, TypeVar
 from urllib.parse import quote, unquote, urlencode, urlsplit
 
+from otpy._stores.host_options import HOST, listed_hosts
 from otpy._stores.owner import shared_state
 from otpy._system import clocks
 from otpy.runtime.logger import logger
@@ -48,7 +49,9 @@ def plain_url(url: Any) -> Any:
     user, password, host, database = (quote(str(part or ""), safe=",") for part in parts)
     options = {name: ",".join(values) for name, values in url.normalized_query.items()}
     hosts = f"{host}:{url.port}" if url.port else host
-    if ":" in options.get("host", ""):  # SQLAlchemy's form for several hosts with their ports
+    # Nodes of 0.8 may receive this text, and they understand a host's port only before the path.
+    listed = options.get("host", "")
+    if ":" in listed and all(map(HOST.fullmatch, listed_hosts([listed]))):
         hosts = quote(options.pop("host"), safe=":,[]")
     login = f"{user}:{password}@" if user or password else ""
     return f"{url.drivername}://{login}{hosts}/{database}?{urlencode(options, quote_via=quote)}"

@@ -7,14 +7,15 @@ the host or the database, so every text passes through ``without``.
 import os
 import re
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
+from otpy._stores.host_options import is_port, listed_hosts, split_port
 from otpy._stores.postgres import SCHEME
-from otpy._stores.route import Host
+from otpy._stores.route import Host, is_socket_path
 from otpy._stores.server_url import parsed
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
@@ -49,6 +50,14 @@ class Conninfo:
     hosts: list[Host]
 
 
+class _Server(NamedTuple):
+    """The parameters that differ between servers. An empty one has libpq's default."""
+
+    host: str
+    port: str
+    hostaddr: str = ""
+
+
 def conninfo_of(conninfo: object) -> Conninfo:
     """Return what a URL or a connection string says. Raises ``BadArgument``."""
     return parsed(conninfo, _parse, EXAMPLE, _for_libpq)
@@ -66,24 +75,39 @@ def _for_libpq(conninfo: str) -> str:
     return f"postgresql://{user.replace('@', '%40')}{at}{hosts}{mark}{query}{slash}{rest}"
 
 
+def _split_query(conninfo: str) -> tuple[str, list[str]]:
+    """Return a URL up to its query, and the options in the query, which are not yet decoded."""
+    base = BEFORE_QUERY.match(conninfo)
+    if base is None or base[0] == conninfo:
+        return conninfo, []
+    return base[0], conninfo[base.end() + 1 :].split("&")
+
+
+def _query_values(conninfo: str, name: str) -> list[str]:
+    """Return all values of an option in a URL's query, of which libpq keeps only the last."""
+    _, options = _split_query(conninfo)
+    pairs = (option.partition("=") for option in options)
+    return [unquote(value) for key, _, value in pairs if unquote(key) == name]
+
+
 def _without_asyncpg(conninfo: str) -> tuple[str, list[str]]:
     """Return a URL without the options of asyncpg, and the TLS modes that its ``ssl=`` asks for.
 
     ``ssl=true`` stays in the URL, because it is libpq's own spelling of ``sslmode=require``.
     """
-    base = BEFORE_QUERY.match(conninfo)
-    if base is None or base[0] == conninfo:
+    base, options = _split_query(conninfo)
+    if not options:
         return conninfo, []
     kept: list[str] = []
     modes: list[str] = []
-    for option in conninfo[base.end() + 1 :].split("&"):
+    for option in options:
         name, _, value = map(unquote, option.partition("="))
         mode = value.lower().replace("_", "-")  # asyncpg also takes "verify_full"
         if name == "ssl" and mode in SSL_MODES:
             modes.append(mode)
         elif name not in ENGINE_OPTIONS:
             kept.append(option)
-    return f"{base[0]}?{'&'.join(kept)}", modes
+    return f"{base}?{'&'.join(kept)}", modes
 
 
 def _options(conninfo: str) -> Params:
@@ -108,6 +132,58 @@ def _options(conninfo: str) -> Params:
     return given
 
 
+def _pop_servers(given: Params) -> list[_Server]:
+    """Remove the lists of hosts and ports, and pair them as libpq does. Raises ``BadArgument``."""
+    lists: dict[str, list[str]] = {}
+    for name, variable in SEVERAL.items():
+        items = str(given.pop(name, None) or os.environ.get(variable, ""))
+        lists[name] = [trimmed(item) for item in items.split(",")]
+    for port in lists["port"]:
+        if not is_port(port):
+            raise BadArgument(f"port={port}: expected a number from 1 to 65535")
+    count = max(len(lists["host"]), len(lists["hostaddr"]))
+    for name, several in lists.items():
+        if len(several) not in (1, count):
+            raise BadArgument(f"{name}={','.join(several)}: expected one, or one for each host")
+    return [
+        _Server(**{name: found[at % len(found)] for name, found in lists.items()})
+        for at in range(count)
+    ]
+
+
+def _with_all_hosts(url: str, last: list[_Server]) -> list[_Server]:
+    """Return the servers of every ``host=`` in a URL, given libpq's reading of the last one.
+
+    The servers that libpq can reach by itself come first, because a URL that works with libpq must
+    keep its server. For the same reason, a further host without a valid port is skipped instead of
+    refused. The path of a socket may really end in ":5432", so it is tried in both readings.
+    """
+    servers = [
+        one for one in last if is_socket_path(one.host) or split_port(one.host) == (one.host, "")
+    ]
+    for written in _earlier_servers(url, last) + last:
+        host, port = split_port(written.host)
+        server = _Server(host, port or written.port)
+        if is_port(server.port) and server not in servers:
+            servers.append(server)
+    return servers or last
+
+
+def _earlier_servers(url: str, last: list[_Server]) -> list[_Server]:
+    """Return the hosts before the last ``host=``, with the port for those that have none."""
+    values = _query_values(url, "host")
+    ports = _query_values(url, "port")
+    if len(ports) != len(values):
+        # If the last hosts have different ports, this is not a valid port, so none is guessed.
+        shared_port = ",".join({server.port for server in last})
+        ports = [shared_port] * len(values)
+    return [
+        _Server(host, port)
+        for value, port in zip(values[:-1], ports[:-1], strict=True)
+        for host in listed_hosts([value])
+    ]
+
+
 def _parse(conninfo: str) -> Conninfo:
     given = _options(conninfo)
     for name in FILES:
@@ -116,26 +192,19 @@ def _parse(conninfo: str) -> Conninfo:
             given[name] = os.path.expanduser(path)
             if not os.path.isfile(given[name]):
                 raise BadArgument(f"{name}={path}: there is no such file")
-    lists: dict[str, list[str]] = {}
-    for name, variable in SEVERAL.items():
-        items = str(given.pop(name, None) or os.environ.get(variable, ""))
-        lists[name] = [trimmed(item) for item in items.split(",")]
-    for port in lists["port"]:
-        if port and not (port.isdecimal() and 0 < int(port) < 65536):
-            raise BadArgument(f"port={port}: expected a number from 1 to 65535")
-    count = max(len(lists["host"]), len(lists["hostaddr"]))
-    for name, several in lists.items():
-        if len(several) not in (1, count):
-            raise BadArgument(f"{name}={','.join(several)}: expected one, or one for each host")
+    servers = _pop_servers(given)
+    # With ``hostaddr``, a host is only a name for TLS and passwords, and selects no server.
+    if _query_values(conninfo, "host") and not any(server.hostaddr for server in servers):
+        servers = _with_all_hosts(conninfo, servers)
     params: list[Params] = [
         {
             **DEFAULTS,
             **given,
             # libpq need not check for a standby, because ``Connection.check_primary`` does.
             "target_session_attrs": "any",
-            **{name: item for name, found in lists.items() if (item := found[at % len(found)])},
+            **{name: item for name, item in server._asdict().items() if item},
         }
-        for at in range(count)
+        for server in servers
     ]
     hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
     return Conninfo(conninfo, params, hosts)

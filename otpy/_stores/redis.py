@@ -53,9 +53,7 @@ def _parse(text: str) -> RedisUrl:
     if not all(map(is_redis_url, texts)):
         raise BadArgument("the scheme is none of redis, rediss, valkey, sentinel and unix")
     url, *others = map(ServerUrl.of, texts)
-    for other in others:
-        url.options = other.options | url.options
-    options, has_sentinels = url.options, "sentinel" in url.scheme
+    has_sentinels = "sentinel" in url.scheme
     if url.scheme.endswith(("unix", "socket")):
         if url.authority or not url.path:
             raise BadArgument("a socket needs an absolute path, as in unix:///run/redis.sock")
@@ -64,6 +62,9 @@ def _parse(text: str) -> RedisUrl:
         port = SENTINEL_PORT if has_sentinels else PORT
         hosts = [host for one in (url, *others) for host in one.hosts(port)]
         parts = [part for part in url.path.split("/") if part]
+    for other in others:
+        url.options = other.options | url.options
+    options = url.options
     master = options.pop("master_name", "")
     if master and not has_sentinels:
         raise BadArgument("master_name= needs the scheme sentinel")

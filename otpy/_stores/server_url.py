@@ -9,6 +9,7 @@ from typing import Literal, TypeVar
 from urllib.parse import unquote
 
 from otpy._stores.credentials import TlsFiles
+from otpy._stores.host_options import HOST, is_port, listed_hosts, split_port
 from otpy._stores.route import Host
 from otpy._system.gil import IS_FREE_THREADED
 from otpy.terms.errors import BadArgument, StoreRefused
@@ -19,7 +20,7 @@ T = TypeVar("T")
 Verification = Literal["identity", "authority", "none"]
 
 URL = r"(?s)(?P<scheme>[\w+.-]+)://(?P<authority>[^/?]*)(?P<path>[^?]*)(?:\?(?P<query>.*))?"
-HOST = r"(?:\[(?P<literal>[^\]]+)\]|(?P<name>[^:]*))(?::(?P<port>[0-9]*))?"
+BAD_PORT = "the port is not a number from 1 to 65535"
 ENCODE = "; in a URL, write a password as urllib.parse.quote(password, safe='') returns it"
 FLAGS = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 
@@ -45,22 +46,29 @@ class ServerUrl:
         if authority and "@" in found["path"]:
             raise BadArgument("the path has an '@'")
         user, _, password = credentials.partition(":")
-        pairs = (pair.partition("=") for pair in (found["query"] or "").split("&") if pair)
+        pairs = [pair.partition("=") for pair in (found["query"] or "").split("&") if pair]
         options = {name.lower().replace("-", "_"): unquote(value) for name, _, value in pairs}
+        if hosts := [unquote(value) for name, _, value in pairs if name == "host"]:
+            options["host"] = ",".join(hosts)
         user = options.pop("username", None) or options.pop("user", None) or unquote(user)
         password = options.pop("password", None) or unquote(password)
         scheme = found["scheme"].lower()
         return cls(scheme, user, password, authority, unquote(found["path"]), options)
 
     def hosts(self, default_port: int) -> list[Host]:
-        """Return the hosts, which commas separate. Raises ``BadArgument``."""
+        """Remove the option ``host``, and return its hosts, or else those before the path.
+
+        Raises ``BadArgument``.
+        """
         hosts: list[Host] = []
-        for one in self.authority.split(","):
-            found = re.fullmatch(HOST, one.strip())
-            if found is None or not 0 < (port := int(found["port"] or default_port)) < 65536:
-                raise BadArgument("the port is not a number from 1 to 65535")
-            hosts.append((unquote(found["literal"] or found["name"]) or "localhost", port))
-        return hosts
+        for one in map(str.strip, self.authority.split(",")):
+            if not HOST.fullmatch(one):
+                raise BadArgument(BAD_PORT)
+            name, port = _host(one, default_port)
+            hosts.append((unquote(name), port))
+        _, shared_port = hosts[0]
+        listed = listed_hosts([self.options.pop("host", "")])
+        return [_host(one, shared_port) for one in listed] or hosts
 
     def flag(self, name: str) -> bool | None:
         """Remove an option that is true or false, and return it. Raises ``BadArgument``."""
@@ -74,6 +82,13 @@ class ServerUrl:
         for name in self.options:
             if name not in ignored:
                 raise BadArgument(f"the option {name!r} is not one of {known}")
+
+
+def _host(text: str, default_port: int) -> Host:
+    name, port = split_port(text)
+    if not is_port(port):
+        raise BadArgument(BAD_PORT)
+    return name or "localhost", int(port or default_port)
 
 
 def parsed(url: object, parse: Callable[[str], T], example: str, tidy: Callable[[str], str]) -> T:

@@ -1,0 +1,27 @@
+"""SQLAlchemy's way to name several hosts in the query of a URL: ``?host=a:5432&host=b:5432``."""
+
+import re
+from collections.abc import Iterable
+
+from otpy.terms.secrets import trimmed
+
+# A host as it stands before the path of a URL. "::1" and "/cloudsql/p:r:i" do not match.
+HOST = re.compile(r"(?:\[(?P<literal>[^\]]+)\]|(?P<name>[^:]*))(?::(?P<port>[0-9]*))?")
+
+
+def listed_hosts(values: Iterable[str]) -> list[str]:
+    """Return the hosts in the values of ``host=``, each of which may be a list with commas."""
+    return [host for value in values for host in map(trimmed, value.split(",")) if host]
+
+
+def split_port(host: str) -> tuple[str, str]:
+    """Return a host's name and its port, which is empty if the host has none."""
+    found = HOST.fullmatch(host)
+    if found is None:
+        return host, ""
+    return found["literal"] or found["name"], found["port"] or ""
+
+
+def is_port(text: str) -> bool:
+    """Return whether a text is a valid port. An empty one stands for the default."""
+    return not text or (text.isdecimal() and 0 < int(text) < 65536)
