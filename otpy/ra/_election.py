@@ -2,6 +2,10 @@
 
 A holder renews its key. A candidate that has seen no renewal for the ttl, by its own clock, takes
 the key. So nobody's clock is compared with another one's.
+
+The ttl counts from the moment at which the candidate first saw the last renewal, so it polls its
+own node's member often. That needs no message and no entry in the log. The member may lag, but that
+is safe, because ``take`` names the key that has expired, and fails if it was renewed since.
 """
 
 from dataclasses import dataclass
@@ -23,11 +27,12 @@ from otpy.election.store import (
 from otpy.ra._machines.user_machine import Machine, Meta
 from otpy.ra._member import Ask
 from otpy.ra._requests import ask, members_of, propose, query, store_errors
-from otpy.terms.errors import BadArgument
+from otpy.terms.errors import BadArgument, StoreError
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds
 
 CLUSTER = "elections"
+POLLS_PER_TTL = 10  # the time between two polls may add to a takeover
 
 Key = tuple[str, int, int]  # the candidate, its token and how often it has renewed the key
 Keys = dict[str, Key]
@@ -99,11 +104,17 @@ class Raft(StoreElection):
 
     def known_token(self) -> int | None:
         """Return the token of the holder that this node's member knows."""
-        name = self.name
-        request = Ask(lambda state: state.get(name))
-        with store_errors(self.cluster):
-            key: Key | None = ask(members_of(self.cluster), request, 1.0)[1]
+        key, _ = _local_key(self, 1.0)
         return None if key is None else key[1]
+
+
+def _local_key(election: Raft, timeout: float) -> tuple[Key | None, int]:
+    """Return the key as this node's member knows it, and the last index that it has applied."""
+    name = election.name
+    request = Ask(lambda state: state.get(name))
+    with store_errors(election.cluster):
+        _, key, index, *_ = ask(members_of(election.cluster), request, timeout)
+    return key, index
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,12 +138,31 @@ class RaftStore(Store[Session]):
         sent, expiry_timeout = self.now(), self.election.seconds * (1 + MAX_DRIFT)
         seen = session or Session()
         expired = seen.key if sent - seen.since >= expiry_timeout else None
-        key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)
+        key: Key | None = None
+        if seen.key is not None and expired is None:
+            key = self._poll(seen.key, timeout / 2)
+        if key is None or key[0] == self.candidate:
+            key = self._take(expired, max(0.0, sent + timeout - self.now()))
         if key[0] == self.candidate:
             return Acquired(sent, key[1], Session(key[1]))
         if key != seen.key:
             seen = Session(0, key, self.now())
-        return Taken(max(0.0, seen.since + expiry_timeout - self.now()), seen)
+        left = max(0.0, seen.since + expiry_timeout - self.now())
+        return Taken(min(left, self.election.seconds / POLLS_PER_TTL), seen)
+
+    def _poll(self, known: Key, timeout: float) -> Key | None:
+        """Return the key of this node's member, or ``known`` if the member has nothing newer."""
+        try:
+            key, index = _local_key(self.election, timeout)
+        except StoreError:  # if the cluster is down, the ``take`` at the end of the ttl reports it
+            return known
+        # A token is an index of the log, so keys are ordered by their tokens and renewals.
+        is_behind = index < known[1] if key is None else key[1:] < known[1:]
+        return known if is_behind else key
+
+    def _take(self, expired: Key | None, timeout: float) -> Key:
+        key: Key = self._command(("take", self.election.name, self.candidate, expired), timeout)
+        return key
 
     def renew(self, session: Session, timeout: float) -> float | Lost:
         sent = self.now()

@@ -60,10 +60,10 @@ def test_a_key_is_taken_over_only_after_its_ttl_and_a_margin_without_a_renewal(s
     held = sim.call(A, holder.acquire, None, 1.0)
     answer = sim.call(A, rival.acquire, None, 1.0)
     sim.call(A, holder.renew, held.session, 1.0)
-    for seconds, left in ((60.0, silence), (silence - 0.01, 0.01)):
+    for seconds, again in ((60.0, 1.0), (silence - 0.01, 0.01)):
         now += seconds
         answer = sim.call(A, rival.acquire, answer.session, 1.0)
-        assert (type(answer), answer.again) == (Taken, pytest.approx(left))
+        assert (type(answer), answer.again) == (Taken, pytest.approx(again))
     now += 0.02
     assert type(sim.call(A, rival.acquire, answer.session, 1.0)) is Acquired
     assert sim.call(A, holder.renew, held.session, 1.0).why == "other_holder"
