@@ -17,11 +17,14 @@ from sqlalchemy.orm import Session
 
 import otpy
 from otpy import Leader, election
+from otpy.election.store import TTL
 from tests.helpers.paths import DOCS
 
 PAGE = DOCS / "choosing.md"
 HOLD = "hold"  # the copy that finds this file waits after its read, until it gets a line of input
 TIMEOUTS = "-c idle_session_timeout=5s -c idle_in_transaction_session_timeout=5s"
+# With its usual pause of a second, the working copy would run into its own idle timeout.
+SHORT_TIMEOUTS = {"'5s'": "'1s'", "sleep(1 if": "sleep(0.2 if"}
 
 
 def say(line: str) -> None:
@@ -50,35 +53,37 @@ def bill_through_pool(engine: Engine) -> None:
         bill(db)
 
 
-def lock_of_the_page(old: str = "", new: str = "") -> Callable[..., None]:
-    """Return the manual's ``run_alone``, with ``old`` replaced by ``new`` in its source."""
+def lock_of_the_page(changes: dict[str, str]) -> Callable[..., None]:
+    """Return the manual's ``run_alone``, with these replacements in its source."""
     (source,) = re.findall(r"```python\n(# lock\.py\n.*?)```", PAGE.read_text("utf-8"), re.DOTALL)
-    assert old in source, f"the lock in {PAGE.name} no longer contains {old}"
+    for old, new in changes.items():
+        assert old in source, f"the lock in {PAGE.name} no longer contains {old}"
+        source = source.replace(old, new)
     names: dict[str, Any] = {}
-    exec(source.replace(old, new), names)
+    exec(source, names)
     return names["run_alone"]
 
 
-def under_lock(url: str, old: str = "", new: str = "") -> None:
-    run_alone = lock_of_the_page(old, new)
+def under_lock(changes: dict[str, str], url: str) -> None:
+    run_alone = lock_of_the_page(changes)
     engine = create_engine(url)
     say("started")
     run_alone(engine, bill)
 
 
 def beside_lock(url: str, options: str = "") -> None:
-    run_alone = lock_of_the_page()
+    run_alone = lock_of_the_page({})
     engine = create_engine(url, connect_args={"options": options})
     say("started")
     run_alone(engine, lambda _: bill_through_pool(engine))
 
 
-def under_otpy(url: str, is_fenced: bool = True) -> None:
+def under_otpy(url: str, is_fenced: bool = True, ttl: float = TTL) -> None:
     engine = create_engine(url)
     if is_fenced:
         election.fence(engine)
 
-    class Billing(Leader, election=election.in_database("billing", url), every=1):
+    class Billing(Leader, election=election.in_database("billing", url, ttl), every=1):
         def handle_tick(self, state: None) -> None:
             bill_through_pool(engine)
 
@@ -86,12 +91,14 @@ def under_otpy(url: str, is_fenced: bool = True) -> None:
 
 
 VARIANTS: dict[str, Callable[[str], None]] = {
-    "the lock above": under_lock,
-    "the lock without timeouts": partial(under_lock, old="'5s'", new="0"),
-    "a lock for each transaction": partial(under_lock, old="advisory_", new="advisory_xact_"),
+    "the lock above": partial(under_lock, {}),
+    "the lock with timeouts of 1 s": partial(under_lock, SHORT_TIMEOUTS),
+    "the lock without timeouts": partial(under_lock, {"'5s'": "0"}),
+    "a lock for each transaction": partial(under_lock, {"advisory_": "advisory_xact_"}),
     "the lock beside a pool": beside_lock,
     "the lock beside a pool with timeouts": partial(beside_lock, options=TIMEOUTS),
     "otpy with the fence": under_otpy,
+    "otpy with the fence and `ttl=1`": partial(under_otpy, ttl=1),
     "otpy without the fence": partial(under_otpy, is_fenced=False),
 }
 
