@@ -13,7 +13,7 @@ from urllib.parse import unquote
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from otpy._stores.host_options import is_port, listed_hosts, split_port
+from otpy._stores.host_options import has_bad_port, is_port, listed_hosts, split_port
 from otpy._stores.postgres import SCHEME
 from otpy._stores.route import Host, is_socket_path
 from otpy._stores.server_url import parsed
@@ -48,6 +48,7 @@ class Conninfo:
     text: str
     params: list[Params]
     hosts: list[Host]
+    has_bad_port: bool  # whether a ``host=`` in the URL has an invalid port
 
 
 class _Server(NamedTuple):
@@ -207,4 +208,5 @@ def _parse(conninfo: str) -> Conninfo:
         for server in servers
     ]
     hosts = [(p.get("hostaddr") or p.get("host", ""), int(p.get("port", 5432))) for p in params]
-    return Conninfo(conninfo, params, hosts)
+    written = listed_hosts(_query_values(conninfo, "host"))
+    return Conninfo(conninfo, params, hosts, any(map(has_bad_port, written)))

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable
 
+from otpy._stores.route import is_socket_path
 from otpy.terms.secrets import trimmed
 
 # A host as it stands before the path of a URL. "::1" and "/cloudsql/p:r:i" do not match.
@@ -20,6 +21,13 @@ def split_port(host: str) -> tuple[str, str]:
     if found is None:
         return host, ""
     return found["literal"] or found["name"], found["port"] or ""
+
+
+def has_bad_port(host: str) -> bool:
+    """Return whether a host is written as "name:port", but with something else for the port."""
+    _, _, port = host.rpartition(":")
+    has_port = host.count(":") == 1 or "]:" in host
+    return has_port and not is_port(port) and not is_socket_path(host)
 
 
 def is_port(text: str) -> bool:

@@ -141,6 +141,22 @@ def test_a_host_that_is_down_is_skipped(node, servers, store, kind, base):
     assert election.leader(kind("several hosts", url), PATIENT) is None
 
 
+@pytest.mark.parametrize("host", ["a", "a:1", "a:", "::1", "[::1]", "[::1]:1", "/run/a:b"])
+def test_a_correct_host_draws_no_warning(host):
+    assert not conninfo_of(f"postgresql:///shop?host={host}&host=b").has_bad_port
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1:5432x", "127.0.0.1:543210", "[::1]:5432/shop"])
+def test_a_mistyped_port_is_reported_once_while_postgres_works(
+    node, database_servers, caplog, host
+):
+    port = database_servers("postgres").port
+    url = f"postgresql://postgres@:{port}/postgres?host={host}&host=127.0.0.1"
+    for _ in range(2):
+        assert election.leader(Postgres("mistyped port", url), PATIENT) is None
+    eventually(lambda: caplog.text.count("whose port is not a number") == 1)
+
+
 class Order(GenServer):
     row = horde.Row("orders", lambda status: {"status": status})
 
