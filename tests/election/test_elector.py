@@ -30,6 +30,7 @@ class Server(MemoryServer):
         self.fault = None  # a function that runs before each request
         self.delay = 0.0  # seconds that each reply takes
         self.requests = []
+        self.watches = 0
 
 
 def faulty(method):
@@ -56,6 +57,10 @@ class FaultyStore(MemoryStore):
 class Faulty(Memory):
     def store(self, candidate, now):
         return FaultyStore(self, candidate, now)
+
+    def watch(self, candidate, now):
+        self.server.watches += 1
+        return super().watch(candidate, now)
 
 
 class WithoutTtl(Faulty):
@@ -144,6 +149,31 @@ def test_one_failed_renewal_does_not_cost_the_term(sim, server, start, fault):
     assert lease.valid()
 
 
+def test_a_requester_that_has_died_is_replaced_at_once(sim, server, start):
+    start(A)
+    server.fault = crash
+    sim.let_pass(1.0)  # until just after the first renewal
+    assert server.requests == ["acquire", "renew", "renew"]
+
+
+def test_each_outage_replaces_the_watcher_once(sim, server, start):
+    start(A)
+    for outages in (1, 2):
+        for fault in (refusal, None):
+            server.fault = fault
+            sim.let_pass(TTL)
+        assert server.watches == 1 + outages
+
+
+def test_nothing_of_an_elector_outlives_its_candidate(sim, start):
+    before = {*sim.nodes[A].procs}
+    pid, _ = start(A)
+    sim.call(A, gen_server.stop, pid)
+    sim.let_pass(1.0)
+    assert {*sim.nodes[A].procs} == before
+    assert not list(sim.nodes[A].listings["election"](False))
+
+
 @pytest.mark.parametrize(("has_isolated_task", "margin"), [(False, 0.0), (True, 0.5)])
 def test_a_term_ends_on_time_while_a_request_hangs(sim, server, start, has_isolated_task, margin):
     pid, (lease,) = start(A)
@@ -205,6 +235,24 @@ def test_a_renewal_that_fails_during_a_resignation_does_not_undo_it(
     waited = sim.wait(lambda: bool(next_leases), TTL)
     assert waited > min(busy, 3.0) - 0.1
     assert len(leases) == 1
+
+
+def test_a_withdrawal_that_was_given_up_leaves_the_next_term_alone(sim, server, start):
+    rival, _ = start(B)
+    _, leases = start(A)
+    sim.nodes[A].readiness.enter("draining")
+
+    def slow_lookup():
+        if server.requests[-1] == "holder":
+            server.fault = None
+            process.sleep(TTL)
+
+    server.fault = slow_lookup
+    sim.call(B, gen_server.stop, rival)
+    sim.wait(lambda: server.fault is None)
+    sim.nodes[A].readiness.enter("ready")
+    sim.let_pass(2 * TTL)
+    assert [lease.valid() for lease in leases] == [True]
 
 
 def test_a_lone_elected_child_starts_again_after_its_hanging_process_was_killed(sim, server):
