@@ -85,10 +85,13 @@ def crash():
 
 
 class Job(Leader):
-    def elected(self, leases, lease):
-        leases.append(lease)
+    def elected(self, received, lease):
+        received.append(lease)
 
-    def handle_cast(self, work, leases):
+    def handle_info(self, message, received):
+        received.append(message)
+
+    def handle_cast(self, work, received):
         work()
 
 
@@ -104,7 +107,7 @@ def server(sim):
 
 @pytest.fixture
 def start(sim, server):
-    """Start a candidate; return its pid, and the list that gets its leases."""
+    """Start a candidate; return its pid, and the list that gets its leases and messages."""
 
     def start_on(node, kind=Faulty, **options):
         job = type("Job", (Job,), {}, election=kind("job", server, TTL), **options)
@@ -277,3 +280,17 @@ def test_a_leader_without_a_ttl_notices_a_loss_that_overtakes_its_grant(sim, ser
     sim.call(A, lose, WithoutTtl("job", server))
     sim.let_pass(4.0)
     assert [lease.valid() for lease in leases] == [False]
+
+
+def test_an_observer_and_the_log_learn_of_each_term(sim, start, caplog):
+    caplog.set_level("INFO", "otpy.election")
+    pid, _ = start(A)
+    _, changes = start(B, candidate=False)
+    sim.call(A, election.resign, pid)
+    sim.let_pass(TTL)
+    assert [change.leader for change in changes] == [pid, None, pid]
+    assert [one.message for one in caplog.records if one.name == "otpy.election"] == [
+        "a@sim leads 'job' with token 1",
+        "a@sim no longer leads 'job' (resigned)",
+        "a@sim leads 'job' with token 2",
+    ]
