@@ -294,3 +294,37 @@ def test_an_observer_and_the_log_learn_of_each_term(sim, start, caplog):
         "a@sim no longer leads 'job' (resigned)",
         "a@sim leads 'job' with token 2",
     ]
+
+
+@pytest.mark.parametrize("has_led", [False, True])
+def test_a_candidate_that_starts_during_a_drain_gets_only_one_chance(sim, server, start, has_led):
+    sim.nodes[A].readiness.enter("draining")
+    leader, _ = start(A if has_led else B)
+    if has_led:
+        sim.call(A, election.resign, leader)
+    else:
+        start(A)
+        sim.call(B, gen_server.stop, leader)
+    sim.let_pass(2 * TTL)
+    assert server.last_token == 1
+
+
+@pytest.mark.parametrize("earlier_term", ["own", "another's", None])
+def test_a_crash_in_elected_spares_the_tree_only_at_a_takeover(sim, server, start, earlier_term):
+    class Broken(Leader, election=Faulty("job", server, TTL)):
+        def elected(self, state, lease):
+            if earlier_term == "own" and lease.token == 1:
+                return election.resign()
+            server.fault = slow_release  # so the restarted candidate meets this one's key
+            raise KeyError("FEED_URL")
+
+    def slow_release():
+        process.sleep(0.5 if server.requests[-1] == "release" else 0.0)
+
+    rival = start(B)[0] if earlier_term == "another's" else None
+    begin(sim, A, Broken, max_restarts=0 if earlier_term else 1)
+    if rival is not None:
+        sim.call(B, gen_server.stop, rival)
+    sim.let_pass(TTL)
+    assert server.fault is slow_release
+    assert bool(sim.call(A, process.whereis, "tree")) == bool(earlier_term)
