@@ -35,7 +35,7 @@ from otpy.terms.errors import (
     StoreError,
     StoreRefused,
 )
-from otpy.terms.messages import GroupJoin, GroupLeave, NameFree
+from otpy.terms.messages import Down, GroupJoin, GroupLeave, NameFree
 from otpy.terms.names import Global, pid_to_stored
 from otpy.terms.pid import Pid, Ref
 from otpy.terms.texts import shown
@@ -252,7 +252,7 @@ class PgStore(Store[bool]):
 
 
 class PgWatch(Watch):
-    """The wait for a change of the group."""
+    """The wait for a change of the group, or for the end of the scope that holds it."""
 
     def __init__(self, election: Pg) -> None:
         self.election = election
@@ -260,14 +260,20 @@ class PgWatch(Watch):
 
     def wait(self, seconds: float) -> bool:
         if self.ref is None:
+            scope = process.monitor(self.election.scope)
             try:
                 self.ref, _ = pg.monitor(self.election.name, scope=self.election.scope)
             except CallExit:
+                process.demonitor(scope, flush=True)
                 process.sleep(min(seconds, 1.0))  # the scope does not run at the moment
                 return False
             return True
         try:
-            process.receive(GroupJoin, GroupLeave, timeout=seconds)
+            message = process.receive(GroupJoin, GroupLeave, Down, timeout=seconds)
         except ReceiveTimeout:
             return False
+        if isinstance(message, Down):
+            self.ref = None
+            # The candidate would start the scope again, so let the scope's supervisor go first.
+            process.sleep(min(seconds, RETRY_PAUSE))
         return True

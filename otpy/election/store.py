@@ -104,13 +104,16 @@ class LocalWatch(Watch):
 
     def wait(self, seconds: float) -> bool:
         until = process.monotonic_time() + seconds
-        while (holder := self.holder()) == self.seen:
+        while not self._is_news(holder := self.holder()):
             left = until - process.monotonic_time()
             if left <= 0:
                 return False
             process.sleep(min(POLL_INTERVAL, left))
         self.seen = holder
         return True
+
+    def _is_news(self, holder: object) -> bool:
+        return holder != self.seen
 
 
 @dataclass(frozen=True, repr=False)

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from otpy.crdt.values import stored_key
+from otpy.election._elector import Elections
 from otpy.election.store import (
     Acquired,
     Holder,
@@ -51,7 +52,7 @@ class Horde(StoreElection):
         return HordeStore(self, pid_of(candidate), now)
 
     def watch(self, candidate: str, now: Now) -> LocalWatch:
-        return LocalWatch(self.leads)
+        return HordeWatch(self, pid_of(candidate))
 
     def leads(self) -> Pid | None:
         """Return the pid of the leader as far as this node knows, or None if nobody leads."""
@@ -98,3 +99,18 @@ class HordeStore(Store[bool]):
     def holder(self, timeout: float) -> Holder | None:
         pid = self.election.leads()
         return None if pid is None else Holder(pid_to_stored(pid), None)
+
+
+class HordeWatch(LocalWatch):
+    """The wait for another holder of the registry's key."""
+
+    def __init__(self, election: Horde, pid: Pid) -> None:
+        super().__init__(election.leads)
+        self.pid = pid
+
+    def _is_news(self, holder: object) -> bool:
+        # The candidate may have won and lost the key between two polls that show the same holder.
+        # There is no ttl that would end its term then.
+        elector = current().node.own(Elections).electors.get(self.pid)
+        leads = elector is not None and elector.candidate.term is not None
+        return super()._is_news(holder) or (leads and holder != self.pid)
