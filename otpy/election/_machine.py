@@ -56,7 +56,7 @@ from otpy.election._messages import (
     TermRecord,
     Why,
 )
-from otpy.global_._machines.lease import MARGIN_SHARE
+from otpy.global_._machines.lease import stop_margin
 from otpy.terms._doubling import Doubling
 from otpy.terms.errors import StoreError, StoreRefused
 
@@ -71,7 +71,6 @@ RESIGNED_PAUSE = 1.0  # seconds in which another candidate can be elected
 GRACE = 0.25  # the share by which a request may exceed its time before its process is killed
 START_TIMEOUT = 1.0  # seconds for which the start of a candidate waits for the first answer
 OBSERVER_INTERVAL = 0.5  # seconds between polls while nobody leads, or a poll is local
-LONGEST_MARGIN = 0.5  # seconds; an OS process gets no more after a lost term
 
 FOREVER = float("inf")
 
@@ -403,7 +402,7 @@ class Campaign:
 
     def _margin(self, has_isolated_task: bool) -> float:
         """Return the seconds by which a term ends early, so that an isolated task can clean up."""
-        return min(LONGEST_MARGIN, MARGIN_SHARE * self.candidate.ttl) if has_isolated_task else 0.0
+        return stop_margin(self.candidate.ttl) if has_isolated_task else 0.0
 
     def _finish_start(self, refusal: StoreRefused | None = None) -> list[Effect]:
         if self.start_until == FOREVER:

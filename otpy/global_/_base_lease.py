@@ -40,12 +40,13 @@ class Lease:
     ``election.fence`` does not cover. Neither of them waits.
     """
 
-    __slots__ = ("_assigned_token", "_now", "_term", "name")
+    __slots__ = ("_assigned_token", "_margin", "_now", "_term", "name")
 
     def __init__(self, name: Any, term: Grant, now: Callable[[], float]) -> None:
         self.name = name
         self._term = term
         self._now = now
+        self._margin = 0.0  # its last seconds, in which an OS process may clean up
         self._assigned_token: int | NoToken | None = None
 
     def __repr__(self) -> str:

@@ -15,7 +15,7 @@ from otpy.global_._base_lease import NoToken as NoToken
 from otpy.global_._lease_candidates import SERVER, Candidacy
 from otpy.global_._lease_server import LeaseRestarter
 from otpy.global_._lease_store import Folder, LeaseStore, StoredLeases, UnusableStateDir
-from otpy.global_._machines.lease import HOLDING
+from otpy.global_._machines.lease import HOLDING, stop_margin
 from otpy.global_._machines.lease_holders import Holders
 from otpy.runtime._current import check_may_wait, current
 from otpy.runtime._role import note_global_name
@@ -72,6 +72,7 @@ class Lease(_base_lease.Lease):
     def __init__(self, node: Node, contest: Candidacy) -> None:
         super().__init__(contest.candidate.name, contest, node.clock.boottime)
         self._candidacy = contest
+        self._margin = stop_margin(contest.candidate.lease)
 
     def __repr__(self) -> str:
         candidate = self._candidacy.candidate

@@ -77,6 +77,11 @@ class NameTerm(Term):
             return inf
         return float(lease.until)
 
+    def lease_margin(self) -> float:
+        margin = 0.0 if self.latest_lease is None else float(self.latest_lease._margin)
+        # A holder that lives on without its lease keeps its command, so it has to step down first.
+        return margin if self.stands_by else margin / 2
+
     def check(self) -> None:
         is_watched = self.stands_by and isinstance(self.given, Global)
         if is_watched and self.loss is None and not self._has_global_name():

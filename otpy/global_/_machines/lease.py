@@ -74,6 +74,12 @@ RENEW_SHARE = 1 / 4  # the share of a lease between two renewals; also the timeo
 MARGIN_SHARE = 1 / 10  # left when the holder steps down
 WAITS = Doubling(1 / 100, 1 / 5)  # limits of the random wait between two attempts
 OVER = float("-inf")
+LONGEST_MARGIN = 0.5  # seconds; an OS process gets no more after a lost term
+
+
+def stop_margin(length: float) -> float:
+    """Return the last seconds of a lease of this length, in which an OS process may clean up."""
+    return min(LONGEST_MARGIN, MARGIN_SHARE * length)
 
 
 class Won(msgspec.Struct):

@@ -105,6 +105,10 @@ class Term:
         """Return when its lease expires, by the clock of leases; ``-inf`` once it is given up."""
         return inf
 
+    def lease_margin(self) -> float:
+        """Return the last seconds of its lease, in which a command is asked to stop."""
+        return 0.0
+
     def check(self) -> None:
         """React to the news that the holder may have lost or regained its global name."""
 
