@@ -111,6 +111,7 @@ class Command(
     """
 
     _otpy_may_finish: ClassVar[bool] = True  # False if exit code 0 is a failure too
+    _otpy_keeps_oom_score: ClassVar[bool] = False  # True if the node serves only this program
 
     def __init_subclass__(
         cls, *, stop_signal: int | None = UNSET, **options: Unpack[ProcessOptions]
@@ -130,7 +131,12 @@ class Command(
         env = {**_inherited_variables(), **command.env, **_token_variable()}
         try:
             code, has_left_programs = isolation.commands().run(
-                command.title, command.args, env, command.cwd, cls._otpy_stop()
+                command.title,
+                command.args,
+                env,
+                command.cwd,
+                cls._otpy_stop(),
+                cls._otpy_keeps_oom_score,
             )
         except OSError as error:
             hint = "; give each argument its own item" if " " in command.args[0] else ""

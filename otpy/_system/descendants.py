@@ -2,11 +2,14 @@
 
 import os
 import subprocess
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+from otpy._system import clocks
 from otpy._system.processes import LINUX, PS_TIMEOUT, children_of, marked_by, status_fields
+from otpy._system.signals import process_exists
 
 # The positions of some fields in ``status_fields``.
 STATE, PARENT, GROUP, THREADS = 0, 1, 2, 17
@@ -46,6 +49,54 @@ def orphans() -> set[int]:
         group = {pid: status for pid, status in _by_ps().items() if status.group == me}
         found = {pid for pid, status in group.items() if status.parent not in group}
     return found - {me}
+
+
+def adopted() -> set[int]:
+    """Return the children of a process that has called ``adopt_orphans``, until it reaps them.
+
+    Other systems than Linux adopt nothing, so there this returns the ``orphans``.
+    """
+    return set(children_of(os.getpid())) if LINUX else orphans()
+
+
+def below(root: int, skips: Callable[[int], bool] = lambda _: False) -> list[int]:
+    """Return the running descendants of a process, parents first. Linux only.
+
+    ``skips`` selects children that are left out with their descendants. If ``root`` adopts orphans
+    and reaps none meanwhile, an empty list proves that no other descendant runs.
+    """
+    seen: set[int] = set()
+    # A process that ends during the search leaves its children to ``root``, so look there again.
+    while found := [pid for pid in children_of(root) if pid not in seen and not skips(pid)]:
+        seen.update(found)
+        for pid in found:  # the loop appends to this list
+            found += children_of(pid)
+        if alive := [pid for pid in dict.fromkeys(found) if _by_proc([pid]) or _is_hidden(pid)]:
+            return alive
+    return []
+
+
+def await_end(pid: int, seconds: float) -> None:
+    """Wait until any OS process has ended, or until the time is over."""
+    until = clocks.monotonic() + seconds
+    while running([pid]) and clocks.monotonic() < until:
+        time.sleep(POLL_INTERVAL)
+
+
+def send(pid: int, number: int) -> bool:
+    """Send a signal to a process that may have ended; return False if that is not permitted."""
+    try:
+        os.kill(pid, number)
+    except PermissionError:
+        return False
+    except ProcessLookupError:
+        pass
+    return True
+
+
+def _is_hidden(pid: int) -> bool:
+    """Return whether ``/proc`` hides a process of another user, as under ``ProtectProc=``."""
+    return not os.path.exists(f"/proc/{pid}/stat") and process_exists(pid)
 
 
 def _by_proc(pids: Iterable[int]) -> dict[int, Status]:

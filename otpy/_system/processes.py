@@ -5,6 +5,7 @@ import re
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -76,7 +77,12 @@ def children_of(parent: int) -> list[int]:
     """Return the children of a process, including those that it has not reaped. Linux only."""
     if not LINUX:
         return []
-    if files := list(Path(f"/proc/{parent}/task").glob("*/children")):  # not on every kernel
+    try:
+        threads = os.listdir(f"/proc/{parent}/task")
+    except OSError:  # it has ended
+        return []
+    if os.path.exists("/proc/thread-self/children"):  # not on every kernel
+        files = (f"/proc/{parent}/task/{thread}/children" for thread in threads)
         return [int(pid) for file in files for pid in kernel_file(file).split()]
     found: list[int] = []
     for pid in filter(str.isdecimal, os.listdir("/proc")):
@@ -84,6 +90,23 @@ def children_of(parent: int) -> list[int]:
             if int(status_fields(pid)[1]) == parent:
                 found.append(int(pid))
     return found
+
+
+def reap_children() -> Iterator[tuple[int, int]]:
+    """Reap the children that have ended, and yield the pid and the exit code of each."""
+    while True:
+        try:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+        except ChildProcessError:
+            return
+        if pid == 0:
+            return
+        yield pid, os.waitstatus_to_exitcode(status)
+
+
+def name_of(pid: int) -> str:
+    """Return the short name of a process's program, or "" if that is unknown. Linux only."""
+    return os.fsencode(kernel_file(f"/proc/{pid}/comm")).decode(errors="replace").strip()
 
 
 def mark_descendants() -> None:
@@ -128,7 +151,12 @@ def adopt_orphans() -> None:
 
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent ends. Linux only."""
-    prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    signal_at_end_of_parent(signal.SIGKILL)
+
+
+def signal_at_end_of_parent(number: int) -> None:
+    """Choose the one signal that this process gets when its parent ends. Linux only."""
+    prctl(PR_SET_PDEATHSIG, number)
 
 
 def prepare_program() -> None:

@@ -31,12 +31,16 @@ def spare_signals() -> tuple[int, ...]:
     return (first + 17, first + 18) if first else existing("SIGURG", "SIGWINCH")
 
 
+def fault_signals() -> tuple[int, ...]:
+    """Return the signals of which a program dies when it crashes."""
+    return existing("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")
+
+
 def stop_signals() -> set[int]:
     """Return the signals that can ask isolated code to stop."""
     of_system = existing("SIGKILL", "SIGSTOP", "SIGCONT", "SIGCHLD", "SIGPIPE")
-    of_faults = existing("SIGSEGV", "SIGBUS", "SIGFPE", "SIGILL", "SIGABRT")
     of_fork_server = (*existing("SIGVTALRM"), *spare_signals())
-    return set(map(int, signal.valid_signals())) - {*of_system, *of_faults, *of_fork_server}
+    return set(map(int, signal.valid_signals())) - {*of_system, *fault_signals(), *of_fork_server}
 
 
 def described(number: int) -> tuple[str, str | None]:

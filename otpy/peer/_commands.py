@@ -1,6 +1,6 @@
 """Programs of the operating system: the current process runs one below a child OS process.
 
-The child loads no code of the user. It starts the program, passes a stop on, and reports the end.
+The child starts the program, passes a stop on, and reports the end (``_command_parent.py``).
 """
 
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ class Exit(NamedTuple):
     """The end of a program. ``code`` is minus the number of the signal that killed it."""
 
     code: int
-    has_left_programs: bool
+    has_left_programs: bool  # True if it has left programs behind, which have been killed
 
 
 def prepare(node: Node) -> None:
@@ -28,7 +28,12 @@ def prepare(node: Node) -> None:
 
 
 def run(
-    title: str, args: Sequence[str], env: dict[str, str], cwd: str | None, stop: StopSignal
+    title: str,
+    args: Sequence[str],
+    env: dict[str, str],
+    cwd: str | None,
+    stop: StopSignal,
+    keeps_oom_score: bool,
 ) -> Exit:
     """Run a program, which reports call ``title``, and return how it has ended.
 
@@ -42,6 +47,11 @@ def run(
         raise ProcessExit(error.reason) from None
     program.doing = lambda: f"Command: {title}"
     try:
-        return Exit(*program.request("command", (), pack((args, env, cwd))).value.open())
+        answer = program.request("command", (), pack((args, env, cwd, keeps_oom_score)))
+        code, has_left_programs = answer.value.open()
+        if has_left_programs:
+            program.kill()
+            program.join()
     finally:
         program.finish()
+    return Exit(code, has_left_programs and not program.has_survivors)

@@ -3,6 +3,7 @@
 import json
 import os
 import select
+import signal
 import socket
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from contextlib import suppress
 from typing import Any, Literal, NamedTuple
 
 from otpy.behaviours.isolation import pinned, pinned_file, require_python
+from otpy.peer._sweeps import Survivor
 from otpy.peer._wire import NOTHING, Packed, Wire, pack
 
 # Relies on internals of CPython: ``subprocess._args_from_interpreter_flags``. Without that
@@ -32,6 +34,7 @@ class Ending(NamedTuple):
 
     code: int
     cause: Cause
+    survivors: Sequence[Survivor] = ()  # descendants that could not be killed
 
 
 class ForkServer:
@@ -135,7 +138,7 @@ class ForkServer:
 
 
 class Forked:
-    """A child of the fork server. The server kills it when this object is closed or dropped."""
+    """A child of the fork server. The server ends it when this object is closed or dropped."""
 
     def __init__(self, pid: int, status: Wire, server: int) -> None:
         self.pid = pid
@@ -144,7 +147,7 @@ class Forked:
 
     def kill(self) -> None:
         """Have the child killed, without waiting. This never hits a process that got its pid."""
-        self.status.shut_down(socket.SHUT_WR)
+        self.signal_after((0.0, signal.SIGKILL))
 
     def signal_now(self, number: int) -> None:
         """Send the child a signal, which is pending there when this returns."""
@@ -154,13 +157,17 @@ class Forked:
 
     def signal_after(self, *alarms: tuple[float, int]) -> None:
         """Have the child get each signal after so many seconds, if it still runs then."""
-        with suppress(OSError):  # it has ended, or is being killed
-            self.status.send([(seconds, int(number)) for seconds, number in alarms])
+        with suppress(OSError):  # it has ended
+            self.status.send(("alarms", *((seconds, int(number)) for seconds, number in alarms)))
 
-    def kill_at(self, when: float) -> None:
-        """Have the child killed at this ``time.monotonic``, unless a later call moves that time."""
-        with suppress(OSError):  # it has ended, or is being killed
-            self.status.send([(when, None)])
+    def expire_at(self, when: float, margin: float) -> None:
+        """Have the child killed at this ``time.monotonic``, unless a later call moves that time.
+
+        With a ``margin``, it is asked to stop so many seconds before. It also has that long to stop
+        if this program dies, but never longer than until ``when``.
+        """
+        with suppress(OSError):  # it has ended
+            self.status.send(("lease", when, margin))
 
     def ends_within(self, timeout: float | None) -> bool:
         """Wait until the child or the server has ended; return False after ``timeout`` seconds."""
@@ -169,7 +176,8 @@ class Forked:
 
     def wait(self, timeout: float | None = None) -> Ending:
         """Wait until the child has ended. Raises ``OSError`` if the server has ended first."""
-        return Ending(*_answer(self.status, self._server, timeout))
+        code, cause, *survivors = _answer(self.status, self._server, timeout)
+        return Ending(code, cause, tuple(Survivor(*one) for one in survivors))
 
     def close(self) -> None:
         """Forget the child."""

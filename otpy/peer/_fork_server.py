@@ -3,15 +3,21 @@
 It has a single thread and loads no code of the user, so it may fork; a program with a node may not.
 It also watches its children from outside, whatever they or the program do:
 
-- Each child has a status socket, on which the program orders signals for it. The server kills the
-  child when the program shuts that socket down, and writes to it how the child has ended.
-- The server kills all children and ends when the program ends, for any reason.
+- Each child has a status socket, on which the program orders signals for it and reports its lease.
+  The server writes to that socket how the child has ended.
+- The server ends all children, and then itself, when the program ends for any reason.
+- A child is killed when its lease expires. A command is asked to stop a moment earlier, and has the
+  same moment if the program dies, because a relay such as sudo cannot pass SIGKILL on.
 - A contained child leads a process group, which is killed when the child ends. On Linux the server
-  also adopts its orphans, reaps them, and kills them with it even if they have left the group.
+  also kills the descendants that have left the group, before it reports the end.
 
-To show the server whose descendant an orphan is, each child writes its pid into ``RLIMIT_LOCKS``.
-Linux passes that limit on to descendants, but does not enforce it. An orphan that has lost this
-mark ends with the last child.
+The child of a command adopts its own orphans, so the server suspends it and kills what is below it
+first. Isolated code would not expect children that it has not started, so the server adopts its
+orphans. To show whose they are, each child writes its pid into ``RLIMIT_LOCKS``, a limit that Linux
+passes on but does not enforce. An orphan that has lost this mark ends with the last child that it
+may belong to, or with a command's child that somebody else has killed.
+
+The server never waits for a contained child, because that would delay the lease of another.
 """
 
 import gc
@@ -20,15 +26,16 @@ import select
 import signal
 import socket
 import sys
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
 from otpy._system import clocks, processes
 from otpy._system.signals import spare_signals
 from otpy.peer._fork_client import Cause
+from otpy.peer._sweeps import SWEEP_INTERVAL, Survivor, Sweep, print_survivors
 from otpy.peer._wire import Frame, Wire
 
 # Relies on internals of CPython: the garbage collector leaves frozen objects alone. If that
@@ -38,10 +45,8 @@ PARENT_INTERVAL = 0.25  # seconds between two checks that the program lives
 MEMORY_INTERVAL = processes.USAGE_INTERVAL  # seconds between two checks of ``max_memory``
 DUMP_TIMEOUT = 1.0  # seconds for a child that has exceeded a limit to write its traceback and end
 OOM_WINDOW = 5.0  # seconds for which a kill by the kernel may explain the end of a child
-STRAY_TIMEOUT = 2.0  # seconds for the descendants of a child to end
-STRAY_INTERVAL = 0.001  # seconds between two checks whether they have
 DUMP_SIGNAL = signal.SIGVTALRM  # a child writes its traceback and ends; programs rarely use it
-# With the first a child's callback gets ``ProcessExit``; the second ends the wait for its threads.
+# The first interrupts a child's callback or stops its command; the second ends a wait for threads.
 INTERRUPT_SIGNAL, LAST_SIGNAL = spare_signals()
 IGNORED = (signal.SIGINT, signal.SIGTERM)  # the program decides when the server ends
 
@@ -71,17 +76,34 @@ def do_nothing(_number: int, _frame: object) -> None:
 
 
 class Child:
-    """A child that runs. ``cause`` is set once it has been signalled for a limit."""
+    """A child whose end is not reported yet. ``cause`` is set once it is signalled for a limit."""
 
-    def __init__(self, pid: int, status: Wire, max_memory: int | None) -> None:
+    def __init__(self, pid: int, status: Wire, max_memory: int | None, is_command: bool) -> None:
         self.pid = pid
         self.status = status
         self.max_memory = max_memory
+        self.is_command = is_command
         self.cause: Cause = None
         self.alarms: list[tuple[float, int]] = []  # when it gets which signal
         self.expires = inf  # when it is killed, unless the program moves that time
+        self.margin = 0.0  # the seconds before that kill in which it may stop in order
+        self.is_awaited = False  # True once the program has ordered its end
         self.killed = False
         self.paused = False
+        self.code: int | None = None  # its exit code, once it is reaped
+        self.survivors: list[Survivor] = []
+
+    @property
+    def expiry_begins(self) -> float:
+        """When the server begins to end it because its lease has not been renewed."""
+        return inf if self.killed or self.cause == "expired" else self.expires - self.margin
+
+    def end_within_margin(self, now: float) -> None:
+        """Set the alarms that end it without the program's help."""
+        kill_time = min(self.expires, now + self.margin)
+        if kill_time > now:
+            self.alarms.append((now, INTERRUPT_SIGNAL))
+        self.alarms.append((kill_time, signal.SIGKILL))
 
 
 class OomKills:
@@ -114,7 +136,9 @@ class Server:
         self.contains = contains
         self.rights = processes.rights(parent)
         self.retired = False  # it forks no more, and ends with its last child
-        self.children: dict[int, Child] = {}  # by pid
+        self.children: dict[int, Child] = {}  # by pid, until they are reaped
+        self.sweeps: dict[Child, Sweep] = {}  # the children whose descendants are being killed
+        self.survivors: set[int] = set()  # descendants that have been given up
         self.watched: dict[int, Child] = {}  # by the descriptor of the status socket
         self.oom_kills = OomKills(processes.oom_kills)
         self.wakeup, self.waker = socket.socketpair()
@@ -131,15 +155,9 @@ class Server:
             self.control.send(())
             due = 0.0
             # It watches its parent, because a forked copy of the program keeps the sockets open.
-            while os.getppid() == self.parent and (self.children or not self.retired):
+            while os.getppid() == self.parent and (self._has_work() or not self.retired):
                 limited = any(child.max_memory for child in self.children.values())
-                interval = MEMORY_INTERVAL if limited else PARENT_INTERVAL
-                ready = {fd for fd, _ in self.poll.poll(1000 * self._ring(interval))}
-                for fd in ready & self.watched.keys():
-                    self._take_alarms(self.watched[fd])
-                if self.wakeup.fileno() in ready:
-                    self.wakeup.recv(4096)
-                    self._reap()
+                ready = self._watch(MEMORY_INTERVAL if limited else PARENT_INTERVAL)
                 if self.control.sock.fileno() in ready:
                     self._obey()
                 if self.contains and clocks.monotonic() >= due:
@@ -147,11 +165,36 @@ class Server:
                     self._check_memory()
 
     def end_children(self) -> None:
-        """Kill all children, and wait until they have ended."""
+        """End all children, and wait until they have ended."""
+        self.poll.unregister(self.control.sock)
+        self._watch(0.0)  # the program may have renewed a lease just before its end
         for child in self.children.values():
-            self._kill(child)
-        while self.children:
-            self._reap(0)
+            self._abandon(child)
+        while self._has_work():
+            self._watch(PARENT_INTERVAL)
+
+    def _has_work(self) -> bool:
+        return bool(self.children or self.sweeps)
+
+    def _watch(self, seconds: float) -> set[int]:
+        """Wait for an event, and do what is due for the children; return the readable sockets."""
+        ready = {fd for fd, _ in self.poll.poll(1000 * min(seconds, self._time_to_next_step()))}
+        for fd in ready & self.watched.keys():
+            self._take_orders(self.watched[fd])
+        if self.wakeup.fileno() in ready:
+            self.wakeup.recv(4096)
+            self._reap()
+        self._ring()
+        self._sweep()
+        return ready
+
+    def _time_to_next_step(self) -> float:
+        now = clocks.monotonic()
+        times = [now + SWEEP_INTERVAL if self.sweeps else inf]
+        for child in self.children.values():
+            times += [when for when, _ in child.alarms]
+            times.append(child.expiry_begins)
+        return max(0.0, min(times) - now)
 
     # Requests of the program.
 
@@ -203,6 +246,9 @@ class Server:
         if hasattr(module, "prepare"):
             module.prepare(plan)
         server = os.getpid()
+        is_command = self.contains and plan.get("is_command", False)
+        # A request to stop a command must stay pending until the child has its handler.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, [INTERRUPT_SIGNAL] if is_command else [])
         try:
             pid = os.fork()
         except OSError as error:
@@ -215,11 +261,12 @@ class Server:
             if self.contains:
                 with suppress(OSError):  # as the child does, because either may be first
                     os.setpgid(pid, pid)
-            child = self.children[pid] = Child(pid, status, max_memory)
+            child = self.children[pid] = Child(pid, status, max_memory, is_command)
             self.watched[status.sock.fileno()] = child
             self.poll.register(status.sock, select.POLLIN)
             self.control.send((pid,))
         finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
             for fd in fds:
                 os.close(fd)
 
@@ -238,8 +285,9 @@ class Server:
                 signal.signal(signal.SIGINT, signal.default_int_handler)
             signal.set_wakeup_fd(-1)
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-            for wire in (self.control, *(child.status for child in self.children.values())):
-                wire.close()
+            for child in (*self.children.values(), *self.sweeps):
+                child.status.close()
+            self.control.close()
             self.wakeup.close()
             self.waker.close()
             module.main(fds, plan)
@@ -255,42 +303,47 @@ class Server:
 
     # Ending a child.
 
-    def _take_alarms(self, child: Child) -> None:
+    def _take_orders(self, child: Child) -> None:
         try:
-            alarms = child.status.receive().head
+            self._take_order(child)
             while child.status.has_data:
-                alarms += child.status.receive().head
+                self._take_order(child)
         except EOFError:
-            self._kill(child)
-            return
-        for seconds, number in alarms:
-            if number is None:
-                child.expires = seconds
-            else:
-                child.alarms.append((clocks.monotonic() + seconds, number))
+            self._abandon(child)
 
-    def _ring(self, wait: float) -> float:
-        """Send the signals that are due; return the seconds to the next, or at most ``wait``."""
+    def _take_order(self, child: Child) -> None:
+        what, *fields = child.status.receive().head
+        if what == "lease":
+            child.expires, child.margin = fields
+        else:
+            child.is_awaited = True
+            child.alarms += [(clocks.monotonic() + seconds, number) for seconds, number in fields]
+
+    def _abandon(self, child: Child) -> None:
+        """End a child whose program has died or forgotten it."""
+        self._unwatch(child)
+        child.end_within_margin(clocks.monotonic())
+
+    def _ring(self) -> None:
+        """Send the signals that are due."""
         now = clocks.monotonic()
         for child in self.children.values():
-            if child.expires > now:
-                wait = min(wait, child.expires - now)
-            elif not child.killed:
+            if child.expiry_begins <= now:
                 child.cause = "expired"
-                self._kill(child)
+                child.end_within_margin(now)
             for when, number in sorted(child.alarms):
-                if when > now:
-                    wait = min(wait, when - now)
-                else:
+                if when <= now:
                     child.alarms.remove((when, number))
-                    child.killed |= number == signal.SIGKILL
-                    os.kill(child.pid, number)
-        return wait
+                    self._signal(child, number)
 
-    def _kill(self, child: Child) -> None:
-        child.killed = True
-        self._unwatch(child)
-        os.kill(child.pid, signal.SIGKILL)  # it is not reaped yet, so the pid is still its own
+    def _signal(self, child: Child, number: int) -> None:
+        if child.killed:
+            return
+        child.killed = number == signal.SIGKILL
+        if child.killed and child.is_command:
+            self.sweeps[child] = Sweep(child.pid)
+            number = signal.SIGSTOP  # it keeps its orphans until the sweep is over
+        os.kill(child.pid, number)  # it is not reaped yet, so the pid is still its own
 
     def _unwatch(self, child: Child) -> None:
         if self.watched.pop(child.status.sock.fileno(), None) is not None:
@@ -305,43 +358,57 @@ class Server:
                     child.alarms += [(now, DUMP_SIGNAL), (now + DUMP_TIMEOUT, signal.SIGKILL)]
         self.oom_kills.age(clocks.monotonic())
 
-    def _reap(self, options: int = os.WNOHANG) -> None:
-        """Report the children that have ended. Without ``WNOHANG``, wait for the first."""
-        while self.children:
-            pid, status = os.waitpid(-1, options)
-            if pid == 0:
-                return
-            options = os.WNOHANG
-            child = self.children.pop(pid, None)
-            if child is not None:
-                self._ended(child, os.waitstatus_to_exitcode(status))
+    def _reap(self) -> None:
+        for pid, code in processes.reap_children():
+            self.survivors.discard(pid)
+            if child := self.children.pop(pid, None):
+                self._ended(child, code)
 
     def _ended(self, child: Child, code: int) -> None:
         self._unwatch(child)
-        if self.contains:
-            with suppress(ProcessLookupError, PermissionError):  # the group is empty
-                os.killpg(child.pid, signal.SIGKILL)
-            self._kill_strays()
+        child.code = code
         if code == -DUMP_SIGNAL and child.max_memory is not None:
             child.cause = "max_memory"  # the child has noticed it first
         elif code == -signal.SIGKILL and not child.killed and self.oom_kills.explain():
             child.cause = "out_of_memory"
-        with suppress(ConnectionError):  # the program does not care
-            child.status.send((code, child.cause))
-        child.status.close()
+        if self.contains:
+            with suppress(ProcessLookupError, PermissionError):  # the group is empty
+                os.killpg(child.pid, signal.SIGKILL)
+            self.sweeps[child] = Sweep(os.getpid(), partial(self._may_outlive, child))
+        else:
+            self._report(child)
 
-    def _kill_strays(self) -> None:
-        """Kill the descendants of children that have ended, and wait for them."""
-        until = clocks.monotonic() + STRAY_TIMEOUT
-        # An orphan without a mark may be any child's, so it ends with the last of them.
-        spared: set[int | None] = {*self.children, None} if self.children else set()
-        while clocks.monotonic() < until:
-            orphans = processes.children_of(os.getpid()) - self.children.keys()
-            strays = [pid for pid in orphans if processes.marked_by(pid) not in spared]
-            if not strays:
-                return
-            for pid in strays:
-                with suppress(PermissionError):  # it runs as another user now
-                    os.kill(pid, signal.SIGKILL)
-                os.waitpid(pid, os.WNOHANG)
-            time.sleep(STRAY_INTERVAL)
+    def _may_outlive(self, ended: Child, pid: int) -> bool:
+        """Return whether a child or an orphan of the server goes on after the end of a child."""
+        if pid in self.children or pid in self.survivors:
+            return True
+        if (origin := processes.marked_by(pid)) is not None:
+            return origin != ended.pid and origin in (*self.children, *(x.pid for x in self.sweeps))
+        if ended.is_command and ended.code and not ended.killed:
+            return False  # the command's orphans have come here, and none of them may go on
+        return not all(child.is_command for child in self.children.values())
+
+    def _sweep(self) -> None:
+        """Go on killing descendants. When those of a child have gone, kill or report that child."""
+        for child in list(self.sweeps):
+            survivors = self.sweeps[child].step()
+            if survivors is None:
+                continue
+            del self.sweeps[child]
+            child.survivors += survivors
+            self.survivors.update(one.pid for one in survivors)
+            if child.code is None:
+                os.kill(child.pid, signal.SIGKILL)
+            else:
+                self._reap()  # a successor may look for the pid of its predecessor
+                self._report(child)
+
+    def _report(self, child: Child) -> None:
+        is_heard = child.is_awaited or child.cause != "expired"  # else the program may be frozen
+        try:
+            child.status.send((child.code, child.cause, *map(tuple, child.survivors)))
+        except ConnectionError:
+            is_heard = False
+        if not is_heard or os.getppid() != self.parent:
+            print_survivors(child.survivors)
+        child.status.close()

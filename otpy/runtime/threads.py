@@ -334,6 +334,10 @@ class OsProcess(Protocol):
     def leave(self) -> None:
         """Ask the OS process to end gracefully, and kill it if it takes too long."""
 
+    def is_killable(self) -> bool:
+        """Return False if it has a descendant that may not be signalled, as behind sudo."""
+        ...
+
     def hold_up(self, work: LingeringWork) -> None:
         """Make ``work`` wait until this OS process has ended."""
 

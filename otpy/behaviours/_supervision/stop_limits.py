@@ -87,13 +87,19 @@ class StopLimits:
         proc = self.node.procs.get(pid)
         is_loss = pid not in self.killed and not self._has_ended(pid)
         dropped = dropped_text(count_messages(proc))
+        verb = "killed" if _is_killable(proc) else "gave up on"
         self.killed.add(pid)
         process.exit(pid, KILL)
         if is_loss and self.deadline.applies_to(self.pid):
             runs = "" if proc is None else f" ({code_of(proc)})"
             after = after or f"{child.spec.shutdown_timeout:g} s, its own limit"
-            text = f"killed {shown_child(child.id)}{runs} after {after}{dropped}"
+            text = f"{verb} {shown_child(child.id)}{runs} after {after}{dropped}"
             self.deadline.report_loss(LOG, text, killed=pid)
+
+
+def _is_killable(proc: Process | None) -> bool:
+    os_process = None if proc is None else proc.os_process
+    return os_process is None or os_process.is_killable()
 
 
 def _takes_all_time(proc: Process | None, child: Child) -> bool:
@@ -123,7 +129,8 @@ def report_late(node: Node, supervisor: Pid, log: Logger, text: str) -> None:
     """Log which process is holding up a tree's stop, and that the tree has missed its deadline."""
     if (proc := awaited(node, supervisor)) is not None:
         dropped = dropped_text(count_messages(proc))
-        cause = f"{shown_process(proc)} has held up the stop, and is killed{dropped}"
+        fate = "killed" if _is_killable(proc) else "given up"
+        cause = f"{shown_process(proc)} has held up the stop, and is {fate}{dropped}"
         node.deadline.report_loss(LOG, cause, killed=proc.pid)
     node.deadline.report_loss(log, text, killed=supervisor)
 

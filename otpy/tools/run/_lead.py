@@ -53,6 +53,7 @@ class Service(Command):
     """A program that is meant to run for ever, so that any exit is reported as a failure."""
 
     _otpy_may_finish = False
+    _otpy_keeps_oom_score = True
 
 
 class LeadProgram(Program):
