@@ -9,7 +9,7 @@ import os
 import re
 import shlex
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, NamedTuple, NoReturn, Required, TypedDict, Unpack
 
@@ -111,7 +111,6 @@ class Command(
     """
 
     _otpy_may_finish: ClassVar[bool] = True  # False if exit code 0 is a failure too
-    _otpy_keeps_oom_score: ClassVar[bool] = False  # True if the node serves only this program
 
     def __init_subclass__(
         cls, *, stop_signal: int | None = UNSET, **options: Unpack[ProcessOptions]
@@ -128,28 +127,17 @@ class Command(
     def run(cls, arg: Any, /) -> None:
         """Run the program, and return when it has exited with code 0."""
         command = Invocation.of(arg)
-        env = {**_inherited_variables(), **command.env, **_token_variable()}
         try:
-            code, has_left_programs = isolation.commands().run(
-                command.title,
-                command.args,
-                env,
-                command.cwd,
-                cls._otpy_stop(),
-                cls._otpy_keeps_oom_score,
-            )
+            code, has_left_programs = command.run(cls._otpy_stop())
         except OSError as error:
             hint = "; give each argument its own item" if " " in command.args[0] else ""
             _fail(command, type_name(error), f"cannot be started: {text_of(error)}{hint}")
-        if code > 0:
-            _fail(command, "ExitCode", f"exited with code {code}")
+        ending = ending_text(code, has_left_programs)
         if code < 0:
-            name, description = described(-code)
-            _fail(command, name, f"was ended by {name} ({description})")
-        finished = f"exited with code 0{IN_BACKGROUND if has_left_programs else ''}"
-        if not cls._otpy_may_finish:
-            _fail(command, "ExitCode", finished)
-        LOG.info("`%s` %s", command.title, finished)
+            _fail(command, described(-code)[0], ending)
+        if code > 0 or not cls._otpy_may_finish:
+            _fail(command, "ExitCode", ending)
+        LOG.info("`%s` %s", command.title, ending)
 
     @classmethod
     def start_link(cls, arg: Any, /) -> Pid:
@@ -213,6 +201,24 @@ class Invocation(NamedTuple):
             return title
         whole = ascii((self.args, sorted(self.env.items()), self.cwd))
         return f"{title} #{hashlib.sha256(whole.encode()).hexdigest()[:DIGEST_LENGTH]}"
+
+    def run(
+        self, stop: isolation.StopSignal, on_exit: Callable[[int], None] | None = None
+    ) -> tuple[int, bool]:
+        """Run the program; return its code, and whether it has left other programs behind."""
+        env = {**_inherited_variables(), **self.env, **_token_variable()}
+        ended: tuple[int, bool] = isolation.commands().run(
+            self.title, self.args, env, self.cwd, stop, on_exit
+        )
+        return ended
+
+
+def ending_text(code: int, has_left_programs: bool) -> str:
+    """Return how a program has ended, as the rest of a sentence that begins with its title."""
+    if code < 0:
+        name, description = described(-code)
+        return f"was ended by {name} ({description})"
+    return f"exited with code {code}{IN_BACKGROUND if has_left_programs and code == 0 else ''}"
 
 
 def line_of(args: Sequence[str]) -> str:

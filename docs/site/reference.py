@@ -42,7 +42,7 @@ from otpy.ra import Machine
 from otpy.terms.values import Duration
 from otpy.testing import plugin
 from otpy.tools import cli
-from otpy.tools.run import _lead, options
+from otpy.tools.run import _lead_options, options
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from tests.across.released import surface
@@ -532,7 +532,7 @@ def commands_page() -> Iterator[str]:
 
 
 # These commands fork before they read their arguments, so their parsers are called directly.
-FORKING = {("run",): options.parse, ("lead",): _lead.parse}
+FORKING = {("run",): options.parse, ("lead",): _lead_options.parse}
 
 
 def parsers(words: tuple[str, ...] = ()) -> Iterator[tuple[tuple[str, ...], Any]]:

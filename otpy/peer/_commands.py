@@ -3,11 +3,13 @@
 The child starts the program, passes a stop on, and reports the end (``_command_parent.py``).
 """
 
-from collections.abc import Sequence
+import os
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from otpy._system.signals import described
 from otpy.behaviours.isolation import StopSignal
-from otpy.peer._program import Program, Programs
+from otpy.peer._program import LOG, Program, Programs
 from otpy.peer._wire import pack
 from otpy.runtime._current import current
 from otpy.runtime.node import Node
@@ -33,10 +35,11 @@ def run(
     env: dict[str, str],
     cwd: str | None,
     stop: StopSignal,
-    keeps_oom_score: bool,
+    on_exit: Callable[[int], None] | None = None,
 ) -> Exit:
     """Run a program, which reports call ``title``, and return how it has ended.
 
+    ``on_exit`` gets the code before the clean-up, during which the caller may still be stopped.
     Raises ``OSError`` if the program cannot be started, and ``ProcessExit`` if it is stopped.
     """
     me = current()
@@ -46,12 +49,29 @@ def run(
     except StartError as error:
         raise ProcessExit(error.reason) from None
     program.doing = lambda: f"Command: {title}"
+    keeps_oom_score = False
     try:
         answer = program.request("command", (), pack((args, env, cwd, keeps_oom_score)))
         code, has_left_programs = answer.value.open()
+        if on_exit is not None:
+            on_exit(code)
         if has_left_programs:
             program.kill()
             program.join()
     finally:
         program.finish()
     return Exit(code, has_left_programs and not program.has_survivors)
+
+
+def forward(node: Node, number: int) -> None:
+    """Send a signal to the program of each command that runs on a node."""
+    for program in list(node.own(Programs).running):
+        if (pid := program.command_pid) is None:
+            continue
+        try:
+            os.kill(pid, number)
+        except ProcessLookupError:
+            pass  # it has just ended
+        except PermissionError:
+            name, _ = described(number)
+            LOG.warning("`%s` did not get %s: it runs as another user", program.command, name)

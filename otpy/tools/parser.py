@@ -6,6 +6,9 @@ from typing import Any, NoReturn
 
 from otpy.terms.secrets import without_any
 
+YES = ("true", "yes", "on", "1")
+NO = ("false", "no", "off", "0")
+
 
 class BaseParser(argparse.ArgumentParser):
     """A parser whose errors quote the command line without its secrets."""

@@ -1,12 +1,13 @@
 """The command ``otpy lead``: ``otpy run`` of one ``Command`` with an election."""
 
-import argparse
+import logging
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
+from typing import Any
 
 from otpy import election, supervisor
-from otpy._command import Command, line_of, words_of
+from otpy._command import Command, Invocation, ending_text, line_of, words_of
 from otpy._stores.address import shown_unknown, unquoted
 from otpy._stores.databases import database_at
 from otpy._stores.redis import is_redis_url
@@ -20,57 +21,89 @@ from otpy.runtime._current import current
 from otpy.runtime.node import Node
 from otpy.terms.backoff import Backoff
 from otpy.terms.errors import BadArgument, StartError
-from otpy.tools.run.options import Options, Parser, for_node, parse_with
-from otpy.tools.run.pipe import Pipe
+from otpy.terms.texts import text_of
+from otpy.tools.run._lead_options import ELECTION_VARIABLE, LEAD_OPTIONS, URLS, LeadParser, parse
+from otpy.tools.run._relay import start_relay
+from otpy.tools.run.options import Options, for_node, misspelt, unusual_paths
+from otpy.tools.run.pipe import ENDED, NOT_STARTED, Pipe
 from otpy.tools.run.program import Program
 
-ELECTION_VARIABLE = "OTPY_ELECTION"
 MAX_NODE_NAME = 60  # characters of the election's name that the node's name begins with
-EXAMPLE = "otpy lead beat -- celery -A shop beat"
-URLS = "the URL of a PostgreSQL, MySQL, SQLite or Redis database that all copies share"
-URL_FLAGS = ("--election", "--database", "--url")  # flags that a user may expect
 # While the copies take turns to fail, each also spends time as a follower. So it takes more than
 # the usual ten seconds without a failure to count as a recovery.
 PAUSES = Backoff(reset_after=60)
-EPILOG = f"""\
-example: {EXAMPLE}
 
-Everything after -- is the program and its arguments. No shell is involved.
 
-Set OTPY_ELECTION to {URLS}.
-It has no option, because ps would show its password to other users. The copies need no cluster.
-They compete with election.in_database(NAME, url), or with Redis(NAME, url).
+class Lead:
+    """The part of a node through which the elected child finds its ``LeadProgram``."""
 
-The program finds the fencing token in OTPY_TOKEN. If it exits, even with code 0, it is started
-again after a pause, and another copy may take over meanwhile. In a stop it gets SIGTERM once, and
-is killed when --shutdown is over. If the lease is lost, it has half a second at most.
-
-The signals, exit codes and other variables are those of otpy run.
-"""
+    program: "LeadProgram"
 
 
 class Service(Command):
     """A program that is meant to run for ever, so that any exit is reported as a failure."""
 
     _otpy_may_finish = False
-    _otpy_keeps_oom_score = True
+
+    @classmethod
+    def _otpy_stop(cls) -> isolation.StopSignal:
+        options = current().node.own(Lead).program.options
+        return super()._otpy_stop()._replace(number=options.stop_signal)
+
+
+class Job(Service, restart="transient"):
+    """The program of ``--once``. Its task returns whatever the code is, which ends the term."""
+
+    @classmethod
+    def run(cls, arg: Any, /) -> None:
+        program = current().node.own(Lead).program
+        assert isinstance(program, OnceProgram)
+        program.run_once(cls._otpy_stop())
 
 
 class LeadProgram(Program):
     """A run of one elected command."""
+
+    child: type[Service] = Service
 
     def __init__(self, options: Options, pipe: Pipe, name: str, args: list[str]) -> None:
         super().__init__(options, pipe)
         self.name = name
         self.args = args
 
+    def warnings(self) -> list[str]:
+        found = [*misspelt(os.environ, LeadParser.options), *unusual_paths(self.options)]
+        if self.options.has_lease_time_flag:
+            found.append("--lease-time has no effect on this election; set its lease with --ttl")
+        return found
+
     def load(self, tree: object) -> object:
         """Check now what a follower would find out only when it is elected."""
         require_fork("it", BadArgument)
-        chosen = _election(self.name, os.environ)
+        chosen = _election(self.name, os.environ, self.options.ttl)
         if why := why_not_executable(self.args[0]):
             raise StartError("not_executable", _shell_mistake(self.args) or why)
-        return lambda: _children(chosen, self.args)
+        if self.options.forward:
+            start_relay(self.options.forward, self.pipe, self._forward)
+        return lambda: self._children(chosen)
+
+    def _children(self, chosen: StoreElection) -> list[ChildSpec]:
+        node = current().node
+        node.own(Lead).program = self
+        # Start the fork server on followers too, because it would delay a takeover by a second.
+        isolation.commands().prepare(node)
+        child = supervisor.child_spec(
+            (self.child, self.args),
+            id=chosen.name,  # the probes show it to anybody, so it must not contain the arguments
+            election=chosen,
+            shutdown="infinity",  # the deadline of the stop is the only limit
+            backoff=PAUSES,
+        )
+        return [child]
+
+    def _forward(self, number: int) -> None:
+        if self.node is not None:
+            isolation.commands().forward(self.node, number)
 
     def leave(self, node: Node) -> None:
         """Also prevent a restart of the program, which may have got the same signal as otpy."""
@@ -78,49 +111,80 @@ class LeadProgram(Program):
         node.own(Claims).leaders.clear()  # a tree that leaves may still restart a known leader
 
 
+class OnceProgram(LeadProgram):
+    """A run with ``--once``, which stops after the first attempt to run the command."""
+
+    child = Job
+
+    def __init__(self, options: Options, pipe: Pipe, name: str, args: list[str]) -> None:
+        super().__init__(options, pipe, name, args)
+        self.command = Invocation.of(args)
+        self.has_begun = False
+        self.start_error: OSError | None = None
+        self.result: int | None = None  # the command's code, if it has finished before any stop
+
+    def run(self, tree: Any) -> int:
+        code = super().run(tree)
+        return code if self.result is None else self.result
+
+    def _run(self, tree: Any) -> int:
+        """Turn an orderly stop into a failure, unless the command has finished."""
+        code = super()._run(tree)
+        if code != 0 or self.result is not None:
+            return code
+        title = f"`{self.command.title}`"
+        if self.start_error is not None:
+            return self._say(NOT_STARTED, f"{title} cannot be started: {text_of(self.start_error)}")
+        step = "finished" if self.has_begun else "started"
+        if self.stopped_by is not None:
+            return self._say(128 + self.stopped_by, f"stopped before {title} had {step}")
+        return self._say(ENDED, f"the term ended before {title} had {step}")
+
+    def run_once(self, stop: isolation.StopSignal) -> None:
+        """Run the command in the elected task, and then stop the node."""
+        if self.has_begun or self.stopping:  # the node may be elected again before it has stopped
+            return
+        self.has_begun = True
+        try:
+            code, has_left_programs = self.command.run(stop, self._record_exit)
+            level = logging.INFO if code == 0 else logging.ERROR
+            self.log.log(level, "`%s` %s", self.command.title, ending_text(code, has_left_programs))
+        except OSError as error:
+            self.start_error = error
+        finally:
+            self.events.put(("finished", None))
+
+    def _record_exit(self, code: int) -> None:
+        # The signal that stops otpy may have reached the program too, and cut its work short.
+        if not self.stopping:
+            self.result = code if code >= 0 else 128 - code
+            self.pipe.report("result", self.result)
+
+
 def lead_command(words: list[str], pipe: Pipe) -> int:
     """Run the program of the command line on one of several copies; return the exit code."""
     options, args = parse(words, os.environ)
+    for option in LEAD_OPTIONS:  # the program may run an ``otpy lead`` of its own
+        os.environ.pop(option.variable, None)
     name = options.target
     options.target = re.sub(r"[^\w-]", "_", name)[:MAX_NODE_NAME]  # the node is named after it
-    return LeadProgram(for_node(options, pipe.node), pipe, name, args).run(None)
+    kind = OnceProgram if options.once else LeadProgram
+    return kind(for_node(options, pipe.node), pipe, name, args).run(None)
 
 
-def parse(words: Sequence[str], environment: Mapping[str, str]) -> tuple[Options, list[str]]:
-    """Return the options and the program of a command line. Raises ``SystemExit`` if wrong."""
-    parser = Parser(
-        prog="otpy lead",
-        usage="otpy lead NAME [OPTIONS] -- PROGRAM ...",
-        description="Run a program on exactly one of the hosts that run this command.",
-        epilog=EPILOG,
-        formatter_class=argparse.RawDescriptionHelpFormatter,
-    )
-    parser.add_argument("target", metavar="NAME", nargs="?", help="the name of the election")
-    end = words.index("--") if "--" in words else len(words)
-    own, args = words[:end], list(words[end + 1 :])
-    if any(word.partition("=")[0] in URL_FLAGS for word in own):
-        parser.error(f"the URL has no option, as ps would show it; set {ELECTION_VARIABLE}")
-    if not args and {"-h", "--help"}.isdisjoint(own):
-        parser.error(f"expected -- and then a program, as in `{EXAMPLE}`")
-    options = parse_with(parser, own, environment, "NAME", f"`{EXAMPLE}`")
-    if "://" in options.target:
-        parser.error(f"NAME is the name of the election; put the URL into {ELECTION_VARIABLE}")
-    return options, args
-
-
-def _election(name: str, environment: Mapping[str, str]) -> StoreElection:
+def _election(name: str, environment: Mapping[str, str], ttl: float) -> StoreElection:
     """Return the election. Raises ``BadArgument``, and ``StoreRefused`` if it lacks its driver."""
     url = unquoted(environment.get(ELECTION_VARIABLE, ""))
     if not url:  # a default would give each host a leader of its own
         state = "empty" if ELECTION_VARIABLE in environment else "not set"
         raise BadArgument(f"{ELECTION_VARIABLE} is {state}; set it to {URLS}")
     if is_redis_url(url):
-        return election.Redis(name, url)
+        return election.Redis(name, url, ttl)
     try:
         database_at(url, "", ELECTION_VARIABLE)
     except BadArgument:
         raise BadArgument(f"{ELECTION_VARIABLE}={shown_unknown(url)}; expected {URLS}") from None
-    return election.in_database(name, url)
+    return election.in_database(name, url, ttl)
 
 
 def _shell_mistake(args: list[str]) -> str | None:
@@ -133,16 +197,3 @@ def _shell_mistake(args: list[str]) -> str | None:
     else:
         return None
     return f"the first word is no program, and no shell reads it; did you mean: -- {line_of(meant)}"
-
-
-def _children(chosen: StoreElection, args: list[str]) -> list[ChildSpec]:
-    # Start the fork server on followers too, because it would delay a takeover by about a second.
-    isolation.commands().prepare(current().node)
-    child = supervisor.child_spec(
-        (Service, args),
-        id=chosen.name,  # the probes show it to anybody, so it must not contain the arguments
-        election=chosen,
-        shutdown="infinity",  # the deadline of the stop is the only limit
-        backoff=PAUSES,
-    )
-    return [child]

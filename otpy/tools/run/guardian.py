@@ -13,6 +13,8 @@ So each program reports its signals, through a socket to which Python's C code w
 interpreter is locked. The process with the most signals says how often a stop was asked for.
 SIGHUP stops a program that neither ignores nor handles it. It never counts as a second signal,
 because a closing terminal sends several.
+
+A signal of ``otpy lead --forward`` has none of these effects; see ``_relay.py``.
 """
 
 import os
@@ -20,6 +22,7 @@ import select
 import signal
 import socket
 import sys
+from contextlib import suppress
 from typing import Any
 
 from otpy._system import clocks
@@ -97,8 +100,13 @@ def name_of(number: int) -> str:
 class Guardian:
     """The programs, and the signals that came for them."""
 
-    def __init__(self, command: str = "otpy run") -> None:
+    def __init__(
+        self, command: str = "otpy run", relayed: frozenset[int] = frozenset(), once: bool = False
+    ) -> None:
         self.command = command
+        self.relayed = relayed  # the signals of --forward
+        self.once = once
+        self.result: int | None = None  # with --once, the code of the command that has finished
         self.members = [Member(1)]
         self.notifier = Notifier(os.environ)
         self.agreed: dict[str, set[int]] = {}  # the nodes that have reported a state to systemd
@@ -121,6 +129,8 @@ class Guardian:
             ignored = handler == signal.SIG_IGN and number not in (*STOPS, signal.SIGQUIT)
             if not ignored and (os.getpid() == 1 or number not in JOB_CONTROL):
                 signal.signal(number, ignore)
+        for number in self.relayed:
+            signal.signal(number, ignore)
 
     def _say(self, text: str) -> None:
         print(f"{self.command}: {text}", file=sys.stderr, flush=True)
@@ -139,6 +149,8 @@ class Guardian:
             running = [member for member in self.members if member.pid]
             if not running and all(member.due is None for member in self.members):
                 signal.set_wakeup_fd(-1)  # its socket is closed with this object
+                if self.result is not None:
+                    return self.result
                 return max(member.code for member in self.members)
             self._wait(running)
             for member in running:
@@ -171,7 +183,7 @@ class Guardian:
         os.close(read)
         pipe = Pipe(inner, member.number, self.notifier, self.command)
         pipe.begin(me, write, {**self.handlers, signal.SIGCHLD: signal.SIG_DFL})
-        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        signal.pthread_sigmask(signal.SIG_SETMASK, {*mask, *self.relayed})
         return pipe
 
     def _wait(self, running: list[Member]) -> None:
@@ -204,6 +216,8 @@ class Guardian:
                     member.reported_code = int(value)
                     if member.reported_code == ORPHANED:  # Python may wait for the orphan's thread
                         member.deadline = clocks.monotonic() + ORPHANED_EXIT_TIME
+                case "result":  # of --once, which stands however the node ends
+                    self.result = int(value)
                 case "hangup":  # is a request to stop for it
                     member.stops_on_hangup = True
                 case "nodes":  # are wanted, of which it is the first
@@ -250,7 +264,9 @@ class Guardian:
         if signal.SIGHUP in numbers:
             discard_failing_output(has_hung_up=True)
         for number in numbers:
-            if number in STOPS:
+            if number in self.relayed:
+                self._relay(number)
+            elif number in STOPS:
                 self.asked.add(number, clocks.monotonic())
                 self.last = number
             elif number == signal.SIGQUIT:
@@ -259,6 +275,12 @@ class Guardian:
                 for member in self.members:
                     if member.pid:
                         os.kill(member.pid, number)
+
+    def _relay(self, number: int) -> None:
+        for member in self.members:
+            if member.pid:
+                with suppress(OSError):  # it has just ended, or is frozen and has a backlog
+                    member.channel.send(bytes([number]))
 
     # Ends.
 
@@ -340,7 +362,7 @@ class Guardian:
                 continue
             if member.budget is None:
                 self._say(f"{name_of(number)}: stopped before the program was loaded")
-                member.end(0)
+                member.end(128 + number if self.once else 0)
                 continue
             if member.deadline == float("inf"):
                 member.deadline = clocks.monotonic() + member.budget

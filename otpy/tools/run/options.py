@@ -44,14 +44,13 @@ from otpy.terms.secrets import trimmed, without_any
 from otpy.terms.texts import suggestion
 from otpy.terms.values import all_in_seconds, is_list, is_tuple
 from otpy.tools.look.text import clean
-from otpy.tools.parser import BaseParser
+from otpy.tools.parser import NO, YES, BaseParser
 from otpy.tools.run.pipe import MISUSED
 
 LOG = logging.getLogger("otpy.run")
 LOOPBACK = "127.0.0.1"
 LEVELS = ("debug", "info", "warning", "error", "critical")
 SYNONYMS = {"warn": "warning", "fatal": "critical"}  # as in ``logging``
-YES, NO = ("true", "yes", "on", "1"), ("false", "no", "off", "0")
 FORMATS = ("text", "json", "raw")
 EPILOG = """\
 exit codes: 0 stopped by a signal or finished, 1 the tree gave up, 2 usage error,
@@ -107,6 +106,12 @@ class Options(argparse.Namespace):
     base_name: str | None = None  # with ``--nodes``, the nodes' common name without the numbers
     pyproject: bool
     exit_on_orphan: bool
+    # Only ``otpy lead`` has the rest.
+    stop_signal: int
+    forward: frozenset[int]
+    ttl: float
+    once: bool
+    has_lease_time_flag: bool
 
 
 # The values. Each function raises ``ValueError`` with what it expected.
@@ -400,9 +405,12 @@ SERVICE_URL = re.compile(r"(tcp|udp|sctp)://")
 class Parser(BaseParser):
     """A parser whose errors are one line."""
 
+    options: tuple[Option, ...] = OPTIONS
+
     def __init__(self, prog: str = "otpy run", **options: Any) -> None:
         super().__init__(prog, **options)
         self.hint = f"'{prog} --help' lists the options"
+        self.given: set[str] = set()  # the flags that the command line has
 
     def fail(self, message: str) -> NoReturn:
         """End the program with exit code 2."""
@@ -431,7 +439,7 @@ def parse_with(
     parser: Parser, words: Sequence[str], environment: Mapping[str, str], target: str, example: str
 ) -> Options:
     """Add the options to a parser that has the argument ``target``, and parse as ``parse`` does."""
-    for option in OPTIONS:
+    for option in parser.options:
         parser.add_argument(
             option.flag,
             metavar=option.metavar,
@@ -439,7 +447,7 @@ def parse_with(
             **option.more,
         )
     words = [trimmed(word) if _is_flag(word) else word for word in words if word != "\r"]
-    words = [_written_out(word, after) for word, after in pairwise([*words, ""])]
+    words = [_written_out(word, after, parser) for word, after in pairwise([*words, ""])]
     # Without this check, argparse would accept --cluster as an abbreviation of --cluster-name.
     if any(word.partition("=")[0] == "--cluster" for word in words):
         parser.error(
@@ -448,11 +456,11 @@ def parse_with(
     options = Options()
     _, unknown = parser.parse_known_args(words, options)
     if unknown:
-        parser.error(_unknown(unknown[0], target, parser.hint))
+        parser.error(_unknown(unknown[0], target, parser))
     options.target = trimmed(options.target or "")
     if not options.target:
         parser.error(f"expected {target}, as in {example}; {parser.hint}")
-    for option in OPTIONS:
+    for option in parser.options:
         given: str | list[str] | None = getattr(options, option.attribute)
         text = " ".join(given) if isinstance(given, list) else given
         source = f"{option.flag} "
@@ -461,6 +469,8 @@ def parse_with(
             if not trimmed(text) or SERVICE_URL.match(text):
                 setattr(options, option.attribute, option.default)
                 continue
+        else:
+            parser.given.add(option.flag)
         value = trimmed(text)
         try:
             is_path = option.convert is folder_of and value
@@ -499,9 +509,9 @@ def _is_flag(word: str) -> bool:
     return trimmed(word).startswith("-") and "=" not in word
 
 
-def _written_out(word: str, after: str) -> str:
+def _written_out(word: str, after: str, parser: Parser) -> str:
     """Return a word without its short forms: ``--hidden``, ``--no-watchdog``, ``--shut``."""
-    switches = [option.flag for option in OPTIONS if option.convert is truth_of]
+    switches = [option.flag for option in parser.options if option.convert is truth_of]
     if word in switches and trimmed(after).lower() not in (*YES, *NO):
         return f"{word}=true"
     if word.startswith("--no-") and (flag := word.replace("no-", "", 1)) in switches:
@@ -511,18 +521,18 @@ def _written_out(word: str, after: str) -> str:
     return f"{found[0]}{equals}{value}" if flag.startswith("--") and len(found) == 1 else word
 
 
-def _unknown(word: str, target: str, hint: str) -> str:
+def _unknown(word: str, target: str, parser: Parser) -> str:
     flag = word.partition("=")[0]
     if not flag.startswith("-"):
         return f"{word!r} is one word too many; expected a single {target}, and options"
-    close = difflib.get_close_matches(flag, [option.flag for option in OPTIONS], 1)
-    return f"there is no option {flag}; {f'did you mean {close[0]}?' if close else hint}"
+    close = difflib.get_close_matches(flag, [option.flag for option in parser.options], 1)
+    return f"there is no option {flag}; {f'did you mean {close[0]}?' if close else parser.hint}"
 
 
-def misspelt(environment: Mapping[str, str]) -> list[str]:
+def misspelt(environment: Mapping[str, str], options: Sequence[Option] = OPTIONS) -> list[str]:
     """Return a warning for each variable whose name is almost that of an option's."""
     others = (*COOKIE_VARIABLES, CLUSTER_VARIABLE, NODE_VARIABLE)
-    known = [*(option.variable for option in OPTIONS), *others]
+    known = [*(option.variable for option in options), *others]
     names = [name.removeprefix("OTPY_") for name in known]
     found: list[str] = []
     for variable, value in sorted(environment.items()):

@@ -2,6 +2,7 @@
 
 import faulthandler
 import os
+import select
 import signal
 import socket
 import threading
@@ -94,6 +95,13 @@ class Pipe:
             self._channel.send(f"{what} {value}".encode())
         except OSError:
             pass  # the guardian has ended, and soon the program will
+
+    def receive_signal(self) -> int:
+        """Wait until the guardian has got a signal of ``--forward``, and return its number."""
+        poll = select.poll()
+        poll.register(self._channel, select.POLLIN)
+        poll.poll()
+        return self._channel.recv(1)[0]
 
     def notify(self, *states: str) -> None:
         """Send states such as "READY=1" to systemd, if the program is a service."""

@@ -100,6 +100,7 @@ class Program(Host):
         self.up = False  # whether the tree has started
         self.loading = True  # while the main thread imports the module
         self.stopping = False
+        self.stopped_by: int | None = None  # the signal that has begun the stop
         # True if the node has not stopped in time. The program then exits after its last log line.
         self.exits_at_once = False
         self.late: dict[Pid, str] = {}  # what still ran when the time for the stop was over
@@ -117,7 +118,7 @@ class Program(Host):
         self.logging.begin(options.log_format, level_of(options))
         self._listen()
         self.pipe.report("handles", options.drain + options.shutdown)
-        for warning in (*misspelt(os.environ), *unusual_paths(options)):
+        for warning in self.warnings():
             LOG.warning(warning)
         try:
             if options.nodes > 1:
@@ -154,6 +155,10 @@ class Program(Host):
                 return self._say(NOT_STARTED, f"--ops {host}:{port}: {error.strerror}")
         threading.Thread(target=self._keep, args=(target, name, node_options), daemon=True).start()
         return self._wait()
+
+    def warnings(self) -> list[str]:
+        """Return the warnings about the options and variables."""
+        return [*misspelt(os.environ), *unusual_paths(self.options)]
 
     def load(self, tree: Any) -> Any:
         """Return the tree to start, or the function that returns it."""
@@ -197,6 +202,7 @@ class Program(Host):
         if self.stopping or number == QUIT:
             return
         self.stopping = True
+        self.stopped_by = number
         if self.loading:
             LOG.info("%s: stopping while the module is loaded", signal.Signals(number).name)
             raise SystemExit(0)
@@ -285,6 +291,8 @@ class Program(Host):
                     self.orphan = what
                     self._note("--exit-on-orphan: stopping")
                     return self._stop(self.options.drain)
+                case "finished":
+                    return self._stop()
                 case "failed":
                     self._stop()
                     return self._failed(what)
