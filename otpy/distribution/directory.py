@@ -46,6 +46,7 @@ LONGEST_FILE_NAME = 200  # characters of a file's name; a longer node name is ha
 MTIME_RESOLUTION = 1.0
 LOCKED = "\n"  # follows an entry whose file is locked
 NO_LOCKS = (errno.ENOLCK, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL)
+FOR_WEB_WORKERS = '. Workers of a web server get one with node="web" of asgi.lifespan'
 
 
 class NoDirectory(NodeError):
@@ -206,8 +207,7 @@ class Directory:
         if holder is not None and (holder.pid, holder.port) != (entry.pid, entry.port):
             raise NodeNameTaken(
                 f"{entry.name} runs already, as process {holder.pid} on port {holder.port}; each "
-                'node needs a name of its own. Workers of a web server get one with node="web" of '
-                "asgi.lifespan"
+                f"node needs a name of its own{FOR_WEB_WORKERS}"
             )
 
     def remove(self, entry: Entry) -> None:

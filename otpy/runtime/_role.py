@@ -1,4 +1,4 @@
-"""A node's role for ``cluster=``: whether it is a service, and whether clustering is off."""
+"""A node's role: whether it is a service, runs the user's code, and may form a cluster."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +20,8 @@ class Role:
         # missing connection matters from then on.
         self.is_service = False
         self.is_apart = False  # True if the node was started with ``cluster="none"``
+        # False under ``otpy lead``, where a message must not advise a change to Python code.
+        self.has_user_code = True
         self.warned: set[Any] = set()
 
 

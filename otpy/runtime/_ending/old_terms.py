@@ -23,6 +23,7 @@ import msgspec
 from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._ending.term import Term
+from otpy.runtime._role import Role
 from otpy.runtime._watch.frames import frames_now, frames_of_job, user_places
 from otpy.runtime._watch.interrupt import frames_of
 from otpy.runtime.logger import logger
@@ -117,7 +118,8 @@ class OldTerms:
             more = f" There are {len(copies)} such copies." if copies[1:] else ""
             problem = Problem(self._node, LOG, ORPHAN_RUNNING, subject, outlives=True)
             self._problems[subject] = problem
-            problem.report(f"{worst.text}.{more} {REMEDY}", worst.level)
+            remedy = f" {REMEDY}" if self._node.own(Role).has_user_code else ""
+            problem.report(f"{worst.text}.{more}{remedy}", worst.level)
 
 
 def _described(code: _Code) -> str:

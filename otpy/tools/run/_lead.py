@@ -16,11 +16,13 @@ from otpy._system.forks import require_fork
 from otpy.behaviours import isolation
 from otpy.behaviours._singleton.claims import Claims
 from otpy.behaviours.child_spec import ChildSpec
+from otpy.distribution.directory import FOR_WEB_WORKERS
 from otpy.election import StoreElection
 from otpy.runtime._current import current
+from otpy.runtime._role import Role
 from otpy.runtime.node import Node
 from otpy.terms.backoff import Backoff
-from otpy.terms.errors import BadArgument, StartError
+from otpy.terms.errors import BadArgument, NodeNameTaken, StartError
 from otpy.terms.texts import text_of
 from otpy.tools.run._lead_options import ELECTION_VARIABLE, LEAD_OPTIONS, URLS, LeadParser, parse
 from otpy.tools.run._relay import start_relay
@@ -90,6 +92,7 @@ class LeadProgram(Program):
     def _children(self, chosen: StoreElection) -> list[ChildSpec]:
         node = current().node
         node.own(Lead).program = self
+        node.own(Role).has_user_code = False
         # Start the fork server on followers too, because it would delay a takeover by a second.
         isolation.commands().prepare(node)
         child = supervisor.child_spec(
@@ -104,6 +107,11 @@ class LeadProgram(Program):
     def _forward(self, number: int) -> None:
         if self.node is not None:
             isolation.commands().forward(self.node, number)
+
+    def _failed(self, error: BaseException) -> int:
+        if isinstance(error, NodeNameTaken):
+            error = NodeNameTaken(str(error).removesuffix(FOR_WEB_WORKERS))
+        return super()._failed(error)
 
     def leave(self, node: Node) -> None:
         """Also prevent a restart of the program, which may have got the same signal as otpy."""
