@@ -148,16 +148,20 @@ class Guardian:
                         return pipe
             running = [member for member in self.members if member.pid]
             if not running and all(member.due is None for member in self.members):
-                signal.set_wakeup_fd(-1)  # its socket is closed with this object
-                if self.result is not None:
-                    return self.result
-                return max(member.code for member in self.members)
+                return self._finish()
             self._wait(running)
             for member in running:
                 self._read_reports(member)
             self._take_signals()
             self._collect()
             self._decide()
+
+    def _finish(self) -> int:
+        """Stop listening for signals, and return the exit code."""
+        for number in self.relayed:  # at its exit, Python would restore their fatal defaults
+            signal.signal(number, signal.SIG_IGN)
+        signal.set_wakeup_fd(-1)  # its socket is closed with this object
+        return max(member.code for member in self.members) if self.result is None else self.result
 
     def _start(self, member: Member) -> Pipe | None:
         """Start a program; return None here, and in the new process its connection."""
