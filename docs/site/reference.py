@@ -515,8 +515,9 @@ def commands_page() -> Iterator[str]:
     """Yield the page of the commands."""
     yield "# Commands"
     yield filled(
-        "`otpy COMMAND --help` prints the same descriptions. After the description of a flag, "
-        "parentheses give its default, and brackets the environment variable that also sets it."
+        "`otpy COMMAND --help` prints the same descriptions, or a summary for `otpy lead`. After "
+        "the description of a flag, parentheses give its default, and brackets the environment "
+        "variable that also sets it."
     )
     found = {" ".join(("otpy", *words)): parser for words, parser in parsers()}
     shared = help_text(found["otpy ls"].epilog)
