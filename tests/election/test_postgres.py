@@ -6,7 +6,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import replace
 
 import psycopg
@@ -22,6 +22,7 @@ from tests.helpers.paths import FORMATS
 from tests.helpers.servers.postgres import Pooler
 from tests.helpers.time_limits import within
 from tests.helpers.waiting import until
+from tests.tools.leading import Hosts
 
 now = SystemClock.boottime
 
@@ -244,6 +245,16 @@ def test_of_two_roles_with_a_schema_each_only_one_makes_a_table(roles):
     assert "the same schema=" in refusal
 
 
+@pytest.mark.linux
+def test_otpy_lead_advises_the_search_path_in_place_of_an_argument(roles, tmp_path):
+    with ExitStack() as stack:
+        hosts = Hosts(tmp_path, stack)
+        other, hosts.url = roles.values()
+        Postgres("job", other).store("other", now).acquire(None, 10.0)
+        copy = hosts.lead("a", "job", "--", "true").prints("the same search_path")
+    assert "schema=" not in copy.text
+
+
 def test_two_roles_share_the_schema_that_they_are_given(server, database, roles):
     schema = 'Shared "100%"'
     (blue,), (green,) = (stores(Postgres("job", url, schema=schema), url) for url in roles.values())
@@ -351,6 +362,17 @@ def test_pgsql_07_a_watch_through_a_pooler_says_that_it_hears_nothing(pooler, na
     one.release(held.session, 5.0)
     assert watch.wait(0.1) is False
     assert "direct= should lead to the server itself" in caplog.text
+
+
+@pytest.mark.linux
+def test_otpy_lead_behind_a_pooler_advises_its_variable(pooler, name, tmp_path):
+    (leader,) = stores(Postgres(name, pooler.url(), ttl=600), "leader")
+    leader.acquire(None, 5.0)
+    with ExitStack() as stack:
+        hosts = Hosts(tmp_path, stack)
+        hosts.url = pooler.url()
+        copy = hosts.lead("a", name, "--", "true").prints("OTPY_ELECTION leads to a pooler")
+    assert "direct=" not in copy.text
 
 
 def test_pgsql_07_notices_pass_a_pooler_that_keeps_sessions(server, name, caplog):

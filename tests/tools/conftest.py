@@ -1,8 +1,12 @@
 """What the tests of ``otpy run`` and of the commands that look at a cluster share."""
 
+from contextlib import ExitStack
+
 import pytest
 
 from tests.helpers.waiting import until
+from tests.peer.stoppers import CLEANS_UP, Journal
+from tests.tools.leading import Hosts
 from tests.tools.looking import Shop
 from tests.tools.running import Running
 
@@ -19,6 +23,22 @@ def run(tmp_path):
     yield start
     for one in started:
         one.close()
+
+
+@pytest.fixture
+def hosts(tmp_path):
+    with ExitStack() as stack:
+        yield Hosts(tmp_path, stack)
+
+
+@pytest.fixture
+def journal(tmp_path):
+    return Journal(tmp_path / "journal")
+
+
+@pytest.fixture
+def loop(journal):
+    return ["--", "sh", "-c", CLEANS_UP, journal.path]
 
 
 @pytest.fixture(scope="module")

@@ -7,71 +7,20 @@ import socket
 import subprocess
 import urllib.error
 import urllib.request
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 
 import pytest
 
 from otpy import Leader, election, gen_server
 from otpy.testing import eventually
 from tests.helpers import programs
-from tests.helpers.os_processes import all_processes, children_of, runs
+from tests.helpers.os_processes import children_of, runs
 from tests.helpers.ports import free_port
-from tests.helpers.programs import PYTHON
 from tests.helpers.stopping import stop
-from tests.helpers.terminal import Terminal
 from tests.helpers.waiting import until
-from tests.peer.stoppers import CLEANS_UP, IGNORES, Journal
-from tests.tools.running import COOKIE, LEAD, RUN, UNSHARE
-
-OTPY = [PYTHON, "-m", "otpy"]
-UP = " as process "  # in the line of the log when a copy is ready
-
-
-class Hosts:
-    """Copies that share only their election, in SQLite by default."""
-
-    def __init__(self, folder, stack):
-        self.folder, self.stack = folder, stack
-        self.url = f"sqlite:///{folder}/elections.db"
-
-    def environment(self, host, **variables):
-        (home := self.folder / host).mkdir(exist_ok=True)
-        usual = {"OTPY_ELECTION": self.url, "OTPY_COOKIE": COOKIE, "XDG_RUNTIME_DIR": ""}
-        return programs.own_home(home, **usual | variables)
-
-    def lead(self, host, *words, prefix=(), variables=None, **options):
-        options = {"preload": None if prefix else LEAD, **options}
-        env = self.environment(host, **variables or {})
-        terminal = Terminal([*prefix, *OTPY, "lead", *words], env=env, cwd=self.folder, **options)
-        return self.stack.enter_context(terminal)
-
-    def look(self, host, *words, code=0):
-        env = self.environment(host)
-        preload = (*RUN, "otpy.tools.look.command")
-        return programs.run([*OTPY, *words], env=env, preload=preload, code=code).stdout
-
-
-@pytest.fixture
-def hosts(tmp_path):
-    with ExitStack() as stack:
-        yield Hosts(tmp_path, stack)
-
-
-@pytest.fixture
-def journal(tmp_path):
-    return Journal(tmp_path / "journal")
-
-
-@pytest.fixture
-def loop(journal):
-    return ["--", "sh", "-c", CLEANS_UP, journal.path]
-
-
-def descendants_of(pid):
-    found, others = [pid], all_processes()
-    for parent in found:  # the loop appends to this list
-        found += [one.pid for one in others if one.parent == parent]
-    return found
+from tests.peer.stoppers import CLEANS_UP, IGNORES
+from tests.tools.leading import UP, descendants_of
+from tests.tools.running import UNSHARE
 
 
 def probe(port, path):
@@ -119,8 +68,7 @@ def test_it_competes_with_a_leader_of_the_same_name(
 ):
     name = f"competes-{os.getpid()}"
     if store != "sqlite":
-        url = database_servers(store).url
-        hosts.url = url() if callable(url) else url
+        hosts.elect_in(database_servers(store))
     chosen = (election.Redis if store == "redis" else election.in_database)(name, hosts.url)
     rival = gen_server.start(type("Rival", (Leader,), {}, election=chosen), None)
     until(lambda: election.leader(chosen) == rival)

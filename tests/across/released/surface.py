@@ -344,10 +344,20 @@ def command_line(*words: str) -> Iterator[str]:
             yield from command_line(*words, word)
 
 
+# ``otpy lead --help`` shows only some of the options that its parser accepts.
+FULL_HELP = """
+import sys
+from argparse import ArgumentParser
+from otpy.tools import cli
+ArgumentParser.print_help = lambda parser: print(ArgumentParser.format_help(parser))
+sys.exit(cli.main())
+"""
+
+
 def help_of(*words: str) -> str:
-    """The help text of a command."""
+    """The help text of a command, with all of its options."""
     if words in (("run",), ("lead",)):  # they fork before they read their arguments
-        return run("-m", "otpy.tools.cli", *words, "--help")
+        return run("-c", FULL_HELP, *words, "--help")
     with redirect_stdout(io.StringIO()) as output, suppress(SystemExit):
         cli.main([*words, "--help"])
     return output.getvalue()
