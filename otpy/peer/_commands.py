@@ -3,15 +3,16 @@
 The child starts the program, passes a stop on, and reports the end (``_command_parent.py``).
 """
 
-import os
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from otpy._system import descendants
 from otpy._system.signals import described
 from otpy.behaviours.isolation import StopSignal
 from otpy.peer._program import LOG, Program, Programs
 from otpy.peer._wire import pack
 from otpy.runtime._current import current
+from otpy.runtime._role import Role
 from otpy.runtime.node import Node
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
@@ -49,7 +50,7 @@ def run(
     except StartError as error:
         raise ProcessExit(error.reason) from None
     program.doing = lambda: f"Command: {title}"
-    keeps_oom_score = False
+    keeps_oom_score = not me.node.own(Role).has_user_code  # such a node has nothing else to protect
     try:
         answer = program.request("command", (), pack((args, env, cwd, keeps_oom_score)))
         code, has_left_programs = answer.value.open()
@@ -66,12 +67,7 @@ def run(
 def forward(node: Node, number: int) -> None:
     """Send a signal to the program of each command that runs on a node."""
     for program in list(node.own(Programs).running):
-        if (pid := program.command_pid) is None:
-            continue
-        try:
-            os.kill(pid, number)
-        except ProcessLookupError:
-            pass  # it has just ended
-        except PermissionError:
+        pid = program.command_pid
+        if pid is not None and not descendants.send(pid, number):
             name, _ = described(number)
             LOG.warning("`%s` did not get %s: it runs as another user", program.command, name)

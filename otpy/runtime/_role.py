@@ -20,7 +20,7 @@ class Role:
         # missing connection matters from then on.
         self.is_service = False
         self.is_apart = False  # True if the node was started with ``cluster="none"``
-        # False under ``otpy lead``, where a message must not advise a change to Python code.
+        # False under ``otpy lead``, whose node only runs a command and whose user writes no Python.
         self.has_user_code = True
         self.warned: set[Any] = set()
 

@@ -8,6 +8,7 @@ import subprocess
 import urllib.error
 import urllib.request
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -52,6 +53,12 @@ def test_a_follower_is_healthy_and_starts_the_program_when_the_leaders_has_ended
     assert "ERROR" not in first.ends(code=0)
     eventually(lambda: len(journal.pids()) == 2)
     assert journal.events() == ["ready", "signal", "clean", "ready"]
+
+
+@pytest.mark.linux
+def test_the_program_keeps_the_oom_score_of_its_service(hosts):
+    copy = hosts.lead("a", "job", "--", "sh", "-c", "echo score $(cat /proc/$$/oom_score_adj).")
+    copy.prints(f"score {int(Path('/proc/self/oom_score_adj').read_text())}.")
 
 
 def test_everything_after_the_dashes_belongs_to_the_program(hosts):

@@ -87,7 +87,7 @@ class StopLimits:
         proc = self.node.procs.get(pid)
         is_loss = pid not in self.killed and not self._has_ended(pid)
         dropped = dropped_text(count_messages(proc))
-        verb = "killed" if _is_killable(proc) else "gave up on"
+        verb = "killed" if is_killable(proc) else "gave up on"
         self.killed.add(pid)
         process.exit(pid, KILL)
         if is_loss and self.deadline.applies_to(self.pid):
@@ -97,7 +97,8 @@ class StopLimits:
             self.deadline.report_loss(LOG, text, killed=pid)
 
 
-def _is_killable(proc: Process | None) -> bool:
+def is_killable(proc: Process | None) -> bool:
+    """Return False if a kill of a process would leave one of its OS processes running."""
     os_process = None if proc is None else proc.os_process
     return os_process is None or os_process.is_killable()
 
@@ -129,7 +130,7 @@ def report_late(node: Node, supervisor: Pid, log: Logger, text: str) -> None:
     """Log which process is holding up a tree's stop, and that the tree has missed its deadline."""
     if (proc := awaited(node, supervisor)) is not None:
         dropped = dropped_text(count_messages(proc))
-        fate = "killed" if _is_killable(proc) else "given up"
+        fate = "killed" if is_killable(proc) else "given up"
         cause = f"{shown_process(proc)} has held up the stop, and is {fate}{dropped}"
         node.deadline.report_loss(LOG, cause, killed=proc.pid)
     node.deadline.report_loss(log, text, killed=supervisor)

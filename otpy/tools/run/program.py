@@ -23,7 +23,7 @@ from otpy._system import clocks
 from otpy._system.forks import require_fork
 from otpy._system.signals import QUIT, USER_1
 from otpy._system.terminal import stop_on_hangup
-from otpy.behaviours._supervision.stop_limits import await_ends, awaited
+from otpy.behaviours._supervision.stop_limits import await_ends, awaited, is_killable
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
@@ -104,6 +104,7 @@ class Program(Host):
         # True if the node has not stopped in time. The program then exits after its last log line.
         self.exits_at_once = False
         self.late: dict[Pid, str] = {}  # what still ran when the time for the stop was over
+        self.can_kill_late = True  # False if that includes a program of another user
         self.orphan: str | None = None  # the problem for which --exit-on-orphan stops the program
 
     def run(self, tree: Any) -> int:
@@ -375,6 +376,7 @@ class Program(Host):
     def kill_late(self, node: Node) -> None:
         self.pipe.report("stops", EXIT_TIME)
         self.late = self._still_running(node)
+        self.can_kill_late = all(is_killable(node.procs.get(pid)) for pid in self.late)
         if self.app is not None:  # the node kills what is left of an application
             node.deadline.killed_with_tree.update(self.late)
         if self.top is None:
@@ -418,7 +420,8 @@ class Program(Host):
         texts = [one_line(text) for text in deadline.losses]
         if late or (over and not texts):
             what = ", ".join(late[:SHOWN_PROCESSES]) or self._unnamed()
-            texts.insert(0, f"killed after {self.shutdown:g} s: {what}")
+            verb = "killed" if self.can_kill_late else "gave up"
+            texts.insert(0, f"{verb} after {self.shutdown:g} s: {what}")
         if self.orphan is not None:
             cause = f"stopped by --exit-on-orphan: {one_line(self.orphan)}"
             return self._say(ORPHANED, "; ".join([cause, *texts]))
