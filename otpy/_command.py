@@ -89,6 +89,10 @@ class Command(
 
         class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30, restart="transient"): ...
 
+    On Linux, otpy also finds the programs that have begun a session of their own, and logs an error
+    with the pid of each that it could not kill. A program that dies of SIGSEGV, SIGBUS, SIGILL,
+    SIGFPE or SIGABRT during its stop gets a warning, and an exit code other than 0 a line at INFO.
+
     To compute the command, override the class method ``run``, and pass the list to ``super().run``.
     That method runs in the node, and not in an OS process of its own.
 
@@ -97,10 +101,20 @@ class Command(
     token, the program finds it in the variable ``OTPY_TOKEN``. ``election.fence`` does not cover a
     command.
 
+    If the node is killed, a program under a lease gets its stop signal, and SIGKILL after a tenth
+    of the lease or half a second, whichever is less, but never after the lease has expired. If the
+    node is frozen, the signal comes that long before the expiry. Without a lease, as under ``Pg``
+    or a ``Global`` without a quorum, the program is killed with its node, because its successor may
+    begin at once.
+
     **Surroundings.** The program writes to the node's standard output and error, and its input is
     empty. It inherits no other descriptor, and no blocked or ignored signal. It does not get the
     variables that belong to one node: ``OTPY_NAME``, ``OTPY_PORT``, ``OTPY_OPS``, ``OTPY_NODES``,
     ``OTPY_STATE_DIR``, ``OTPY_BEAM``, and those for systemd's sockets and watchdog.
+
+    On Linux, the program gets an ``oom_score_adj`` of at least 500, so that the kernel kills it
+    rather than the node when memory runs out. The program of ``otpy lead`` keeps the score of its
+    service instead.
 
     **The id** is the command as text, such as ``"sleep 60"``. If the command has an ``env``, a
     ``cwd`` or a secret, or is very long, a digest follows the text. To refer to such a child, give

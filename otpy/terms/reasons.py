@@ -43,8 +43,8 @@ class Crash(DataClass, frozen=True):
     - "WorkerTimeout": a request took longer than the ``timeout`` of its pool.
     - "OutOfMemory": Linux killed the child for lack of memory; otpy asks the kernel to choose a
       child before the parent.
-    - "LeaseExpired": the child ran a ``Task`` that had won an election, and its lease was renewed
-      too late.
+    - "LeaseExpired": the child ran a ``Task`` or a ``Command`` that had won an election, and its
+      lease was renewed too late.
     - "ForkServerEnded": somebody killed the helper process from which the node forks its children.
     """
 
