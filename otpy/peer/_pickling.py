@@ -12,7 +12,15 @@ from contextlib import suppress
 from functools import lru_cache, reduce
 from importlib import import_module
 from operator import getitem
-from types import FunctionType, MappingProxyType
+from types import (
+    BuiltinMethodType,
+    FunctionType,
+    MappingProxyType,
+    MethodDescriptorType,
+    MethodType,
+    MethodWrapperType,
+    WrapperDescriptorType,
+)
 from typing import Any
 
 from otpy._system.dates import date, datetime
@@ -36,6 +44,7 @@ Find = Callable[[str, str], Any]  # returns what a module has under a qualified 
 HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # classes of otpy
 _DATA_CLASSES = ("__dataclass_fields__", "__attrs_attrs__", "__struct_fields__", "_field_defaults")
 _DATES = (date, datetime)
+_METHODS_IN_C = (BuiltinMethodType, MethodDescriptorType, MethodWrapperType, WrapperDescriptorType)
 _OWN_WAYS = ("__reduce__", "__reduce_ex__", "__setstate__")
 
 
@@ -157,6 +166,10 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
         return _reduced_class
     if original(kind) in _DATES:
         return _reduced_date
+    if kind is MethodType:
+        return _reduced_method
+    if kind in _METHODS_IN_C:
+        return lambda method: method.__reduce__()
     if kind is MappingProxyType:
         return lambda value: (_read_only, ({**value},))
     if enum.Enum in bases:
@@ -184,6 +197,16 @@ def _reduced_class(kind: Any) -> Any:
     generic = kind.__dict__.get("__pydantic_generic_metadata__")
     is_generic = generic and generic["origin"]
     return (getitem, (generic["origin"], generic["args"])) if is_generic else NotImplemented
+
+
+def _reduced_method(method: MethodType) -> Any:
+    """Send a method by its name, whichever reducer a library has registered with ``copyreg``.
+
+    Twisted's, for example, cannot rebuild a class method. A registered reducer gets only those
+    methods that their name does not lead to, such as private ones.
+    """
+    place = method.__self__, getattr(method, "__name__", "")
+    return (getattr, place) if getattr(*place, None) == method else NotImplemented
 
 
 def _reduced_member(member: enum.Enum) -> Any:
