@@ -25,8 +25,7 @@ other exception a ``Crash``. If the system has no thread left for a new process,
   plain task has started is independent of its starter.
 - Signal handlers and destructors may call otpy, even while their thread waits in another otpy call,
   which keeps its answer and its timeout. Between two turns of green processes, or while the
-  interpreter exits, they cannot wait: the call raises ``WouldBlockLoop`` or ``NodeStopped``. In
-  isolated code, a signal handler must not call otpy at all.
+  interpreter exits, they cannot wait: the call raises ``WouldBlockLoop`` or ``NodeStopped``.
 
 ## Timers
 

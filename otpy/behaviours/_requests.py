@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from enum import Enum
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Generic, Literal, TypeVar, cast, overload
 
 from otpy.behaviours.results import UNSET
@@ -130,6 +130,7 @@ class PendingResponse:
         self.kinds = kinds
         self.delete = delete
         self.seen = 0
+        self.taken = 0  # the process's count when ``seen`` was set
         self.reqids = source if isinstance(source, RequestIds) else None
         self.entries: dict[Ref, tuple[RequestId[Any], Any]]
         if self.reqids is not None:
@@ -158,8 +159,14 @@ class PendingResponse:
         """
         with me.owned:  # a request leaves the monitors just before its answer arrives
             waits = any(ref in (me.monitors or ()) for ref in self.entries)
+        if me.taken != self.taken:  # a signal handler took a message: indices have shifted
+            self.seen = 0
+            self.taken = me.taken
         found, message, self.seen = scan(me, self.seen, self.kinds, self.is_answer)
         if found:
+            if me.undo is not None:
+                entry = self.entries[message.ref]
+                me.undo.append(partial(self.entries.setdefault, message.ref, entry))
             return message
         if not waits:
             if not me.alive:

@@ -50,8 +50,14 @@ The remaining rules matter less often:
   it starts another server, the new server runs in the parent, unless its class is isolated too.
 - The child's own threads and asyncio tasks call otpy as separate processes. Resources that its
   tasks and spawned processes pass to ``process.own`` stay open until the child ends.
-- In a child, a signal handler must not call otpy, because it could take the answer to a call that
-  it has interrupted. Let the handler wake a thread of yours, and call otpy from that thread.
+- A signal handler may raise or call otpy at any time, and acts as the process that it interrupts.
+  If it raises in ``process.receive``, the message stays in the mailbox. If it raises between two
+  callbacks, nothing can catch the exception, so the server crashes.
+- While otpy runs a coroutine for that process, a handler's calls come from a separate process. On
+  Python 3.11, so do those of a destructor that interrupts a call. ``self_pid()`` still returns the
+  interrupted process, so you can wake it with a message.
+- If another thread injects an ``Exception`` while otpy copies a value, otpy takes it for a failure
+  of the copy, which may lose a received message. Exceptions of signal handlers are recognized.
 - A function that you pass to otpy normally runs in the child, and fails once the child has ended.
   It runs **without isolation** if its parameter is marked ``ByName``, as in ``erpc``, ``sys``, a
   Raft query or cron, or if it is in a child specification or ``Via``. You must define such a

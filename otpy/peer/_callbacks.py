@@ -62,6 +62,7 @@ class Callbacks:
     ) -> Result:
         """Make the object and call its ``init``."""
         talk.pid, self.is_async = Pid(*pid[1:]), is_async
+        talk.has_server = True
         self.checks_read_only = checks_read_only
         try:
             kind, arg = self.child.open(talk, value)

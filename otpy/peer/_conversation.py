@@ -3,6 +3,10 @@
 Either side may ask the other to do something, and waits for the result. While it waits it does what
 it is asked in turn, so requests nest as calls do. A note needs no answer.
 
+The head of any other frame ends with a pair. From the parent, this is the number of a new request,
+and that of the child's request to which the frame belongs. From the child, it is the number of the
+request that the frame makes, answers or resumes, and a list of outcomes (``_child_end.py``).
+
 Values are copied. A function, an iterator or a table cannot be, so it is *lent*: it stays where it
 is, and the other side gets a ``Proxy``.
 """
@@ -13,6 +17,7 @@ import socket
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from operator import attrgetter
 from traceback import walk_tb
 from types import FunctionType, TracebackType
 from typing import Any, Self
@@ -22,6 +27,7 @@ import msgspec
 from otpy.peer._context import in_trace, trace
 from otpy.peer._pickling import imported
 from otpy.peer._wire import NOTHING, Frame, Packed, Wire, pack
+from otpy.runtime.process_state import Undo
 from otpy.runtime.reports import function_name
 from otpy.terms.errors import NotSendable, OtpyError, ProcessExit
 from otpy.terms.pid import Pid
@@ -30,7 +36,9 @@ from otpy.terms.reasons import Crash
 # Relies on internals of CPython: a generator has a frame before it runs. If that changes, the
 # traceback of isolated code cannot be rebuilt. Check with tests/peer/test_context.py.
 
-ASK, RETURN, RAISE, NOTE = range(4)
+ASK, RETURN, RAISE, NOTE, REPORT, ABANDONED = range(6)
+IDLE = 0  # stands for the number of a request while the child has made none
+MAIN_TALK = 0  # the number of the conversation between the owner and the child's main thread
 MAIN_IN_CHILD = "__mp_main__"  # the ``__name__`` of the program's script, as in ``multiprocessing``
 Place = tuple[str, str, str, int]  # a frame's module, file, function and line
 Result = tuple[Sequence[Any], Packed]  # the plain fields of an answer, and its value
@@ -45,6 +53,10 @@ class Gone(BaseException):
         self.unsent = unsent
 
 
+class Abandoned(BaseException):
+    """Ends a request whose caller has been interrupted or cancelled."""
+
+
 class Side:
     """The part of one of the two OS processes in all conversations between them."""
 
@@ -52,6 +64,7 @@ class Side:
         self.handlers: dict[str, Handler] = {"lent": self._use_lent}
         self.lent: dict[int, Any] = {}
         self.dropped: deque[int] = deque()  # the proxies that nobody refers to any more
+        self._unread: dict[int, list[Any]] = {}  # items of lent iterators that have not arrived
         self._numbers = itertools.count()
 
     def open(self, talk: "Conversation", value: Packed) -> Any:
@@ -70,15 +83,21 @@ class Side:
         """Ask the other side as the current process, and return the value of its answer."""
         raise NotImplementedError
 
-    def abandon(self, talk: "Conversation") -> bool:
-        """Give up a request whose wait a stop signal has ended; return False if there was none."""
-        return False
+    def take_dropped(self) -> list[int]:
+        """Return the numbers in ``dropped``, and remove them."""
+        taken: list[int] = []
+        try:
+            while True:
+                taken.append(self.dropped.popleft())
+        except IndexError:
+            return taken
 
     def note(self, frame: Frame) -> None:
         """Handle a note of the other side."""
         if frame.head[1] == "dropped":
             for number in frame.head[2]:
                 self.lent.pop(number, None)
+                self._unread.pop(number, None)
 
     def lend(self, value: Any, named_as: Any) -> "Lent":
         """Return what the other side turns into a proxy for the value."""
@@ -95,6 +114,12 @@ class Side:
         return (LeaseProxy if is_lease else Proxy)(self, value)
 
     def _use_lent(self, talk: "Conversation", value: Packed, number: int, method: str) -> Result:
+        if method == "__next__":
+            unread = self._unread.setdefault(number, [])
+            item = unread.pop() if unread else next(self.lent[number])
+            talk.undo.append(partial(unread.append, item))
+            return (), pack(item, "result")
+        self._unread.pop(number, None)  # a closed stream has no items
         function = self.lent[number] if method == "call" else getattr(self.lent[number], method)
         return (), pack(function(*self.open(talk, value)), "result")
 
@@ -110,7 +135,11 @@ class Lent(msgspec.Struct, frozen=True):
 class Proxy:
     """Stands for a function, an iterator or a table of the other OS process."""
 
+    __del__ = property(attrgetter("_drop"))  # see ``Shared``
+    _drop: Callable[[], object] = tuple
+
     def __init__(self, side: Side, lent: Lent) -> None:
+        self._drop = partial(side.dropped.append, lent.number)
         self.side = side
         self.lent = lent
         self.__module__, _, self.__qualname__ = lent.name.rpartition(".")
@@ -147,9 +176,6 @@ class Proxy:
     def __repr__(self) -> str:
         return f"<{self.lent.name} of another OS process>"
 
-    def __del__(self) -> None:
-        self.side.dropped.append(self.lent.number)
-
 
 class LeaseProxy(Proxy):
     """Stands for a lease, which only the parent can keep up to date."""
@@ -165,63 +191,41 @@ class LeaseProxy(Proxy):
 
 
 class Conversation:
-    """An end of a conversation."""
+    """An end of a conversation that only answers. ``ParentEnd`` and ``ChildEnd`` also ask."""
+
+    wire_class: type[Wire] = Wire
 
     def __init__(self, sock: socket.socket, side: Side) -> None:
-        self.wire = Wire(sock)
+        self.wire = self.wire_class(sock)
         self.side = side
         self.pid: Pid | None = None  # in a child: the process of the parent, once it is known
-        self.asked = 0  # requests that this end has sent
-        self.served = 0  # requests that it has received
-        self._raised: BaseException | None = None  # by the latest of these
-        self._abandoned = 0  # requests whose answers must not pass for those of later requests
-
-    def ask(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Frame:
-        """Return the answer to a request, or raise its exception. Raises ``Gone``."""
-        dropped = self.side.dropped
-        self.asked += 1
-        try:
-            if dropped:
-                self.wire.send((NOTE, "dropped", _take_all(dropped)))
-            self.wire.send((ASK, what, trace(), *fields), value)
-            frame = self.serve()
-        except ConnectionError:  # of the sends, because ``serve`` raises ``Gone`` itself
-            raise Gone(unsent=True) from None
-        except BaseException:
-            if self.side.abandon(self):
-                self._abandoned += 1
-            raise
-        raised, self._raised = self._raised, None
-        if frame.head[0] == RETURN:
-            return frame
-        if frame.head[1] and raised is not None:
-            raise raised
-        raise rebuilt(*self.side.open(self, frame.value))
+        self.has_server = False  # in a child: True if that process lives on between its requests
 
     def value(self, what: str, fields: Sequence[Any] = (), value: Packed = NOTHING) -> Any:
-        """Do as ``ask``, and return the value of the answer."""
-        return self.side.open(self, self.ask(what, fields, value).value)
+        """Return the value of the answer to a request, or raise its exception. Raises ``Gone``."""
+        raise NotImplementedError
 
-    def serve(self) -> Frame:
-        """Handle requests and notes until an answer comes; return that. Raises ``Gone``."""
-        while True:
-            try:
+    @property
+    def undo(self) -> Undo:
+        """The steps to take if the answer to the present request does not reach its caller."""
+        return []
+
+    def serve(self) -> None:
+        """Handle requests and notes until the other side ends, which raises ``Gone``."""
+        try:
+            while True:
                 frame = self.wire.receive()
-                kind = frame.head[0]
-                if kind == ASK:
-                    self._answer(frame)
-                elif kind == NOTE:
+                if frame.head[0] == NOTE:
                     self.side.note(frame)
-                elif self._abandoned:
-                    self._abandoned -= 1
                 else:
-                    return frame
-                del frame  # its memory is not kept while this side is idle
-            except (EOFError, ConnectionError):
-                raise Gone from None
+                    number = frame.head.pop()[0]
+                    head, value, _ = self.handle(frame)
+                    self.wire.send((*head, (number, ())), value)
+        except (EOFError, ConnectionError):
+            raise Gone from None
 
-    def _answer(self, request: Frame) -> None:
-        self.served += 1
+    def handle(self, request: Frame) -> tuple[Sequence[Any], Packed, BaseException | None]:
+        """Carry out a request; return the head and the value of its answer, and its exception."""
         _, what, headers, *fields = request.head
         try:
             handler = self.side.handlers[what]
@@ -231,19 +235,8 @@ class Conversation:
         except Gone:
             raise
         except BaseException as error:  # noqa: BLE001 - raised again on the other side
-            self._raised = error
-            self.wire.send((RAISE, isinstance(error, Rebuilt)), _packed_error(error))
-        else:
-            self.wire.send((RETURN, *head), value)
-
-
-def _take_all(numbers: deque[int]) -> list[int]:
-    taken: list[int] = []
-    try:
-        while True:
-            taken.append(numbers.popleft())
-    except IndexError:
-        return taken
+            return (RAISE, isinstance(error, Rebuilt)), _packed_error(error), error
+        return (RETURN, *head), value, None
 
 
 # Exceptions. otpy's travel as they are. Any other is rebuilt with its name, text and frames.

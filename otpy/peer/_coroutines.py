@@ -2,6 +2,7 @@
 
 The task of a callback borrows the conversation of the thread that waits for it. Any other task gets
 a conversation of its own when it first calls otpy, but ``self_pid()`` stays that of its starter.
+So does a signal handler that runs while its thread has lent its conversation.
 """
 
 import asyncio
@@ -13,10 +14,12 @@ from contextvars import ContextVar
 from operator import attrgetter
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Self
+from weakref import WeakSet
 
 import otpy
 from otpy import process
-from otpy.peer._conversation import Conversation
+from otpy.peer._child_end import Access, ChildEnd, Loan
+from otpy.peer._conversation import Abandoned
 from otpy.peer._wire import NOTHING
 from otpy.runtime import waiting
 from otpy.runtime._current import running_task
@@ -41,34 +44,59 @@ class Coroutines:
         self._child = child
         self._loop = asyncio.new_event_loop()
         self._pool = Pool("otpy-blocking")
-        self._given: dict[asyncio.Task[Any] | None, Conversation] = {}
-        self._own: dict[asyncio.Task[Any] | None, Conversation] = {}
+        self._given: dict[asyncio.Task[Any] | None, Loan] = {}
+        self._own: dict[asyncio.Task[Any] | None, ChildEnd] = {}
+        self._running: set[asyncio.Task[None]] = set()  # the loop refers to its tasks only weakly
+        self._interrupted = WeakSet[Any]()  # tasks whose request has ended with their loan
         self._starter = ContextVar[Pid | None]("otpy_starter", default=None)
         threading.Thread(target=self._loop.run_forever, name="otpy-loop", daemon=True).start()
 
     def wait_for(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
         """Run a coroutine as the process of the calling thread; return its result."""
         talk = self._child.here.talk
-        pid = None if talk is None else self._child.pid_of(talk)
+        if talk is None or not talk.is_available():
+            return self._run(coroutine, None)
+        self._child.pid_of(talk)
+        loan = Loan(talk)
+        try:
+            talk.loan = loan
+            return self._run(coroutine, loan)
+        finally:
+            loan.is_over = True  # after an interruption, the task goes on as any other task does
+            talk.reclaim()
 
-        async def run() -> tuple[Any, BaseException | None]:
-            self._starter.set(pid)
-            if talk is not None:
-                self._given[running_task()] = talk
+    def _run(self, coroutine: Coroutine[Any, Any, Any], loan: Loan | None) -> Any:
+        # This uses no future, whose lock the exception of a signal handler could leave held.
+        outcomes: list[tuple[Any, BaseException | None]] = []
+        done = Wakeup()
+
+        async def run() -> None:
+            self._starter.set(None if loan is None else loan.pid)
+            if loan is not None:
+                self._given[running_task()] = loan
             try:
-                return await coroutine, None
+                outcomes.append((await coroutine, None))
             except BaseException as error:  # noqa: BLE001 - ``SystemExit`` would end the loop
-                return None, error
+                outcomes.append((None, error))
             finally:
                 self._given.pop(running_task(), None)
 
-        done = Wakeup()
-        future = asyncio.run_coroutine_threadsafe(run(), self._loop)
-        future.add_done_callback(lambda _: done.wake())
+        def begin() -> None:
+            task = self._loop.create_task(run())
+            self._running.add(task)
+            task.add_done_callback(end)
+
+        def end(task: asyncio.Task[None]) -> None:
+            self._running.remove(task)
+            if task.cancelled():  # before its first step
+                outcomes.append((None, asyncio.CancelledError()))
+            done.wake()
+
+        self._loop.call_soon_threadsafe(begin)
         is_main = threading.current_thread() is threading.main_thread()
-        while not future.done():  # without the GIL, ``result`` would spin before it sleeps
+        while not outcomes:
             done.wait(SIGNAL_INTERVAL if is_main else -1)
-        result, error = future.result()
+        result, error = outcomes[0]
         if error is not None:
             raise error
         return result
@@ -77,7 +105,10 @@ class Coroutines:
         """Cancel all tasks and wait for them, as the end of ``asyncio.run`` does."""
 
         async def cancel() -> None:
-            tasks = [one for one in asyncio.all_tasks() - {running_task()} if one and one.cancel()]
+            tasks = [one for one in asyncio.all_tasks() if one is not running_task()]
+            for task in tasks:
+                if task not in self._interrupted:  # or this would cut its clean-up short
+                    task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
         self.wait_for(cancel())
@@ -90,15 +121,16 @@ class Coroutines:
         """Return the process whose coroutine runs, or has started the running task."""
         return self._starter.get()
 
-    def given_talk(self) -> Conversation | None:
+    def given_talk(self) -> Loan | None:
         """Return the conversation that the running task has borrowed, if it has one."""
-        return self._given.get(running_task())
+        loan = self._given.get(running_task())
+        return None if loan is None or loan.is_over else loan
 
-    def talk(self) -> Conversation:
+    def talk(self) -> Access:
         """Return the conversation of the running task."""
         task = running_task()
         assert task is not None
-        talk = self._given.get(task) or self._own.get(task)
+        talk = self.given_talk() or self._own.get(task)
         if talk is None:
             talk = self._own[task] = self._child.begin_talk()
             task.add_done_callback(lambda _: self._own.pop(task).wire.close())
@@ -106,12 +138,13 @@ class Coroutines:
 
     async def waiting(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Call a function that waits in the parent, on another thread."""
-        talk, here = self.talk(), self._child.here
-        pid = self._child.pid_of(talk)
+        talk, here = self._child.talk(), self._child.here
+        self._child.pid_of(talk)
+        loan = Loan(talk)
         done: concurrent.futures.Future[tuple[Any, Any]] = concurrent.futures.Future()
 
         def work() -> None:
-            here.talk = talk
+            here.talk = loan
             outcome: tuple[Any, BaseException | None]
             try:
                 outcome = function(*args, **kwargs), None
@@ -120,16 +153,24 @@ class Coroutines:
             here.talk = None
             done.set_result(outcome)
 
-        self._pool.submit(work)
         future = asyncio.wrap_future(done)
         try:
+            talk.loan = loan
+            self._pool.submit(work)
             result, error = await asyncio.shield(future)
         except asyncio.CancelledError:
             while not future.done():  # the conversation is of no use until then
-                self._child.notify_watcher(("cancel", pid, talk.asked))
+                loan.cancel()
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([future], timeout=CANCEL_INTERVAL)
+            loan.discard_answer()
             raise
+        finally:
+            loan.is_over = True
+            talk.reclaim()
+        if isinstance(error, Abandoned):
+            self._interrupted.add(running_task())
+            raise asyncio.CancelledError
         if error is not None:
             raise error
         return result

@@ -28,7 +28,9 @@ from otpy.runtime._current import current, current_or_none
 from otpy.runtime.delivery import answer_call
 from otpy.runtime.mailbox import end_position
 from otpy.runtime.process_state import RECEIVE, Call, Cast, System
+from otpy.runtime.signal_handlers import is_in_handler
 from otpy.runtime.signatures import annotations, signature
+from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import BadArgument, NodeError, NotSendable
 from otpy.terms.patterns import is_constant
 from otpy.terms.signals import CancelCallSignal, From
@@ -49,7 +51,12 @@ LOCAL = ("child_spec", "enter_loop", "fence", "hms", "hours", "in_database", "in
 # The functions that a module may call while the child is importing it.
 AT_IMPORT = frozenset(("get_env", "fetch_env", "fetch_env_", "get_all_env"))
 INTERNAL = {"otpy.gen_server": ("_me",)}  # what the default callbacks need
+# The functions whose messages return to the mailbox if their result does not reach the caller.
+RECEIVING = frozenset(
+    ("await_", "receive", "receive_response", "wait_response", "yield_", "yield_many")
+)
 _signature = cache(signature)
+_module = cache(importlib.import_module)
 
 
 # In the parent.
@@ -63,7 +70,9 @@ def _call(talk: Conversation, value: Packed, module: str, name: str) -> Result:
         raise NotSendable("message", str(error)) from None
     if name == "receive" and kwargs.get("where") is not None:
         kwargs["where"] = partial(_matches, kwargs["where"])
-    result = getattr(importlib.import_module(module), name)(*args, **kwargs)
+    if name in RECEIVING and isinstance(me := current(), ThreadProcess):
+        me.undo = talk.undo  # until the request is answered
+    result = getattr(_module(module), name)(*args, **kwargs)
     if module == "otpy.process" and name == "send" and not kwargs:
         return (), NOTHING  # it returns the message, which the child has
     if type(result) is tuple:
@@ -160,28 +169,42 @@ def _replace(child: "Child", module: ModuleType) -> None:
     for name in (*module.__all__, *INTERNAL.get(module.__name__, ())):
         original = vars(module).get(name)  # ``getattr`` would import the classes that load lazily
         if isinstance(original, FunctionType) and name not in LOCAL:
-            instead = own.get(name) or partial(forward, child, module.__name__, name, original)
-            stub, home = _stub(name, original, instead), sys.modules[original.__module__]
+            stub = _stub(child, module.__name__, name, original, own.get(name))
+            home = sys.modules[original.__module__]
             setattr(module, name, stub)
             if vars(home).get(name) is original:  # a function that the parent sends is found there
                 setattr(home, name, stub)
 
 
-def _stub(name: str, original: Callable[..., Any], instead: Callable[..., Any]) -> Any:
+def _stub(
+    child: "Child",
+    module: str,
+    name: str,
+    original: Callable[..., Any],
+    instead: Callable[..., Any] | None,
+) -> Any:
     @wraps(original)
     def stub(*args: Any, **kwargs: Any) -> Any:
-        if IMPORTING.active and name not in AT_IMPORT:
+        if IMPORTING.active and name not in AT_IMPORT and not is_in_handler(above="_load"):
             raise Unguarded(f"it calls {original.__module__}.{name}")
         if current_or_none() is not None:  # the code has started a node of its own
             return original(*args, **kwargs)
-        return instead(*args, **kwargs)
+        if instead is not None:
+            return instead(*args, **kwargs)
+        # After a call with ``*`` or through ``partial``, a signal handler could lose the result.
+        return forward(child, module, name, original, args, kwargs)
 
     vars(stub)["travels_as"] = {stub: original}
     return stub
 
 
 def forward(
-    child: "Child", module: str, name: str, original: Any, /, *args: Any, **kwargs: Any
+    child: "Child",
+    module: str,
+    name: str,
+    original: Any,
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
 ) -> Any:
     """Call a function in the parent."""
     given: Sequence[Any] = args
@@ -203,9 +226,9 @@ def forward(
 
 def _reply(child: "Child", original: Any, from_: From, value: Any) -> None:
     try:
-        forward(child, "otpy.gen_server", "reply", original, from_, value)
+        forward(child, "otpy.gen_server", "reply", original, (from_, value), {})
     except NotSendable as error:
-        forward(child, __name__, "fail_call", fail_call, from_, str(error))
+        forward(child, __name__, "fail_call", fail_call, (from_, str(error)), {})
 
 
 def _handed_back(value: Any) -> Any:

@@ -83,7 +83,7 @@ class Modules:
     def _load(self, talk: Conversation, name: str, file: str | None, spec: str | None) -> None:
         before, IMPORTING.active = IMPORTING.active, True
         try:
-            with _output.without_new_handlers():
+            with _output.WithoutNewHandlers():
                 self._set_up_django(talk)
                 if name == "__main__":
                     _load_script(file, spec, self._command)

@@ -8,8 +8,8 @@ import io
 import logging
 import os
 import sys
-from collections.abc import Callable, Generator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from otpy.distribution.codec import PLAIN
@@ -18,6 +18,7 @@ from otpy.peer._pickling import Made, or_else
 from otpy.peer._wire import Packed, pack
 from otpy.runtime._mistakes import AT_IMPORT
 from otpy.runtime.logger import HOOKS, is_enabled
+from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.texts import shown
 from otpy.terms.values import is_tuple, type_of
 
@@ -89,19 +90,24 @@ def redirect(notify: Notify, fds: Sequence[int], wanted: dict[str, int]) -> None
 def flush() -> None:
     """Send the output that does not end with a new line."""
     for stream in (sys.stdout, sys.stderr):
-        with suppress(OSError, ValueError, AttributeError):  # user code has replaced or closed it
+        try:
             stream.flush()
+        except (OSError, ValueError, AttributeError) as error:  # it was replaced or closed
+            raise_if_from_handler(error)
 
 
-@contextmanager
-def without_new_handlers() -> Generator[None, None, None]:
-    """Undo what an import does to log handlers, because the parent's import has done the same."""
-    before = {one: (list(one.handlers), one.propagate) for one in _loggers().values()}
-    try:
-        yield
-    finally:
+class WithoutNewHandlers:
+    """Undoes what an import does to log handlers, because the parent's import has done the same.
+
+    This is no generator, which would undo later changes too if a signal handler left it suspended.
+    """
+
+    def __enter__(self) -> None:
+        self._before = {one: (list(one.handlers), one.propagate) for one in _loggers().values()}
+
+    def __exit__(self, *_: object) -> None:
         for one in _loggers().values():
-            one.handlers[:], one.propagate = before.get(one, ([], True))
+            one.handlers[:], one.propagate = self._before.get(one, ([], True))
 
 
 class _Stream(io.BufferedIOBase):
@@ -150,7 +156,8 @@ class _Handler(logging.Handler):
                 fields["exc_text"] = _FORMATTER.formatException(record.exc_info)
             if not self._notify(("log",), pack(_field(fields))):
                 print(_FORMATTER.format(record), file=sys.stderr)
-        except Exception:  # noqa: BLE001 - as the handlers of ``logging`` do
+        except Exception as error:  # noqa: BLE001 - as the handlers of ``logging`` do
+            raise_if_from_handler(error)
             self.handleError(record)
 
 

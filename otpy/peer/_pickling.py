@@ -8,7 +8,6 @@ import io
 import pickle
 import sys
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import lru_cache, reduce
 from importlib import import_module
 from operator import getitem
@@ -30,6 +29,7 @@ from otpy.distribution.codec.format import PART, Unfit, read
 from otpy.distribution.codec.layouts import Layout
 from otpy.runtime._current import ends_caller
 from otpy.runtime.scheduler import yield_if_user_green
+from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.texts import text_of
 from otpy.terms.values import INFINITE, is_tuple, type_of
 
@@ -104,14 +104,17 @@ class _Unpickler(pickle.Unpickler):
 def dump(value: Any, what: str = "message") -> tuple[Pickle, list[memoryview]]:
     """Return a value's pickle, and its long buffers without a copy. Raises ``NotSendable``."""
     try:
-        with suppress(Exception):  # the second attempt finds the path to the cause
+        try:
             return _dump(value)
+        except Exception as error:  # noqa: BLE001 - the second attempt finds the path to the cause
+            raise_if_from_handler(error)
         outer = _Outer(Form.MESSAGE)
         outer.put(value)
         return _dump(Made(_decoded, imported, outer.modules, outer.get(), outer.inner))
     except BaseException as error:
         if ends_caller(error):
             raise
+        raise_if_from_handler(error)
         raise refusal(what, error) from None
 
 
@@ -140,15 +143,19 @@ class Made:
 
 def or_else(value: Any, other: Any, find: Find = loaded, max_bytes: float = INFINITE) -> Any:
     """Return what arrives as the value, or as ``other`` if that cannot be sent or read."""
-    with suppress(Exception):
+    try:
         _Pickler(made := Pickle(room=max_bytes), 5).dump(value)
         return Made(_load_or, made.chunks, find, other)
+    except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+        raise_if_from_handler(error)
     return other
 
 
 def _load_or(chunks: list[bytes], find: Find, other: Any) -> Any:
-    with suppress(Exception):
+    try:
         return Pickle(*chunks).load(find)
+    except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+        raise_if_from_handler(error)
     return other
 
 
@@ -270,6 +277,7 @@ class _Outer(Packing):
         try:
             _dump(value)
         except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+            raise_if_from_handler(error)
             try:
                 return super().put(value, depth)
             except Unfit as unfit:
@@ -284,7 +292,8 @@ class _Outer(Packing):
     def put_attribute(self, owner: Any, name: str, value: Any, depth: int) -> None:
         try:
             _dump(value)
-        except Exception:  # noqa: BLE001 - the codec sends it, or leaves it behind
+        except Exception as error:  # noqa: BLE001 - the codec sends it, or leaves it behind
+            raise_if_from_handler(error)
             super().put_attribute(owner, name, value, depth)
             self.modules.add(type_of(value).__module__)
         else:

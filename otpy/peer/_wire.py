@@ -7,20 +7,23 @@ the last process has closed it, so nothing is left after ``kill -9`` of either s
 
 import mmap
 import os
+import select
 import socket
 import sys
 from array import array
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
+from operator import attrgetter
 from typing import Any, cast
 
 import msgspec
 
 from otpy._system.shared_memory import unnamed_file
 from otpy._system.sockets import NO_SIGPIPE
-from otpy.distribution.codec import PLAIN, SIMPLE, Form, decoding, encode_apart, write
+from otpy.distribution.codec import PLAIN, SIMPLE, DecodeError, Form, decoding, encode_apart, write
 from otpy.distribution.codec.format import read
 from otpy.peer._pickling import Find, Pickle, dump, imported, loaded, or_else, unpacked
+from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.terms.errors import NotSendable
 from otpy.terms.texts import is_heavy, shown
 from otpy.terms.values import type_of
@@ -46,9 +49,12 @@ def _is_scarce(fd: int) -> bool:
 class Shared:
     """The memory of an array, in a file without a name."""
 
-    __slots__ = ("fd", "size")
+    # A destructor in Python would swallow the exception of a signal handler that runs in it.
+    __del__ = property(attrgetter("_close"))
+    _close: Callable[[], object] = tuple  # does nothing, in case ``__init__`` is interrupted
 
     def __init__(self, fd: int, size: int) -> None:
+        self._close = partial(os.close, fd)
         self.fd = fd
         self.size = size
 
@@ -76,9 +82,6 @@ class Shared:
                     return memoryview(bytearray(memory))
         return memoryview(memory)
 
-    def __del__(self, close: Any = os.close) -> None:  # ``os`` may be gone at the program's exit
-        close(self.fd)
-
 
 Part = bytes | bytearray | Shared  # an array has one of the last two
 
@@ -92,10 +95,14 @@ class Packed(msgspec.Struct, gc=False):
     def open(self, find: Find = imported) -> Any:
         """Return the value, once. It may import modules. Raises ``DecodeError``."""
         data, parts = self.data, map(_memory, self.parts)
-        if isinstance(data, Pickle):
-            return decoding(partial(data.load, find), parts)
-        value = decoding(read, data)
-        return value if type_of(value) in PLAIN else decoding(partial(unpacked, value), parts)
+        try:
+            if isinstance(data, Pickle):
+                return decoding(partial(data.load, find), parts)
+            value = decoding(read, data)
+            return value if type_of(value) in PLAIN else decoding(partial(unpacked, value), parts)
+        except DecodeError as error:
+            raise_if_from_handler(error)
+            raise
 
 
 def _memory(part: Part) -> Any:
@@ -113,8 +120,8 @@ def pack(value: Any, what: str = "message") -> Packed:
         try:  # the codec is faster for these, and does not copy long bytes
             first, *parts = map(bytes, encode_apart(value, Form.MESSAGE))
             return Packed(first, parts)
-        except NotSendable:
-            pass  # a str that is not valid Unicode
+        except NotSendable as error:  # a str that is not valid Unicode
+            raise_if_from_handler(error)
     data, buffers = dump(value, what)
     return Packed(data, [_copied(part, number) for number, part in enumerate(buffers)])
 
@@ -123,8 +130,8 @@ def _copied(part: memoryview, number: int) -> Part:
     if len(part) >= MIN_SHARED_BYTES and number < MAX_SHARED:
         try:
             return Shared.copy_of(part)
-        except OSError:
-            pass  # descriptors are scarce: the socket takes it, in more time
+        except OSError as error:  # descriptors are scarce: the socket takes it, in more time
+            raise_if_from_handler(error)
     return bytearray(part)
 
 
@@ -158,46 +165,144 @@ class Frame(msgspec.Struct, gc=False):
 
 
 NOTHING = Packed(write(None))
+Chunk = tuple[bytes, list[tuple[int, int, bytes]], int, Any]  # the result of ``recvmsg``
+NextChunk = Callable[[int, int], Chunk]  # gets the wanted size and the flags; may return more
+# The head, the body, the kinds and sizes of the parts, the number of the sender's own descriptors,
+# the parts that have come through the socket, and all descriptors.
+RawFrame = tuple[list[Any], Any, list[Any], int, Sequence[bytes | None], Sequence[int]]
+
+
+def encoded(
+    head: Sequence[Any], value: Packed, fd_count: int
+) -> tuple[bytes, Sequence[bytes | bytearray], Sequence[Shared]]:
+    """Return the beginning of a frame, the parts that follow it, and those in shared memory."""
+    parts, body = value.parts, cast("Any", value.data)
+    layout = [_layout(part) for part in parts] if parts else ()
+    if type(body) is Pickle:  # a short one is in the frame, and a long one is the last part
+        body = body.chunks
+        if len(body) > 1:
+            parts, layout, body = [*parts, *body], [*layout, ("bytes", sum(map(len, body)))], ()
+    data = write((head, body, layout, fd_count))
+    data = len(data).to_bytes(HEAD_BYTES, "big") + data
+    if not parts:
+        return data, (), ()
+    shared = [part for part in parts if isinstance(part, Shared)]
+    return data, [part for part in parts if not isinstance(part, Shared)], shared
+
+
+def plain_frame(data: bytes) -> RawFrame | None:
+    """Return the frame if the data is exactly one, without parts and descriptors."""
+    if len(data) != HEAD_BYTES + int.from_bytes(data[:HEAD_BYTES], "big"):
+        return None
+    head, body, layout, count = read(data[HEAD_BYTES:])
+    return None if layout or count else (head, body, layout, count, (), ())
+
+
+class Reader:
+    """Cuts a stream into frames. It owns no descriptor, so a frame may be parsed twice."""
+
+    __slots__ = ("buffer", "fds")
+
+    def __init__(self, buffer: bytes = b"", fds: tuple[int, ...] = ()) -> None:
+        self.buffer = buffer
+        self.fds = fds
+
+    def frame(self, next_chunk: NextChunk) -> RawFrame:
+        """Return the next frame. Raises ``EOFError``."""
+        while len(self.buffer) < HEAD_BYTES:
+            self.buffer += self._data_of(next_chunk(READ_BYTES, 0))
+        buffer = self.buffer
+        end = HEAD_BYTES + int.from_bytes(buffer[:HEAD_BYTES], "big")
+        if len(buffer) == end:
+            data, self.buffer = buffer[HEAD_BYTES:], b""
+        else:
+            data = self._take(end, next_chunk)[HEAD_BYTES:]
+        head, body, layout, count = read(data)
+        if not layout and not count:
+            return head, body, layout, count, (), ()
+        sent = [None if kind == "shared" else self._take(size, next_chunk) for kind, size in layout]
+        wanted = count + sent.count(None)
+        fds, self.fds = self.fds[:wanted], self.fds[wanted:]
+        return head, body, layout, count, sent, fds
+
+    def _data_of(self, chunk: Chunk) -> bytes:
+        data, attached, _, _ = chunk
+        for _, _, numbers in attached:
+            self.fds += tuple(array("i", numbers))
+        if not data:
+            raise EOFError
+        return data
+
+    def _take(self, size: int, next_chunk: NextChunk) -> bytes:
+        pieces: list[bytes] = []
+        while size:
+            data = self.buffer or self._data_of(next_chunk(size, socket.MSG_WAITALL))
+            pieces.append(data[:size])
+            self.buffer = data[size:]
+            size -= len(pieces[-1])
+        return b"".join(pieces)
+
+
+def frame_of(raw: RawFrame) -> Frame:
+    """Return a frame that owns the descriptors. Raises ``OSError`` if some have not arrived."""
+    head, body, layout, count, sent, fds = raw
+    if type(body) is not bytes:
+        body = Pickle(*body)
+    if not layout and not count:
+        return Frame(head, Packed(body))
+    if len(fds) < count + sent.count(None):
+        for fd in fds:
+            os.close(fd)
+        raise OSError("too many open files; raise the limit (ulimit -n)")
+    for fd in fds:
+        os.set_inheritable(fd, False)
+    shared = iter(fds[count:])
+    parts: list[Any] = []
+    for (kind, size), part in zip(layout, sent, strict=True):
+        if part is None:
+            parts.append(Shared(next(shared), size))
+        else:
+            parts.append(bytearray(part) if kind == "array" else part)
+    if isinstance(body, Pickle) and not body.chunks:
+        body = Pickle(parts.pop())
+    return Frame(head, Packed(body, parts), list(fds[:count]))
 
 
 class Wire:
     """An end of the socket. One thread at a time may send, and one may receive."""
 
     def __init__(self, sock: socket.socket) -> None:
-        sock.setblocking(True)  # whatever ``socket.setdefaulttimeout`` says
         self.sock = sock
-        self.sending = False
-        self._buffer = b""
-        self._fds: list[int] = []
+        self._reader = Reader()
+        sock.setblocking(True)  # whatever ``socket.setdefaulttimeout`` says
 
     def send(self, head: Sequence[Any], value: Packed = NOTHING, fds: Sequence[int] = ()) -> None:
         """Send a frame. Raises ``OSError`` if the other end has closed."""
-        parts, body = value.parts, cast("Any", value.data)
-        layout = [_layout(part) for part in parts] if parts else ()
-        if type(body) is Pickle:  # a short one is in the frame, and a long one is the last part
-            body = body.chunks
-            if len(body) > 1:
-                parts, layout, body = [*parts, *body], [*layout, ("bytes", sum(map(len, body)))], ()
-        data = write((head, body, layout, len(fds)))
-        data = len(data).to_bytes(HEAD_BYTES, "big") + data
-        self.sending = True
-        try:
-            if parts:
-                fds = [*fds, *(part.fd for part in parts if isinstance(part, Shared))]
-            if fds:
-                data = data[socket.send_fds(self.sock, [data], fds, NO_SIGPIPE) :]
-            if data:
-                self.sock.sendall(data, NO_SIGPIPE)
-            for part in parts:
-                if not isinstance(part, Shared):
-                    self.sock.sendall(part, NO_SIGPIPE)
-        finally:
-            self.sending = False
+        data, parts, shared = encoded(head, value, len(fds))
+        if shared:
+            fds = [*fds, *(part.fd for part in shared)]
+        if fds:
+            data = data[socket.send_fds(self.sock, [data], fds, NO_SIGPIPE) :]
+        if data:
+            self.sock.sendall(data, NO_SIGPIPE)
+        for part in parts:
+            self.sock.sendall(part, NO_SIGPIPE)
 
     @property
     def has_data(self) -> bool:
         """True if a frame has begun to arrive, which ``poll`` would not show."""
-        return bool(self._buffer)
+        return bool(self._reader.buffer)
+
+    def is_readable(self) -> bool:
+        """Return whether this end is open, and a frame or the end of the stream is arriving."""
+        return self.sock.fileno() >= 0 and (self.has_data or bool(self._poll(select.POLLIN, 0)))
+
+    def _poll(self, events: int, milliseconds: int | None = None) -> int:
+        """Wait for some of the events, and return those that have occurred."""
+        poll = select.poll()
+        poll.register(self.sock, events)
+        ready = poll.poll(milliseconds)
+        return ready[0][1] if ready else 0
 
     def receive(self) -> Frame:
         """Wait for the next frame.
@@ -205,60 +310,13 @@ class Wire:
         Raises ``EOFError`` when the other end has closed, and ``OSError`` if this process had no
         room for the frame's descriptors. The next frame can be read after that.
         """
-        while len(self._buffer) < HEAD_BYTES:
-            self._buffer += self._read(READ_BYTES)
-        buffer = self._buffer
-        end = HEAD_BYTES + int.from_bytes(buffer[:HEAD_BYTES], "big")
-        if len(buffer) == end:
-            data, self._buffer = buffer[HEAD_BYTES:], b""
-        else:
-            data = self._take(end)[HEAD_BYTES:]
-        head, value, layout, count = read(data)
-        if type(value) is not bytes:
-            value = Pickle(*value)
-        if not layout and not count:
-            return Frame(head, Packed(value))
-        sent = [None if kind == "shared" else self._take(size) for kind, size in layout]
-        fds = self._take_fds(count + sent.count(None))
-        shared = iter(fds[count:])
-        parts: list[Any] = []
-        for (kind, size), part in zip(layout, sent, strict=True):
-            if part is None:
-                parts.append(Shared(next(shared), size))
-            else:
-                parts.append(bytearray(part) if kind == "array" else part)
-        if isinstance(value, Pickle) and not value.chunks:
-            value = Pickle(parts.pop())
-        return Frame(head, Packed(value, parts), fds[:count])
+        return frame_of(self._reader.frame(self._next_chunk))
 
-    def _read(self, size: int, flags: int = 0) -> bytes:
+    def _next_chunk(self, size: int, flags: int) -> Chunk:
         try:
-            data, attached, _, _ = self.sock.recvmsg(size, FD_ROOM_BYTES, flags)
+            return self.sock.recvmsg(size, FD_ROOM_BYTES, flags)
         except ConnectionResetError:  # the other process ended without reading all frames
             raise EOFError from None
-        for _, _, numbers in attached:
-            for fd in array("i", numbers):
-                os.set_inheritable(fd, False)
-                self._fds.append(fd)
-        if not data:
-            raise EOFError
-        return data
-
-    def _take(self, size: int) -> bytes:
-        pieces, self._buffer = [self._buffer[:size]], self._buffer[size:]
-        missing = size - len(pieces[0])
-        while missing:
-            pieces.append(self._read(missing, socket.MSG_WAITALL))
-            missing -= len(pieces[-1])
-        return b"".join(pieces)
-
-    def _take_fds(self, count: int) -> list[int]:
-        fds, self._fds = self._fds[:count], self._fds[count:]
-        if len(fds) < count:
-            for fd in fds:
-                os.close(fd)
-            raise OSError("too many open files; raise the limit (ulimit -n)")
-        return fds
 
     def shut_down(self, how: int = socket.SHUT_RDWR) -> None:
         """End the stream, also for a thread that waits for it and for copies in forked children."""
@@ -270,8 +328,9 @@ class Wire:
     def close(self) -> None:
         """Close this end."""
         self.sock.close()
-        while self._fds:
-            os.close(self._fds.pop())
+        fds, self._reader.fds = self._reader.fds, ()
+        for fd in fds:
+            os.close(fd)
 
     __del__ = close
 

@@ -69,6 +69,7 @@ SLEEP = 2  # the end of ``process.sleep``
 ANY = 3  # any item, as a behaviour does between two callbacks
 RECEIVE = 4  # a message that its code selects
 Effects = list[Signal] | None
+Undo = list[Callable[[], object]]  # steps that take a piece of work back, if run in reverse order
 
 
 # Mailbox items other than plain messages: requests to behaviours.
@@ -439,6 +440,7 @@ class Process:
     body_over = True  # True if no thread or task of its own runs its code
     is_task = False
     os_process: "OsProcess | None" = None  # the OS process that runs its code
+    undo: Undo | None = None  # if set, each receive adds the step that returns its message
 
     def __init__(self, node: "Node", pid: Pid, fn: Callable[..., Any] | None, args: Any) -> None:
         self.node = node
@@ -635,11 +637,6 @@ class Process:
             early, self.reply = self.reply, None
             if early is not None:
                 self.take_reply(tag, *early)
-
-    def failure_of_call(self, reason: Any) -> ReplySignal | None:
-        """Return the signal that fails the call in which the process waits now, if there is one."""
-        tag = self.call_tag
-        return ReplySignal(self.pid, self.pid.request(tag), False, reason) if tag else None
 
     @property
     def is_calling(self) -> bool:

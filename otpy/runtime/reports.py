@@ -17,6 +17,7 @@ from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import uninterrupted
 from otpy.runtime.process_state import NO_LOOP, Process, behaviour_of
+from otpy.runtime.signal_handlers import raise_if_from_handler
 from otpy.runtime.source_lines import Steps, places, steps_of
 from otpy.terms._advice import ENDED_WITH_BLOCK
 from otpy.terms.errors import CallExit, ProcessExit
@@ -133,7 +134,8 @@ def exact_name(fn: Any) -> str:
             return f"{function_name(fn.__self__)}.{fn.__name__}"
         name = getattr(fn, "__qualname__", None) or shown(fn)
         return f"{getattr(fn, '__module__', '?')}.{name}"
-    except BaseException:  # noqa: BLE001 - a callable may be an object with user code
+    except BaseException as error:  # noqa: BLE001 - a callable may be an object with user code
+        raise_if_from_handler(error)
         return shown(fn)
 
 

@@ -7,13 +7,18 @@ a lock before an answer can come, the main thread must not take it at all.
 
 import _signal  # type: ignore[import-not-found]
 import signal
+import sys
 import threading
 from collections.abc import Callable
 from functools import partial
+from inspect import CO_VARARGS
+from itertools import pairwise
+from traceback import walk_tb
+from types import FrameType
 from typing import Any, TypeVar
 
 from otpy._system.signals import existing
-from otpy.terms.values import type_of
+from otpy.terms.values import is_tuple, type_of
 
 T = TypeVar("T")
 # The functions of ``signal`` try to turn each handler into an enum, which takes ten times as long.
@@ -51,6 +56,43 @@ def finish_first(fn: Callable[[], T]) -> T:
     for number in came:
         handler(number, None)
     return result
+
+
+def raise_if_from_handler(error: BaseException) -> None:
+    """Raise a caught exception again if a signal handler has raised it, or the one it replaces.
+
+    Call this before you take an exception for a failure of your own work. A handler may raise any
+    class, and the usual ``TimeoutError`` is even an ``OSError``.
+    """
+    one: BaseException | None = error
+    while one is not None:
+        frames = [frame for frame, _ in walk_tb(one.__traceback__)]
+        if any(_is_handler(frame, caller) for caller, frame in pairwise(frames)):
+            raise one
+        one = one.__context__ if one.__suppress_context__ else None
+
+
+def is_in_handler(above: str) -> bool:
+    """Return whether a signal handler has begun since the innermost function with this name."""
+    frame = sys._getframe()
+    while frame.f_code.co_name != above and (caller := frame.f_back) is not None:
+        if _is_handler(frame, caller):
+            return True
+        frame = caller
+    return False
+
+
+def _is_handler(frame: FrameType, caller: FrameType) -> bool:
+    """Return whether a frame has got its caller as an argument, or runs an installed handler."""
+    code = frame.f_code
+    count = code.co_argcount + code.co_kwonlyargcount
+    arguments = [frame.f_locals.get(name) for name in code.co_varnames[:count]]
+    if code.co_flags & CO_VARARGS and is_tuple(more := frame.f_locals.get(code.co_varnames[count])):
+        arguments += more
+    if any(argument is caller for argument in arguments):
+        return True
+    # A handler may have deleted its arguments.
+    return any(getattr(_get_handler(number), "__code__", None) is code for number in _SIGNALS)
 
 
 def _is_usual_for_ctrl_c(handler: Any) -> bool:

@@ -26,6 +26,7 @@ from otpy.runtime.process_state import (
     Process,
     System,
     TracedCall,
+    Undo,
 )
 from otpy.runtime.reports import class_of, code_name, outcome
 from otpy.runtime.scheduler import TIMED_OUT
@@ -244,6 +245,7 @@ class Parking(LockedProcess):
 
     __slots__ = ()
     _wakeup_lock: WakeupLock  # held, except from a wakeup until the thread runs
+    errands: tuple[Callable[[], None], ...] = ()  # see ``ThreadProcess.give_errand``
 
     def wake(self) -> None:
         if self.waiting:  # else a signal handler has just woken it
@@ -265,6 +267,8 @@ class Parking(LockedProcess):
             self.node.resources.shut_down_sockets(self)
 
     def park(self, mode: int, deadline: float | None, seen: int = 0) -> None:
+        if self.errands and self.run_errands():
+            return
         if self.ending.reason is not None:
             self.leave(mode)
         self.deadline = deadline
@@ -274,7 +278,7 @@ class Parking(LockedProcess):
             nested = self.waiting != RUNNING or self._wakeup_lock.acquire(False)
             self.waiting = mode  # set before the check, so that an item added after it wakes it
             leaves = self.ending.reason is not None and self.may_leave_in(mode)
-            ready = leaves or not self.alive or self.reply is not None
+            ready = leaves or not self.alive or self.reply is not None or self.errands
             if ready or (mode >= ANY and self.mailbox and self.has_unseen(seen)):
                 deadline = PASSED
         if not was_interrupted(self):
@@ -289,6 +293,10 @@ class Parking(LockedProcess):
                 self._wakeup_lock.release()
         if not self.alive:
             self.raise_dead()
+
+    def run_errands(self) -> bool:
+        """Run the errands; return whether they have shifted the positions in the mailbox."""
+        raise NotImplementedError
 
     def _sleep(self, deadline: float | None) -> None:
         if deadline is None:
@@ -361,11 +369,13 @@ class ThreadProcess(Parking):
         "_wakeup_lock",
         "actor",
         "cpu_clock",
+        "errands",
         "is_dispensable",
         "on_loop",
         "os_process",
         "thread",
         "thread_state",
+        "undo",
     )
     kind = "thread"
     turn = 0  # constant, because the thread runs only this process (see ``interrupt.Target``)
@@ -382,6 +392,26 @@ class ThreadProcess(Parking):
         self.thread_state: int | None = None
         self.os_process: OsProcess | None = None
         self.on_loop: asyncio.AbstractEventLoop | None = None  # ran when the thread became this
+        self.errands = ()
+        self.undo: Undo | None = None
+
+    def give_errand(self, errand: Callable[[], None]) -> None:
+        """Have the process call a function in its present or next wait; from any thread.
+
+        Like a signal handler, the function may use otpy, and may end the wait with an exception.
+        """
+        with self.lock:
+            if self.alive and errand not in self.errands:
+                self.errands += (errand,)
+                self.wake()
+
+    def run_errands(self) -> bool:
+        taken = self.taken
+        while self.errands:
+            with self.lock:
+                errand, self.errands = self.errands[0], self.errands[1:]
+            errand()
+        return self.taken != taken
 
     @property
     def lent(self) -> bool:
@@ -459,6 +489,8 @@ class ThreadProcess(Parking):
         if idle is None or idle > 0:
             self.is_busy = False
             self.park(ANY, deadline)
+            while self.errands and not self.mailbox:  # an errand does not restart the timeout
+                self.park(ANY, deadline)
             self.timing, self.is_busy = None, True
         if deadline is not None and not self.mailbox and clock.now() >= deadline:
             server.handle(TIMED_OUT)

@@ -1,11 +1,11 @@
 """The parts of ``process`` that other modules of otpy use to wait and to receive."""
 
 from collections.abc import Callable, Container, Iterable
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from otpy.runtime._current import current
-from otpy.runtime.limits import Limit
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.process_state import REPLY, Monitor, Process, Timed
 from otpy.runtime.threads import HAS_GIL
@@ -68,8 +68,8 @@ def scan(
     proc: Process, seen: int, types: tuple[type, ...], where: Callable[[Any], bool] | None
 ) -> tuple[bool, Any, int]:
     """Take the first match from position ``seen`` on: return (found, message, where to go on)."""
-    if proc.limit is not None:
-        return _scan_limited(proc, proc.limit, seen, types, where)
+    if proc.limit is not None or proc.undo is not None:
+        return _scan_guarded(proc, seen, types, where)
     mailbox = proc.mailbox
     taken = proc.taken
     if mailbox and not seen and where is None and (HAS_GIL or proc.sched is not None):
@@ -101,14 +101,10 @@ def scan(
 
 
 @expects_exit
-def _scan_limited(
-    proc: Process,
-    limit: Limit,
-    seen: int,
-    types: tuple[type, ...],
-    where: Callable[[Any], bool] | None,
+def _scan_guarded(
+    proc: Process, seen: int, types: tuple[type, ...], where: Callable[[Any], bool] | None
 ) -> tuple[bool, Any, int]:
-    """Do as ``scan`` in a mailbox from which other threads may drop messages meanwhile."""
+    """Do as ``scan`` if a limit may drop messages meanwhile, or the receive may be undone."""
     while True:
         with proc.owned:
             taken, seen = proc.taken, max(seen, proc.dropped)
@@ -122,9 +118,38 @@ def _scan_limited(
             if proc.taken != taken:  # ``where`` or a signal handler took a message
                 seen = 0
                 break
-            if matches and limit.take(item, seen):
+            if matches and _take(proc, item, seen):
                 return True, message, seen
             seen += 1
+
+
+def _take(proc: Process, item: Any, position: int) -> bool:
+    """Remove an item that was seen at a position; return False if it has been dropped since."""
+    older: list[Any] = []
+    if proc.undo is not None:
+        with proc.owned:
+            older += islice(proc.mailbox, max(0, position - proc.dropped))
+    if proc.limit is None:
+        with proc.owned:
+            del proc.mailbox[len(older)]
+            proc.taken += 1
+    elif not proc.limit.take(item, position):
+        return False
+    if proc.undo is not None:
+        proc.undo.append(partial(_restore, proc, item, older))
+    return True
+
+
+def _restore(proc: Process, item: Any, older: list[Any]) -> None:
+    """Put an item back behind those of the older ones that are left, regardless of a limit."""
+    with proc.owned:
+        front = list(islice(proc.mailbox, len(older)))
+        index = 0
+        for one in older:
+            if index < len(front) and front[index] is one:
+                index += 1
+        proc.mailbox.insert(index, item)
+        proc.taken += 1
 
 
 def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:
