@@ -19,9 +19,10 @@ from otpy import (
     sys,
 )
 from otpy._system import processes
+from otpy.peer._end_reports import explained
 from otpy.peer._fork_client import Ending
 from otpy.peer._fork_server import OOM_WINDOW, OomKills
-from otpy.peer._program import Programs, explained
+from otpy.peer._program import Programs
 from otpy.testing import eventually
 from tests.helpers.os_processes import runs
 from tests.helpers.peer_forks import exists
