@@ -16,8 +16,9 @@ import statistics
 import tempfile
 import threading
 import time
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from itertools import product
 from pathlib import Path
 from typing import NamedTuple
@@ -81,8 +82,10 @@ class Tool(NamedTuple):
         return "OTPY_ELECTION" in self.variables
 
 
-def otpy_on(store: str, preload: tuple[str, ...] | None = None) -> Tool:
-    words = [PYTHON, "-m", "otpy", "lead", "{name}", "--"]
+def otpy_on(
+    store: str, preload: tuple[str, ...] | None = None, options: Sequence[str] = ()
+) -> Tool:
+    words = [PYTHON, "-m", "otpy", "lead", "{name}", *options, "--"]
     return Tool("`otpy lead`", store, words, {"OTPY_ELECTION": URLS[store]}, preload)
 
 
@@ -126,9 +129,15 @@ class Outcome(NamedTuple):
 class Copy:
     """A running copy of a tool, with its own home and its own way to the store."""
 
-    def __init__(self, series: Series, name: str, folder: Path, ports: dict[str, int]) -> None:
+    known_programs = PROGRAMS
+
+    def __init__(
+        self, series: Series, name: str, folder: Path, ports: dict[str, int], resources: ExitStack
+    ) -> None:
         self.tool, self.who, self.witness = series.tool, uuid4().hex[:8], folder / "witness"
+        self.resources = resources
         self.proxy = Proxy(("127.0.0.1", ports.get(self.tool.store, 0)))
+        resources.callback(self.proxy.close)
         (home := folder / self.who).mkdir(0o700)
         values = {"name": name, "port": self.proxy.port, "folder": folder}
         variables = {key: text.format(**values) for key, text in self.tool.variables.items()}
@@ -136,15 +145,21 @@ class Copy:
         variables["BROKER"] = URLS["redis"].format(port=ports.get("redis"))
         (script := home / "witnessed").write_text(WITNESSED)
         words = [word.format(**values) for word in self.tool.words]
+        program = ["sh", str(script), *self.known_programs[series.program]]
         with STARTING:
             self.terminal = Terminal(
-                [*words, "sh", script, *PROGRAMS[series.program]],
+                self.prepare(words, program, home),
                 env=programs.own_home(home, **variables),
                 cwd=home,
                 preload=self.tool.preload,
                 start_new_session=True,
             )
+        resources.callback(self.terminal.close)
         self.pid = self.terminal.process.pid
+
+    def prepare(self, tool: list[str], program: list[str], home: Path) -> list[str]:
+        """Return the command line. A subclass may start the program in another way."""
+        return [*tool, *program]
 
     def await_start(self) -> None:
         if self.tool.is_otpy:
@@ -182,8 +197,7 @@ class Copy:
             (self.proxy.cut if number % 2 else self.proxy.silence)()
 
     def close(self) -> None:
-        self.terminal.close()
-        self.proxy.close()
+        self.resources.close()
 
 
 def trial(old: Copy, new: Copy, fault: str, number: int) -> Outcome:
@@ -204,18 +218,25 @@ def trial(old: Copy, new: Copy, fault: str, number: int) -> Outcome:
     )
 
 
-def measure(series: Series, ports: dict[str, int]) -> list[Outcome]:
-    """Run the rounds of a series. ``ports`` has the port of each server by its kind."""
-    outcomes: list[Outcome] = []
+@contextmanager
+def copies(series: Series, ports: dict[str, int], kind: type[Copy]) -> Iterator[Callable[[], Copy]]:
+    """Provide a function that starts one more copy. All copies end with the block."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         name = f"job{uuid4().hex}"
         Path(folder, "witness").touch()
 
         def start() -> Copy:
-            copy = stack.enter_context(closing(Copy(series, name, Path(folder), ports)))
+            copy = kind(series, name, Path(folder), ports, stack.enter_context(ExitStack()))
             copy.await_start()
             return copy
 
+        yield start
+
+
+def measure(series: Series, ports: dict[str, int], kind: type[Copy] = Copy) -> list[Outcome]:
+    """Run the rounds of a series. ``ports`` has the port of each server by its kind."""
+    outcomes: list[Outcome] = []
+    with copies(series, ports, kind) as start:
         old = start()
         eventually(lambda: old.notes("starts"), programs.TIMEOUT)
         for number in range(series.rounds):
