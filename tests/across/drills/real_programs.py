@@ -23,7 +23,7 @@ CRONTAB = """\
 MAILTO=""
 WHO={who}
 WITNESS={witness}
-@reboot root exec sh {job}
+@reboot root sh {job}
 """
 # A job is done only when the next one has begun, so a kill at any instant loses one.
 JOBS = """

@@ -66,11 +66,11 @@ def test_the_log_names_a_worker_behind_sudo_that_otpy_cannot_end(ports, fault):
         old = start()
         old.await_next_job()
         assert trial(old, start(), fault, 0).overlaps
-        old.terminal.satisfies(lambda text: re.search(rf"\b{old.program()}\b", text))
+        report = re.compile(rf"could not end .*\b{old.program()}\b")
+        old.terminal.satisfies(report.search)
         os.kill(old.program(), signal.SIGKILL)  # it keeps the output open
         old.terminal.wait()
-        print(old.terminal.text)
-        assert not re.search(r"(?<!not be )killed", old.terminal.text), old.terminal.text
+        assert "killed" not in old.terminal.text
 
 
 @each_fault
