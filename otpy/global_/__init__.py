@@ -170,12 +170,10 @@ def _end_holders(holders: list[Pid], seconds: float) -> None:
         process.exit(pid, "kill")
     await_ends(waiting, seconds / 2)
     for pid in waiting.values():
-        LOG.warning(
-            "%s stops while the code of %r still runs; others may take its names %r now",
-            node.name,
-            pid,
-            node.cluster_names(pid),
-        )
+        held = node.cluster_names(pid)
+        what = f"its names {held!r}" if held else "over"
+        text = "%s stops while the code of %r still runs; others may take %s now"
+        LOG.warning(text, node.name, pid, what)
     node.orphans.report_named()
 
 
