@@ -13,6 +13,7 @@ from otpy import Command, process, supervisor
 from otpy._system import descendants
 from otpy.peer import _sweeps
 from otpy.testing import eventually
+from tests.helpers import programs
 from tests.helpers.os_processes import all_processes, runs
 from tests.helpers.stopping import stop
 from tests.peer.stoppers import CLEANS_UP, IGNORES, Journal, Runs
@@ -182,8 +183,7 @@ def test_a_command_in_a_tree_is_killed_before_its_node_if_memory_runs_out(forks,
 
 def test_a_process_that_outlasts_its_kill_is_named_too(monkeypatch):
     monkeypatch.setattr(descendants, "send", lambda pid, number: True)  # as in a read from NFS
-    monkeypatch.setattr(_sweeps, "KILL_TIMEOUT", 0.01)
-    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as stuck:
+    with programs.running(["cat"], stdin=subprocess.PIPE) as stuck:
         eventually(lambda: Path(f"/proc/{stuck.pid}/comm").read_text() == "cat\n")
         survivors = _sweeps.Sweep(os.getpid(), lambda pid: pid != stuck.pid).finish()
     text = _sweeps.survivors_text(survivors)

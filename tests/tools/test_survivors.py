@@ -6,13 +6,12 @@ Here otpy runs as root without the right to signal other users, and the program 
 import os
 import re
 import signal
-import subprocess
 from contextlib import ExitStack
 
 import pytest
 
 from otpy.testing import eventually
-from tests.helpers import programs
+from tests.helpers import needs, programs
 from tests.helpers.os_processes import children_of
 from tests.helpers.programs import PYTHON
 from tests.helpers.stopping import stop
@@ -30,7 +29,8 @@ children = [supervisor.child_spec((Command, {WORKERS}), shutdown=0.2)]
 
 @pytest.fixture
 def start(tmp_path):
-    if subprocess.run([*WITHOUT_KILL, *AS_NOBODY, "true"], capture_output=True).returncode:
+    needs.program("setpriv")
+    if programs.run([*WITHOUT_KILL, *AS_NOBODY, "true"], code=None).returncode:
         pytest.skip("it needs root")
     (tmp_path / "tree.py").write_text(TREE)
     env = programs.own_home(tmp_path, OTPY_ELECTION=f"sqlite:///{tmp_path}/elections.db")
@@ -38,10 +38,7 @@ def start(tmp_path):
 
     def start(words):
         command = [*WITHOUT_KILL, PYTHON, "-m", "otpy", *words]
-        with log.open("a") as file:
-            otpy = subprocess.Popen(command, env=env, cwd=tmp_path, stdout=file, stderr=file)
-        stack.enter_context(otpy)
-        stack.callback(otpy.kill)
+        otpy = stack.enter_context(programs.running(command, env=env, cwd=tmp_path, log=log))
         pids = eventually(lambda: re.search(r"workers (\d+) (\d+)", log.read_text()), 60).groups()
         for pid in pids:
             stack.callback(os.kill, int(pid), signal.SIGKILL)
@@ -58,6 +55,7 @@ def test_a_deploy_names_them_and_does_not_call_them_killed(start, words):
     otpy.terminate()
     assert otpy.wait(60) == 4
     eventually(lambda: report in log.read_text())
+    assert "names []" not in log.read_text()
     assert "killed" not in log.read_text().replace("(exit) 'killed'", "")  # the exit reason
 
 
