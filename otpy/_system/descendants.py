@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from otpy._system import clocks
+from otpy._system.kernel import kernel_file
 from otpy._system.processes import LINUX, PS_TIMEOUT, children_of, marked_by, status_fields
 from otpy._system.signals import process_exists
 
@@ -28,11 +29,14 @@ def running(pids: Iterable[int]) -> set[int]:
     return set(pids) & (_by_proc(pids) if LINUX else _by_ps()).keys()
 
 
-def children() -> set[int]:
-    """Return the running children of this process."""
-    me = os.getpid()
-    found = _by_proc(children_of(me)) if LINUX else _by_ps()
-    return {pid for pid, status in found.items() if status.parent == me}
+def children(parent: int | None = None) -> set[int]:
+    """Return the running children of a process, by default of this one."""
+    parent = os.getpid() if parent is None else parent
+    try:
+        found = _by_proc(children_of(parent)) if LINUX else _by_ps()
+    except (FileNotFoundError, ProcessLookupError):  # the parent has just ended
+        return set()
+    return {pid for pid, status in found.items() if status.parent == parent}
 
 
 def orphans() -> set[int]:
@@ -119,3 +123,12 @@ def _by_ps() -> dict[int, Status]:
         for pid, parent, group, state in map(str.split, lines)
         if int(pid) != ps.pid and not state.startswith("Z")
     }
+
+
+def command_line(pid: int) -> str:
+    """Return the arguments of a process, joined by spaces, or "" if it has ended."""
+    if not LINUX:
+        command = ["ps", "-ww", "-o", "args=", "-p", str(pid)]
+        done = subprocess.run(command, capture_output=True, timeout=PS_TIMEOUT, check=False)
+        return os.fsdecode(done.stdout).strip()
+    return kernel_file(f"/proc/{pid}/cmdline").replace("\0", " ").strip()

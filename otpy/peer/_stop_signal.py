@@ -3,7 +3,7 @@
 The signal goes to the child alone, and not to its process group, because a program such as a Celery
 worker loses its job if its helpers get the signal too. So for code without a handler, this one
 passes the signal on from the top down: to the code's programs, and then to those that they leave
-behind.
+behind. ``_multiprocessing.py`` has the exceptions for pools of workers.
 
 Others may send the same signal, as systemd does to all processes of a service. So the parent shuts
 a socket down before it sends its signal, and the handler ignores a signal that comes without that.
@@ -18,14 +18,18 @@ import threading
 import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
+from typing import NoReturn
 
-from otpy._system import descendants
+from otpy._system import clocks, descendants
 from otpy.peer._fork_server import IGNORED, INTERRUPT_SIGNAL, do_nothing
+from otpy.peer._multiprocessing import (
+    START_TIMEOUT,
+    Survivors,
+    children_to_signal,
+    unfinished_start,
+)
 from otpy.terms.errors import ProcessExit
 from otpy.terms.reasons import SHUTDOWN
-
-# Relies on internals of CPython: the pid of ``multiprocessing``'s resource tracker. If that moves,
-# the stop of code that uses it lasts until the deadline. Check with tests/peer/test_stop_signal.py.
 
 REPEAT_DELAY = 0.02  # seconds after which the main thread has probably left a destructor
 WAKE_INTERVAL = 0.1  # seconds after which a main thread is woken that has missed the signal
@@ -60,6 +64,7 @@ class StopHandler:
         self.number = number
         self._command_pid: int | None = None
         self._notice = notice
+        self._postponed_until: float | None = None
         self._unraisablehook, sys.unraisablehook = sys.unraisablehook, self._repeat_if_swallowed
         with suppress(RuntimeError):  # a child that cannot start threads refuses to run code
             threading.Thread(target=self._wake_main_thread, name="otpy-stop", daemon=True).start()
@@ -103,18 +108,44 @@ class StopHandler:
     def handle(self, *_: object) -> None:
         """Stop the code's programs, and then the code, unless the signal is not the parent's."""
         # A handler of the code may call its predecessor, which must not cut the job short.
-        if self.is_asked and self._is_installed:
-            signal.signal(self.number, do_nothing)
-            # The programs end first, because ``subprocess.run`` kills its program at an exception.
-            self._stop_programs()
-            raise (Interrupted if self.number == signal.SIGINT else Terminated)(SHUTDOWN)
+        if self.is_asked and self._is_installed and not self._postpone():
+            self._stop()
+
+    def _stop(self) -> NoReturn:
+        signal.signal(self.number, do_nothing)
+        # The programs end first, because ``subprocess.run`` kills its program at an exception.
+        self._stop_programs()
+        raise (Interrupted if self.number == signal.SIGINT else Terminated)(SHUTDOWN)
+
+    def _postpone(self) -> bool:
+        """If the code is starting a worker or a job, handle the signal as soon as that is done."""
+        start = unfinished_start()
+        if start is None or self._is_overdue:
+            return False
+
+        def handle_at_return(frame: object, event: str, _: object) -> None:
+            if frame is start and event == "return":
+                sys.setprofile(None)
+                if self._is_installed:
+                    self._stop()
+
+        if self._postponed_until is None:
+            self._postponed_until = clocks.monotonic() + START_TIMEOUT
+        # A timer would hardly ever hit the gap between two calls in a loop that submits jobs.
+        sys.setprofile(handle_at_return)
+        return True
+
+    @property
+    def _is_overdue(self) -> bool:
+        return self._postponed_until is not None and clocks.monotonic() > self._postponed_until
 
     def _wake_main_thread(self) -> None:
         """After the notice, interrupt the main thread for as long as ``handle`` is installed.
 
         Python runs a handler only in the main thread, once its system call has returned. That call
         goes on if another thread takes the signal, or if it begins just after the signal. This
-        sends a signal without an effect, so that the code still gets its stop signal only once.
+        sends a signal without an effect, so that the code still gets its stop signal only once. It
+        repeats the stop signal only if ``handle`` has postponed the stop for too long.
         """
         main = threading.main_thread().ident
         assert main is not None
@@ -122,7 +153,7 @@ class StopHandler:
         while True:
             time.sleep(WAKE_INTERVAL)
             if self._is_installed:
-                signal.pthread_kill(main, INTERRUPT_SIGNAL)
+                signal.pthread_kill(main, self.number if self._is_overdue else INTERRUPT_SIGNAL)
 
     def _repeat_if_swallowed(self, unraisable: "sys.UnraisableHookArgs") -> None:
         """Send the signal again if it has met a destructor or a fork's hook, which cannot raise."""
@@ -139,21 +170,15 @@ class StopHandler:
                 if os.waitpid(self._command_pid, os.WNOHANG) == (0, 0):
                     os.kill(self._command_pid, self.number)
                     os.waitpid(self._command_pid, 0)
-        signalled = _resource_tracker()
+        signalled: set[int] = set()
         awaited: set[int] = set()
-        found = descendants.children() - signalled or descendants.orphans()
+        found = children_to_signal(self.number) or descendants.orphans()
+        survivors = Survivors(self.number)
         while awaited := awaited | (found - signalled):
             for pid in awaited - signalled:
                 with suppress(ProcessLookupError, PermissionError):
                     os.kill(pid, self.number)
             signalled |= awaited
-            while (running := descendants.running(awaited)) == awaited:
+            while (running := descendants.running(awaited) - survivors.release()) == awaited:
                 time.sleep(descendants.POLL_INTERVAL)
             awaited, found = running, descendants.orphans()
-
-
-def _resource_tracker() -> set[int]:
-    """Return the pid of a helper of ``multiprocessing``, which ends only after this process."""
-    module = sys.modules.get("multiprocessing.resource_tracker")
-    pid = getattr(getattr(module, "_resource_tracker", None), "_pid", None)
-    return set() if pid is None else {pid}

@@ -20,7 +20,6 @@ from otpy import (
     process,
     self_pid,
     supervisor,
-    task,
 )
 from otpy._system.processes import status_fields
 from otpy._system.signals import spare_signals
@@ -36,9 +35,9 @@ from tests.peer.stoppers import (
     Runs,
     Terminated,
 )
+from tests.peer.trees import WAIT, Tree
 
 pytestmark = pytest.mark.usefixtures("forks")
-WAIT = 30  # seconds, which is less than the ``shutdown`` of the tasks
 
 
 @pytest.fixture
@@ -62,23 +61,6 @@ class Holds(GenServer):
     def handle_call(self, request, from_, test):
         process.send(test, from_)
         return NoReply()
-
-
-class Tree:
-    """A supervisor with one child, which the test stops in the background."""
-
-    def __init__(self, kind, *call, **fields):
-        self.pid = supervisor.start_link([supervisor.child_spec((kind, call), **fields)])
-        (child,) = supervisor.which_children(self.pid)
-        self._ended = process.monitor(child.pid)
-
-    def stop(self):
-        self._stopping = task.async_(supervisor.stop, self.pid)
-        return self
-
-    def exit_reason(self):
-        task.await_(self._stopping, WAIT)
-        return process.receive(Down, where=lambda one: one.ref == self._ended).reason
 
 
 @pytest.mark.parametrize(

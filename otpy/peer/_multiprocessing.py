@@ -1,0 +1,168 @@
+"""What a stop by signal has to know about the processes of ``multiprocessing`` and joblib.
+
+A stop signals the code's subprocesses and waits for them before it interrupts the code. But some
+processes end only when their library says so, which it cannot do until the code has been
+interrupted:
+
+- Resource trackers and the fork server of ``multiprocessing`` get no signal. Neither do the workers
+  of a ``Pool``, because the pool hangs if one dies while it holds the lock of a queue. The children
+  of all these get the signal instead.
+- The server of a ``Manager`` gets the signal, but is not awaited after SIGINT, which it ignores.
+- The workers of an executor get the signal. If they survive it, only their jobs are awaited.
+
+All this runs in a signal handler, which may have interrupted one of these libraries. So it only
+reads their attributes, because their methods take locks and reap children.
+"""
+
+import inspect
+import os
+import re
+import signal
+import sys
+import time
+from contextlib import suppress
+from itertools import islice
+from types import FrameType
+from typing import Any
+
+from otpy._system import clocks, descendants
+
+# Relies on internals of CPython and joblib: the command lines of their helpers, and their records
+# of pools, managers, executors and futures. If one changes, the stop of code that uses it may last
+# until the deadline. Check with tests/peer/test_stop_signal_workers.py.
+
+RESOURCE_TRACKER = re.compile(r" -c from [\w.]+\.resource_tracker import main;")
+FORK_SERVER = re.compile(r" -c (import sys; )?from multiprocessing\.forkserver import main;")
+EXECUTOR_MODULES = ("concurrent.futures.process", "joblib.externals.loky.process_executor")
+STARTS = {
+    *(f"{module}.ProcessPoolExecutor.submit" for module in EXECUTOR_MODULES),
+    "multiprocessing.managers.BaseManager.start",
+    "multiprocessing.pool.Pool.__init__",
+    "multiprocessing.process.BaseProcess.start",
+}
+START_TIMEOUT = 1.0  # seconds for a library to record the processes that it is starting
+FORK_TIME = 0.1  # seconds for a new child of the fork server to stop ignoring SIGINT
+WATCHED_JOBS = 1000  # more than an executor's workers can begin before the signal reaches them
+SURVIVAL_TIME = 0.2  # seconds after which a worker without a job has probably survived the signal
+
+
+def unfinished_start() -> FrameType | None:
+    """Return the outermost call in which the interrupted code starts a process or submits a job.
+
+    A stop during that call would miss the role of a new process, or leave an executor's lock held.
+    """
+    found = None
+    frame = inspect.currentframe()
+    while frame is not None:
+        if f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}" in STARTS:
+            found = frame
+        frame = frame.f_back
+    return found
+
+
+def children_to_signal(number: int) -> set[int]:
+    """Return the children of this process, with each spared one replaced by its own children."""
+    found = descendants.children()
+    fork_servers = _matching(FORK_SERVER, found)
+    found = _replace_by_children(found, fork_servers)
+    if fork_servers and number == signal.SIGINT:
+        time.sleep(FORK_TIME)
+    found = _replace_by_children(found, found & _pool_workers())
+    return found - _matching(RESOURCE_TRACKER, found)
+
+
+class Survivors:
+    """Finds the processes that the signal ``number`` will not end. Create it before the signal."""
+
+    def __init__(self, number: int) -> None:
+        self._managers: set[int] = set()
+        self._executors: list[_Executor] = []
+        with suppress(AttributeError):
+            if number == signal.SIGINT:
+                managers = _open_instances("multiprocessing.managers", "BaseManager")
+                self._managers = {manager._process.pid for manager in managers}
+        for module in filter(None, map(sys.modules.get, EXECUTOR_MODULES)):
+            with suppress(AttributeError):
+                threads = [reference() for reference in module._threads_wakeups.keyrefs()]
+                self._executors += [_Executor(thread) for thread in threads if thread is not None]
+        self._began = clocks.monotonic()
+
+    def release(self) -> set[int]:
+        """Return the processes for which the stop need not wait any longer."""
+        released = set(self._managers)
+        if clocks.monotonic() - self._began > SURVIVAL_TIME:
+            for executor in self._executors:
+                with suppress(AttributeError):
+                    released |= executor.release()
+        return released
+
+
+class _Executor:
+    """The workers of a ``ProcessPoolExecutor``, and the jobs that they had at the signal."""
+
+    def __init__(self, thread: Any) -> None:
+        self._workers: dict[int, object] = thread.processes
+        items = islice(thread.pending_work_items.copy().values(), WATCHED_JOBS)
+        self._watched = [item.future for item in items]
+        # A job counts as running once it is in the workers' queue, from which they take the oldest.
+        self._begun = list(filter(_is_running, self._watched))[: len(self._workers)]
+
+    def release(self) -> set[int]:
+        """Return the workers if they have outlived those jobs, unless they have to be ended."""
+        workers = set(self._workers.copy())
+        is_broken = descendants.running(workers) != workers  # the executor then ends the others
+        if is_broken or any(map(_is_running, self._begun)):
+            return set()
+        if any(isinstance(future._exception, KeyboardInterrupt) for future in self._watched):
+            # A worker takes an unhandled SIGINT for the failure of one job. It would go on with the
+            # next, and the executor's ``shutdown`` would wait for the whole queue.
+            self._watched = []
+            for pid in workers:
+                with suppress(ProcessLookupError, PermissionError):
+                    os.kill(pid, signal.SIGTERM)
+            return set()
+        return workers
+
+
+def _is_running(future: Any) -> bool:
+    return bool(future._state == "RUNNING")
+
+
+def _matching(command: re.Pattern[str], pids: set[int]) -> set[int]:
+    return {pid for pid in pids if command.search(descendants.command_line(pid))}
+
+
+def _replace_by_children(pids: set[int], spared: set[int]) -> set[int]:
+    return (pids - spared).union(*map(descendants.children, spared))
+
+
+def _pool_workers() -> set[int]:
+    """Return the workers of all pools, including each that was forked before this call."""
+    found: set[int] = set()
+    for pool in _open_instances("multiprocessing.pool", "Pool"):
+        with suppress(AttributeError):  # for example, the workers of a ``ThreadPool`` have no pid
+            _await_starting_worker(pool._pool, pool._processes)
+            found |= {worker.pid for worker in pool._pool.copy()}
+    return found
+
+
+def _await_starting_worker(workers: list[object], size: int) -> None:
+    """Wait for a pool's thread, which replaces one worker at a time and records it afterwards."""
+    known = set(workers)
+    deadline = (
+        clocks.monotonic() + START_TIMEOUT
+    )  # the thread may need a lock of the interrupted code
+    while len(workers) < size and known >= set(workers) and clocks.monotonic() < deadline:
+        time.sleep(descendants.POLL_INTERVAL)
+
+
+def _open_instances(module: str, class_name: str) -> list[Any]:
+    """Return the instances of a class that ``multiprocessing`` would close at the exit."""
+    try:
+        kind = getattr(sys.modules[module], class_name)
+        finalizers = sys.modules["multiprocessing.util"]._finalizer_registry.copy().values()
+    except (KeyError, AttributeError):  # the code has not imported it
+        return []
+    references = [getattr(finalizer, "_weakref", None) for finalizer in finalizers]
+    owners = [reference() for reference in references if reference is not None]
+    return [owner for owner in owners if isinstance(owner, kind)]
