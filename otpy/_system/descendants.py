@@ -32,10 +32,7 @@ def running(pids: Iterable[int]) -> set[int]:
 def children(parent: int | None = None) -> set[int]:
     """Return the running children of a process, by default of this one."""
     parent = os.getpid() if parent is None else parent
-    try:
-        found = _by_proc(children_of(parent)) if LINUX else _by_ps()
-    except (FileNotFoundError, ProcessLookupError):  # the parent has just ended
-        return set()
+    found = _by_proc(children_of(parent)) if LINUX else _by_ps()
     return {pid for pid, status in found.items() if status.parent == parent}
 
 

@@ -15,7 +15,6 @@ reads their attributes, because their methods take locks and reap children.
 """
 
 import inspect
-import os
 import re
 import signal
 import sys
@@ -71,7 +70,7 @@ def children_to_signal(number: int) -> set[int]:
     return found - _matching(RESOURCE_TRACKER, found)
 
 
-class Survivors:
+class LastingWorkers:
     """Finds the processes that the signal ``number`` will not end. Create it before the signal."""
 
     def __init__(self, number: int) -> None:
@@ -118,8 +117,7 @@ class _Executor:
             # next, and the executor's ``shutdown`` would wait for the whole queue.
             self._watched = []
             for pid in workers:
-                with suppress(ProcessLookupError, PermissionError):
-                    os.kill(pid, signal.SIGTERM)
+                descendants.send(pid, signal.SIGTERM)
             return set()
         return workers
 
@@ -149,9 +147,8 @@ def _pool_workers() -> set[int]:
 def _await_starting_worker(workers: list[object], size: int) -> None:
     """Wait for a pool's thread, which replaces one worker at a time and records it afterwards."""
     known = set(workers)
-    deadline = (
-        clocks.monotonic() + START_TIMEOUT
-    )  # the thread may need a lock of the interrupted code
+    # The wait has a limit, because that thread may need a lock of the interrupted code.
+    deadline = clocks.monotonic() + START_TIMEOUT
     while len(workers) < size and known >= set(workers) and clocks.monotonic() < deadline:
         time.sleep(descendants.POLL_INTERVAL)
 

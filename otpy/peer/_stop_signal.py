@@ -24,7 +24,7 @@ from otpy._system import clocks, descendants
 from otpy.peer._fork_server import IGNORED, INTERRUPT_SIGNAL, do_nothing
 from otpy.peer._multiprocessing import (
     START_TIMEOUT,
-    Survivors,
+    LastingWorkers,
     children_to_signal,
     unfinished_start,
 )
@@ -62,7 +62,6 @@ class StopHandler:
 
     def __init__(self, number: int, notice: socket.socket) -> None:
         self.number = number
-        self._command_pid: int | None = None
         self._notice = notice
         self._postponed_until: float | None = None
         self._unraisablehook, sys.unraisablehook = sys.unraisablehook, self._repeat_if_swallowed
@@ -84,12 +83,8 @@ class StopHandler:
         return signal.getsignal(self.number) == self.handle
 
     @contextmanager
-    def installed(self, command_pid: int | None) -> Generator[None, None, None]:
-        """Handle the signal during a block. Raises ``ProcessExit`` if the signal ends the block.
-
-        ``command_pid`` is the program of a ``Command``, which thus needs no search.
-        """
-        self._command_pid = command_pid
+    def installed(self) -> Generator[None, None, None]:
+        """Handle the signal during a block. Raises ``ProcessExit`` if the signal ends it."""
         signal.signal(self.number, self.handle)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [self.number])
         try:
@@ -165,20 +160,14 @@ class StopHandler:
 
     def _stop_programs(self) -> None:
         """Send the signal to each program once, and wait until all have ended."""
-        if self._command_pid is not None:
-            with suppress(ChildProcessError, PermissionError):  # it has ended, or changed its user
-                if os.waitpid(self._command_pid, os.WNOHANG) == (0, 0):
-                    os.kill(self._command_pid, self.number)
-                    os.waitpid(self._command_pid, 0)
         signalled: set[int] = set()
         awaited: set[int] = set()
         found = children_to_signal(self.number) or descendants.orphans()
-        survivors = Survivors(self.number)
+        lasting = LastingWorkers(self.number)
         while awaited := awaited | (found - signalled):
             for pid in awaited - signalled:
-                with suppress(ProcessLookupError, PermissionError):
-                    os.kill(pid, self.number)
+                descendants.send(pid, self.number)
             signalled |= awaited
-            while (running := descendants.running(awaited) - survivors.release()) == awaited:
+            while (running := descendants.running(awaited) - lasting.release()) == awaited:
                 time.sleep(descendants.POLL_INTERVAL)
             awaited, found = running, descendants.orphans()
