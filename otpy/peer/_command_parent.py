@@ -15,6 +15,7 @@ import select
 import signal
 import socket
 import subprocess
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
@@ -94,11 +95,14 @@ class CommandParent(Side):
         """Wait until what the program has left behind has ended, and pass a stop on to it."""
         while adopted := descendants.adopted():
             self._pass_stop_on(adopted)
-            # The clean-up of a process may start further orphans, which are not to be cut short.
+            self._pause()
+            # New orphans wait until one of these has ended, since they may be part of its clean-up.
             while adopted <= self._signalled and adopted <= descendants.adopted():
-                self._wait(descendants.POLL_INTERVAL)
-            if not self._is_stopping:
-                self._wait(descendants.POLL_INTERVAL)
+                self._pause()
+
+    def _pause(self) -> None:
+        time.sleep(descendants.POLL_INTERVAL)  # on macOS, each run of ``ps`` would end ``_wait``
+        self._wait(0.0)
 
     def _pass_stop_on(self, pids: set[int]) -> None:
         if self._is_stopping:
