@@ -4,6 +4,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any, Final, Protocol
 
+from otpy.global_._machines.lease import stop_margin
 from otpy.runtime._ending.term import is_task_stopped
 
 
@@ -40,13 +41,13 @@ class Lease:
     ``election.fence`` does not cover. Neither of them waits.
     """
 
-    __slots__ = ("_assigned_token", "_margin", "_now", "_term", "name")
+    __slots__ = ("_assigned_token", "_now", "_term", "_ttl", "name")
 
     def __init__(self, name: Any, term: Grant, now: Callable[[], float]) -> None:
         self.name = name
         self._term = term
         self._now = now
-        self._margin = 0.0  # its last seconds, in which an OS process may clean up
+        self._ttl = 0.0  # set by the elector that renews it
         self._assigned_token: int | NoToken | None = None
 
     def __repr__(self) -> str:
@@ -92,6 +93,9 @@ class Lease:
         to stop. A loop such as ``while lease.valid():`` therefore ends.
         """
         return not is_task_stopped() and self._lasts()
+
+    def _margin(self) -> float:
+        return stop_margin(self._ttl)
 
     def _lasts(self) -> bool:
         term = self._term

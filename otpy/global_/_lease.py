@@ -72,7 +72,6 @@ class Lease(_base_lease.Lease):
     def __init__(self, node: Node, contest: Candidacy) -> None:
         super().__init__(contest.candidate.name, contest, node.clock.boottime)
         self._candidacy = contest
-        self._margin = stop_margin(contest.candidate.lease)
 
     def __repr__(self) -> str:
         candidate = self._candidacy.candidate
@@ -83,6 +82,9 @@ class Lease(_base_lease.Lease):
     def pid(self) -> Pid:
         """The holder."""
         return self._candidacy.candidate.pid
+
+    def _margin(self) -> float:
+        return stop_margin(self._candidacy.candidate.lease)
 
 
 def check_lease_time(seconds: Any) -> None:

@@ -78,7 +78,7 @@ class NameTerm(Term):
         return float(lease.until)
 
     def lease_margin(self) -> float:
-        margin = 0.0 if self.latest_lease is None else float(self.latest_lease._margin)
+        margin = 0.0 if self.latest_lease is None else float(self.latest_lease._margin())
         # A holder that lives on without its lease keeps its command, so it has to step down first.
         return margin if self.stands_by else margin / 2
 
