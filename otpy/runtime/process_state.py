@@ -705,6 +705,16 @@ class Process:
             self.mailbox.extendleft(reversed(items))
             self.taken += 1
 
+    def put_back(self, item: Any, older: list[Any]) -> None:
+        """Return a taken item behind the ``older`` ones that are left, regardless of a limit."""
+        with self.owned:
+            index = 0
+            for one in older:
+                if index < len(self.mailbox) and self.mailbox[index] is one:
+                    index += 1
+            self.mailbox.insert(index, item)
+            self.taken += 1
+
     def extend(self, items: list[Any]) -> None:
         """Append items to the mailbox, unless the process is dead."""
         if self.alive:

@@ -136,20 +136,8 @@ def _take(proc: Process, item: Any, position: int) -> bool:
     elif not proc.limit.take(item, position):
         return False
     if proc.undo is not None:
-        proc.undo.append(partial(_restore, proc, item, older))
+        proc.undo.append(partial(proc.put_back, item, older))
     return True
-
-
-def _restore(proc: Process, item: Any, older: list[Any]) -> None:
-    """Put an item back behind those of the older ones that are left, regardless of a limit."""
-    with proc.owned:
-        front = list(islice(proc.mailbox, len(older)))
-        index = 0
-        for one in older:
-            if index < len(front) and front[index] is one:
-                index += 1
-        proc.mailbox.insert(index, item)
-        proc.taken += 1
 
 
 def receive_nowait(*types: type, where: Callable[[Any], bool]) -> Any:

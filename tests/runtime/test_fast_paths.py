@@ -353,7 +353,7 @@ def test_only_these_modules_begin_a_call():
 
 def test_only_the_process_record_adds_to_a_mailbox():
     assert {name: found for name, tree in trees() if (found := adders(tree))} == {
-        "runtime/process_state.py": {"append", "extend", "put_first", "_fail_calls"},
+        "runtime/process_state.py": {"append", "extend", "put_first", "put_back", "_fail_calls"},
         # This puts back what it has just taken.
         "runtime/mailbox.py": {"take_all"},
     }
