@@ -89,6 +89,9 @@ class Command(
 
         class Recorder(Command, stop_signal=signal.SIGINT, shutdown=30, restart="transient"): ...
 
+    With such a signal, a script must start its program with ``exec``. A shell that gets SIGINT goes
+    on waiting for its program, which thus gets no signal until it is killed.
+
     On Linux, otpy also finds the programs that have begun a session of their own, and logs an error
     with the pid of each that it could not kill. A program that dies of SIGSEGV, SIGBUS, SIGILL,
     SIGFPE or SIGABRT during its stop gets a warning, and an exit code other than 0 a line at INFO.

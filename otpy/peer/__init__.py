@@ -51,8 +51,9 @@ The remaining rules matter less often:
 - The child's own threads and asyncio tasks call otpy as separate processes. Resources that its
   tasks and spawned processes pass to ``process.own`` stay open until the child ends.
 - A signal handler may raise or call otpy at any time, and acts as the process that it interrupts.
-  If it raises in ``process.receive``, the message stays in the mailbox. If it raises between two
-  callbacks, nothing can catch the exception, so the server crashes.
+  If it raises in ``process.receive``, the message stays in the mailbox. Still, prefer ``timeout=``
+  to an alarm, which may also ring just after ``receive`` has returned. If a handler raises between
+  two callbacks, nothing can catch the exception, so the server crashes.
 - While otpy runs a coroutine for that process, a handler's calls come from a separate process. On
   Python 3.11, so do those of a destructor that interrupts a call. ``self_pid()`` still returns the
   interrupted process, so you can wake it with a message.

@@ -17,6 +17,8 @@ from otpy.runtime.node import Node
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
 
+USE_EXEC = "if it is a shell script, start its program with exec, so that signals reach that"
+
 
 class Exit(NamedTuple):
     """The end of a program. ``code`` is minus the number of the signal that killed it."""
@@ -61,7 +63,10 @@ def run(
             program.join()
     finally:
         program.finish()
-    return Exit(code, has_left_programs and not program.has_survivors)
+    has_killed_programs = has_left_programs and not program.has_survivors
+    if has_killed_programs and code < 0:
+        LOG.info("killed what `%s` has left running; %s", title, USE_EXEC)
+    return Exit(code, has_killed_programs)
 
 
 def forward(node: Node, number: int) -> None:

@@ -140,6 +140,12 @@ def test_a_script_can_wait_for_its_daemon_to_vanish_before_and_during_its_stop(f
     assert journal.events() == ["ready", "clean"]
 
 
+def test_a_script_that_dies_of_a_signal_is_advised_to_use_exec(forks, journal, caplog):
+    caplog.set_level(logging.INFO, "otpy.peer")
+    supervisor.start_link([command("sleep 600 & kill -HUP $$", journal)])
+    eventually(lambda: "start its program with exec" in caplog.text)
+
+
 def test_a_program_may_signal_its_own_group(forks, journal):
     journal.allow_end()
     top = supervisor.start_link([command(f"trap '' HUP; kill -HUP 0; {CLEANS_UP}", journal)])

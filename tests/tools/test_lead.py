@@ -258,6 +258,7 @@ def test_a_wrong_command_line_ends_it_with_one_line(hosts, words, url, text):
         ("./job.sh", "#!/old/venv/bin/python\n", 0o755, "needs the interpreter /old/venv/bin/py"),
         ("celery -A shop beat", "", 0o755, "did you mean: -- celery -A shop beat"),
         ("QUEUE=mail", "", 0o755, "did you mean: -- env QUEUE=mail"),
+        ("--once", "", 0o755, "options before --"),
     ],
 )
 def test_a_program_that_cannot_run_ends_it_before_any_election(hosts, program, script, mode, text):

@@ -196,8 +196,10 @@ def _election(name: str, environment: Mapping[str, str], ttl: float) -> StoreEle
 
 
 def _shell_mistake(args: list[str]) -> str | None:
-    """Return advice if a whole command line was quoted, or begins with a variable."""
+    """Return advice if a whole command line was quoted, or begins with a variable or an option."""
     first, *rest = args
+    if first.startswith("-"):
+        return "the first word after -- must be the program; put otpy's options before --"
     if " " in first and not os.path.exists(first):
         meant = [*words_of(first), *rest]
     elif re.match(r"\w+=", first):

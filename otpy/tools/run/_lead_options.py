@@ -3,6 +3,7 @@
 import argparse
 import signal
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from otpy.election.store import TTL
 from otpy.tools.run._early_options import forwarded_of, stop_signal_of
@@ -77,10 +78,10 @@ does not inherit them. The other signals, exit codes and variables are those of 
 
 def ttl_of(text: str) -> float:
     """Return the length of a lease. Raises ``ValueError``."""
-    seconds = seconds_of(text)
-    if not MIN_TTL <= seconds <= MAX_TTL:
-        raise ValueError(f"expected from {MIN_TTL} to {MAX_TTL} seconds")
-    return seconds
+    with suppress(ValueError):
+        if MIN_TTL <= (seconds := seconds_of(text)) <= MAX_TTL:
+            return seconds
+    raise ValueError(f"expected seconds from {MIN_TTL} to {MAX_TTL}, as in 30")
 
 
 LEAD_OPTIONS = (
