@@ -11,7 +11,6 @@ import sys
 import threading
 from collections.abc import Callable
 from functools import partial
-from inspect import CO_VARARGS
 from itertools import pairwise
 from traceback import walk_tb
 from types import FrameType
@@ -21,6 +20,7 @@ from otpy._system.signals import existing
 from otpy.terms.values import is_tuple, type_of
 
 T = TypeVar("T")
+CO_VARARGS = 0x04  # as in ``inspect``, whose import would slow down the start of a node
 # The functions of ``signal`` try to turn each handler into an enum, which takes ten times as long.
 _get_handler: Callable[[int], Any] = vars(_signal)["getsignal"]
 _set_handler: Callable[[int, Any], Any] = vars(_signal)["signal"]
