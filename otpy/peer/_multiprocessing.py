@@ -63,9 +63,9 @@ def children_to_signal(number: int) -> set[int]:
     """Return the children of this process, with each spared one replaced by its own children."""
     found = descendants.children()
     fork_servers = _matching(FORK_SERVER, found)
-    found = _replace_by_children(found, fork_servers)
     if fork_servers and number == signal.SIGINT:
-        time.sleep(FORK_TIME)
+        time.sleep(FORK_TIME)  # before the search below, because workers are replaced meanwhile
+    found = _replace_by_children(found, fork_servers)
     found = _replace_by_children(found, found & _pool_workers())
     return found - _matching(RESOURCE_TRACKER, found)
 
@@ -95,6 +95,18 @@ class LastingWorkers:
                     released |= executor.release()
         return released
 
+    def end_replacements(self) -> None:
+        """End the workers that take the place of interrupted ones, as with ``max_tasks_per_child``.
+
+        Call this once the signalled processes have ended or have been released.
+        """
+        deadline = clocks.monotonic() + START_TIMEOUT
+        for executor in self._executors:
+            with suppress(AttributeError):
+                while executor.is_unsettled() and clocks.monotonic() < deadline:
+                    executor.end_if_interrupted()
+                    time.sleep(descendants.POLL_INTERVAL)
+
 
 class _Executor:
     """The workers of a ``ProcessPoolExecutor``, and the jobs that they had at the signal."""
@@ -105,6 +117,7 @@ class _Executor:
         self._watched = [item.future for item in items]
         # A job counts as running once it is in the workers' queue, from which they take the oldest.
         self._begun = list(filter(_is_running, self._watched))[: len(self._workers)]
+        self._terminated: set[int] = set()
 
     def release(self) -> set[int]:
         """Return the workers if they have outlived those jobs, unless they have to be ended."""
@@ -112,14 +125,30 @@ class _Executor:
         is_broken = descendants.running(workers) != workers  # the executor then ends the others
         if is_broken or any(map(_is_running, self._begun)):
             return set()
-        if any(isinstance(future._exception, KeyboardInterrupt) for future in self._watched):
-            # A worker takes an unhandled SIGINT for the failure of one job. It would go on with the
-            # next, and the executor's ``shutdown`` would wait for the whole queue.
-            self._watched = []
-            for pid in workers:
-                descendants.send(pid, signal.SIGTERM)
+        return workers - self.end_if_interrupted()
+
+    def end_if_interrupted(self) -> set[int]:
+        """If SIGINT has failed a job, send each worker SIGTERM once; return those that get it now.
+
+        A worker takes an unhandled SIGINT for the failure of one job. It would go on with the next,
+        and the executor's ``shutdown`` would wait for the whole queue.
+        """
+        if not self._is_interrupted():
             return set()
+        workers = self._workers.copy().keys() - self._terminated
+        for pid in workers:
+            descendants.send(pid, signal.SIGTERM)
+        self._terminated |= workers
         return workers
+
+    def is_unsettled(self) -> bool:
+        """Return whether the result of a signalled job is missing, or more jobs follow a SIGINT."""
+        if any(map(_is_running, self._begun)):
+            return True
+        return self._is_interrupted() and any(map(_is_running, self._watched))
+
+    def _is_interrupted(self) -> bool:
+        return any(isinstance(future._exception, KeyboardInterrupt) for future in self._watched)
 
 
 def _is_running(future: Any) -> bool:

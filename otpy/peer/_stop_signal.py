@@ -171,3 +171,4 @@ class StopHandler:
             while (running := descendants.running(awaited) - lasting.release()) == awaited:
                 time.sleep(descendants.POLL_INTERVAL)
             awaited, found = running, descendants.orphans()
+        lasting.end_replacements()

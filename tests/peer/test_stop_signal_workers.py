@@ -70,11 +70,13 @@ def start(journal):
             ("pool_left_open", "busy", "fork", "SIGUSR1"),
             ("pool_joined", "runs_program", "fork", "SIGTERM"),
             ("executor_with_queue", "busy", "spawn", "SIGINT"),
+            ("executor_recycled", "busy", "forkserver", "SIGINT"),
             ("executor_stopped_in_submit", "busy", "spawn", "SIGINT"),
             ("manager", "idle", "fork", "SIGINT"),
             ("joblib_loky", "busy", "spawn", "SIGINT"),
         ],
         [USES, JOBS, METHODS, TASKS],
+        [["executor_recycled"], JOBS, ["spawn", "forkserver"], TASKS],
         [["joblib_loky"], JOBS, ["spawn"], TASKS],
     ),
 )

@@ -215,6 +215,11 @@ def executor_with_queue(context, journal, job):
     executor(context, journal, job, jobs=10)
 
 
+def executor_recycled(context, journal, job):
+    with ProcessPoolExecutor(WORKERS, context, max_tasks_per_child=1) as workers:
+        submits(workers, journal, job, jobs=10)
+
+
 def executor_left_open(context, journal, job):
     KEPT.append(ProcessPoolExecutor(WORKERS, context))
     submits(KEPT[-1], journal, job, jobs=10)
