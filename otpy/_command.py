@@ -127,7 +127,7 @@ class Command(
     a simulation.
     """
 
-    _otpy_may_finish: ClassVar[bool] = True  # False if exit code 0 is a failure too
+    _otpy_advice_at_finish: ClassVar[str | None] = None  # set if exit code 0 is a failure too
 
     def __init_subclass__(
         cls, *, stop_signal: int | None = UNSET, **options: Unpack[ProcessOptions]
@@ -152,8 +152,10 @@ class Command(
         ending = ending_text(code, has_left_programs)
         if code < 0:
             _fail(command, described(-code)[0], ending)
-        if code > 0 or not cls._otpy_may_finish:
+        if code > 0:
             _fail(command, "ExitCode", ending)
+        if advice := cls._otpy_advice_at_finish:
+            _fail(command, "ExitCode", ending if has_left_programs else f"{ending}; {advice}")
         LOG.info("`%s` %s", command.title, ending)
 
     @classmethod

@@ -3,6 +3,8 @@
 The child starts the program, passes a stop on, and reports the end (``_command_parent.py``).
 """
 
+import os
+import signal
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -18,6 +20,7 @@ from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
 
 USE_EXEC = "if it is a shell script, start its program with exec, so that signals reach that"
+SHELLS = ("ash", "bash", "dash", "ksh", "sh", "zsh")
 
 
 class Exit(NamedTuple):
@@ -71,8 +74,27 @@ def run(
 
 def forward(node: Node, number: int) -> None:
     """Send a signal to the program of each command that runs on a node."""
-    for program in list(node.own(Programs).running):
-        pid = program.command_pid
-        if pid is not None and not descendants.send(pid, number):
-            name, _ = described(number)
+    name, _ = described(number)
+    for program, pid in _running(node):
+        if descendants.send(pid, number):
+            LOG.info("passed %s on to `%s`", name, program.command)
+        else:
             LOG.warning("`%s` did not get %s: it runs as another user", program.command, name)
+
+
+def report_waiting_shells(node: Node) -> None:
+    """Warn of each shell that has outlasted a stop by SIGINT, which it does not pass on."""
+    for program, pid in _running(node):
+        if program.stop_signal == signal.SIGINT and _is_shell(pid):
+            LOG.warning("`%s` has not stopped on SIGINT; %s", program.command, USE_EXEC)
+
+
+def _is_shell(pid: int) -> bool:
+    executable, _, _ = descendants.command_line(pid).partition(" ")
+    return os.path.basename(executable) in SHELLS
+
+
+def _running(node: Node) -> list[tuple[Program, int]]:
+    """Return the commands of a node whose programs run, each with the pid of its program."""
+    programs = list(node.own(Programs).running)
+    return [(program, pid) for program in programs if (pid := program.command_pid) is not None]

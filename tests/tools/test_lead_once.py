@@ -91,7 +91,7 @@ def test_a_stop_is_a_failure_while_otpy_is_still_loading(hosts, journal):
     copy = hosts.lead("a", "job", "--once", "--", "true", preload=None)
     eventually(journal.path.exists, timeout=60)
     copy.process.terminate()
-    assert "before the program was loaded" in copy.ends(code=143)
+    assert "before the node was loaded" in copy.ends(code=143)
 
 
 def test_the_program_is_not_started_again_after_a_lost_lease(running, hosts, journal):
@@ -145,8 +145,17 @@ def test_the_code_stands_if_the_node_is_killed_afterwards(hosts, journal, job):
 def test_a_killed_os_process_of_otpy_causes_no_second_start(running, journal, depth, code):
     copy = running()
     os.kill(descendants_of(copy.process.pid)[depth], signal.SIGKILL)
-    copy.ends(code=code)
+    assert ("the node was ended by SIGKILL" in copy.ends(code=code)) is (depth == 1)
     assert len(journal.pids()) == 1
+
+
+@pytest.mark.parametrize(
+    ("script", "is_advised"), [("exit 0", True), ("exit 1", False), ("sleep 600 &", False)]
+)
+def test_a_program_that_succeeds_without_the_flag_is_advised_to_use_it(hosts, script, is_advised):
+    copy = hosts.lead("a", "job", "--", "sh", "-c", script).prints("exited with code")
+    copy.process.terminate()
+    assert ("--once" in copy.ends(code=0)) is is_advised
 
 
 def test_a_program_that_has_vanished_during_the_wait_is_not_tried_again(running, hosts):

@@ -130,6 +130,26 @@ def test_a_signal_between_two_starts_is_dropped(hosts):
     assert "SIGTERM: stopping" in copy.ends(code=0)
 
 
+def test_the_log_records_a_forwarded_signal(start, journal):
+    copy = start("--forward", "HUP")
+    send("HUP", copy.process.pid)
+    copy.prints("passed SIGHUP on to `")
+    assert finish(copy, journal) == ["HUP", "TERM"]
+
+
+@pytest.mark.parametrize(
+    ("script", "is_advised"),
+    [('"$@"; true', True), ('exec "$@"', False)],
+    ids=["without exec", "slow program"],
+)
+def test_a_shell_that_outlasts_sigint_is_advised_to_use_exec(hosts, journal, script, is_advised):
+    program = ["sh", "-c", script, "sh", PYTHON, "-S", "-c", RECORDS, journal.path]
+    copy = hosts.lead("a", "job", "--stop-signal=INT", "--shutdown=1", "--", *program)
+    eventually(journal.pids, timeout=60)
+    copy.prints(STARTED).process.terminate()
+    assert ("start its program with exec" in copy.ends(code=4)) is is_advised
+
+
 def test_a_signal_that_is_not_forwarded_keeps_its_meaning(start):
     copy = start("--forward", "USR2", "--stop-signal", "ALRM")
     send("HUP", copy.process.pid)

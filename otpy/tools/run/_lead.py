@@ -45,7 +45,7 @@ class Lead:
 class Service(Command):
     """A program that is meant to run for ever, so that any exit is reported as a failure."""
 
-    _otpy_may_finish = False
+    _otpy_advice_at_finish = "if it is meant to end, put --once before the --"
 
     @classmethod
     def _otpy_stop(cls) -> isolation.StopSignal:
@@ -112,6 +112,10 @@ class LeadProgram(Program):
         if isinstance(error, NodeNameTaken):
             error = NodeNameTaken(str(error).removesuffix(FOR_WEB_WORKERS))
         return super()._failed(error)
+
+    def kill_late(self, node: Node) -> None:
+        isolation.commands().report_waiting_shells(node)
+        super().kill_late(node)
 
     def leave(self, node: Node) -> None:
         """Also prevent a restart of the program, which may have got the same signal as otpy."""

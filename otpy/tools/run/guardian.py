@@ -104,6 +104,8 @@ class Guardian:
         self, command: str = "otpy run", relayed: frozenset[int] = frozenset(), once: bool = False
     ) -> None:
         self.command = command
+        # To the user of ``otpy lead``, "the program" is the one that the node runs.
+        self.subject = "the node" if command == "otpy lead" else "the program"
         self.relayed = relayed  # the signals of --forward
         self.once = once
         self.result: int | None = None  # with --once, the code of the command that has finished
@@ -316,7 +318,7 @@ class Guardian:
         elif code < 0:
             how, code = f"was ended by {name_of(-code)}", 128 - code
             if self.stopping or len(self.members) == 1:
-                self._say(f"the program {how}")
+                self._say(f"{self.subject} {how}")
         member.code = code
         if self.stopping or self.has_hung_up:
             return
@@ -365,7 +367,7 @@ class Guardian:
             if not member.pid:
                 continue
             if member.budget is None:
-                self._say(f"{name_of(number)}: stopped before the program was loaded")
+                self._say(f"{name_of(number)}: stopped before {self.subject} was loaded")
                 member.end(128 + number if self.once else 0)
                 continue
             if member.deadline == float("inf"):
