@@ -19,7 +19,7 @@ from otpy.runtime.node import Node
 from otpy.runtime.threads import ThreadProcess
 from otpy.terms.errors import ProcessExit, StartError
 
-USE_EXEC = "if it is a shell script, start its program with exec, so that signals reach that"
+USE_EXEC = "if it is a script, start its program with exec, because a shell passes no signal on"
 SHELLS = ("ash", "bash", "dash", "ksh", "sh", "zsh")
 
 
