@@ -118,3 +118,9 @@ def test_the_advice_to_save_a_part_of_the_state_says_how_to_get_the_whole_back(a
     as_advised = with_lock.replace("return Ok(Contents([]))", rebuilding + hand_off)
     as_advised = as_advised.replace('"ann"', '"bob"')
     assert [add(item, as_advised)[0] for item in ("a", "b")] == ["['a']", "['a', 'b']"]
+
+
+def test_a_state_with_an_unknown_field_or_a_missing_class_names_the_form_of_a_library(add):
+    for old, new in [("items", "products"), ("Contents", "Goods")]:
+        advice, _ = add("milk", SHOP.replace(old, new))
+        assert "keep its objects in that library's own stored form" in advice

@@ -28,7 +28,7 @@ from otpy.distribution.codec.layouts import (
     new_layout,
     validated_default,
 )
-from otpy.distribution.codec.naming import loaded, newest
+from otpy.distribution.codec.naming import LIBRARY_ADVICE, loaded, newest
 from otpy.runtime._current import ends_caller
 from otpy.runtime.logger import logger
 from otpy.terms.texts import text_of
@@ -94,10 +94,11 @@ class Plan:
         remedy = f"{_renaming(lacking, [field])} " if lacking else ""
         if any(field in vars(base) for base in self.layout.kind.__mro__):
             remedy = f"If {field} is to stay a field, give it an annotation. {remedy}"
+        advice = "" if self.name.startswith("otpy.") else f"{LIBRARY_ADVICE}. "
         return (
             f"the value of {self.name} has the field {field!r}, which the class lacks on this "
-            f"node. {remedy}If a newer class has written the value, deploy that here. To lose "
-            f'what is stored in that field for good, write @formerly(removed=["{field}"])'
+            f"node. {remedy}If a newer class has written the value, deploy that here. {advice}"
+            f'To lose what is stored in that field for good, write @formerly(removed=["{field}"])'
         )
 
     def _why_lacking(self, field: str) -> str:
@@ -193,10 +194,11 @@ class Plan:
 PLANS: dict[Any, Plan] = {}
 
 
-def plan_for(shape: Any) -> Plan:
+def plan_for(shape: Any, stored: bool = False) -> Plan:
     """The plan for a shape, or for the name of a class and its number of values by position.
 
     Raises ``DecodeError``. A failure is not kept, because the module may be imported later.
+    ``stored`` only chooses the advice in that error.
     """
     plan = PLANS.get(shape)
     if (
@@ -207,16 +209,16 @@ def plan_for(shape: Any) -> Plan:
         return plan
     if type(shape) is bytes:
         names, fields, defaults = _read_shape(shape)
-        plan = Plan(_layout(names), fields, defaults)
+        plan = Plan(_layout(names, stored), fields, defaults)
     else:
-        plan = _by_position(*shape)
+        plan = _by_position(*shape, stored=stored)
     if len(PLANS) >= MAX_PLANS:
         PLANS.clear()
     PLANS[shape] = plan
     return plan
 
 
-def _layout(names: Any) -> Layout:
+def _layout(names: Any, stored: bool) -> Layout:
     newer = isinstance(names, str) and names.startswith(NEWER)
     if newer:
         names = names.removeprefix(NEWER)
@@ -224,7 +226,7 @@ def _layout(names: Any) -> Layout:
         is_lazy = module == "pydantic.networks" and "pydantic" in sys.modules
         if module in STANDARD_MODULES or is_lazy:
             importlib.import_module(module)
-    kind = loaded(names)
+    kind = loaded(names, stored)
     layout = layout_of(kind) if isinstance(kind, type) else None
     if layout is not None and layout.newer != newer:  # only one side has registered a data class
         layout = None if newer else new_layout(kind)
@@ -248,8 +250,8 @@ def _renaming(present: list[str], former: list[str]) -> str:
     return f'If you have renamed it, put @formerly(fields={{"{new}": "{old}"}}) above the class.'
 
 
-def _by_position(name: Any, count: int) -> Plan:
-    layout = _layout(name)
+def _by_position(name: Any, count: int, *, stored: bool) -> Plan:
+    layout = _layout(name, stored)
     fields = positions_of(layout)
     if count > len(fields):
         raise DecodeError(

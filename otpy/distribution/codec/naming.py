@@ -14,6 +14,10 @@ from otpy.terms.released_names import PRESENT, current_name, released_name, stab
 from otpy.terms.texts import shown
 
 _FUNCTIONS = (type, types.FunctionType, types.BuiltinFunctionType)
+LIBRARY_ADVICE = (
+    "If the class belongs to another library, keep its objects in that library's own stored form, "
+    "such as its JSON"
+)
 _renamed: dict[str, tuple[str, str]] = {}  # by former name: module and qualname of today
 
 
@@ -123,8 +127,11 @@ def _find_renamed(text: str) -> Any:
     return None
 
 
-def loaded(names: Any) -> Any:
-    """Return what has one of these names on this node. Raises ``DecodeError``."""
+def loaded(names: Any, stored: bool = False) -> Any:
+    """Return what has one of these names on this node. Raises ``DecodeError``.
+
+    ``stored`` says that the names are those of a stored object's class, so the error adds advice.
+    """
     texts = names.split("|") if isinstance(names, str) else []
     if not texts or any(text.count(":") != 1 for text in texts):
         raise DecodeError(f"{shown(names):.80} is not a qualified name")
@@ -134,6 +141,8 @@ def loaded(names: Any) -> Any:
     remedy = "import its module here as well"
     if texts[0].partition(":")[0] in sys.modules:
         remedy = "its module lacks it: deploy it here, or declare a renaming with @formerly"
+    if stored and not texts[0].startswith("otpy."):
+        remedy += f". {LIBRARY_ADVICE}"
     raise DecodeError(f"{texts[0]} is not loaded on this node; {remedy}")
 
 

@@ -108,7 +108,7 @@ class Unpacking:
     def instance(self, shape: Any, values: Sequence[Any]) -> Any:
         """Return an instance from its written values, or a ``Missing``."""
         try:
-            plan = plan_for(shape)
+            plan = plan_for(shape, self.exact)
             if len(values) != plan.count:
                 raise DecodeError(f"{len(values)} values for {plan.count} fields of {plan.name}")
             if plan.runs_code and self.shared:
@@ -286,7 +286,7 @@ def _made_rows(reader: Unpacking, items: list[Any]) -> list[Any]:
         return [*zip(*columns, strict=True)]
     shape = reader.shape(shape)
     try:
-        plan = plan_for(shape)
+        plan = plan_for(shape, reader.exact)
     except DecodeError as error:
         return [reader.miss(error)] * len(columns[0])
     beside, is_simple = plan.layout.attributes, plan.same and not (plan.runs_code or reader.missing)
@@ -300,7 +300,7 @@ def _made_rows(reader: Unpacking, items: list[Any]) -> list[Any]:
 
 
 def _made_blank(reader: Unpacking, items: list[Any]) -> Any:
-    layout = plan_for(reader.shape(items[0])).layout
+    layout = plan_for(reader.shape(items[0]), reader.exact).layout
     if not layout.can_be_blank:
         raise DecodeError(f"a circle cannot lead through a {layout.kind.__qualname__}")
     return layout.blank()
@@ -329,7 +329,7 @@ def _made_named(reader: Unpacking, items: list[Any]) -> Any:
 def _made_enum(reader: Unpacking, items: list[Any]) -> Any:
     names, member = items
     try:
-        kind = loaded(names)
+        kind = loaded(names, reader.exact)
         if not (isinstance(kind, type) and issubclass(kind, enum.Enum)):
             raise DecodeError(f"{newest(names)} is not an enum")
         if reader.shared and runs_code(kind):
