@@ -1,8 +1,10 @@
 """The bots of ``docs/one-job.md`` never poll twice and lose no message, with the real aiogram."""
 
 import json
+import re
 import signal
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from importlib.util import find_spec
 from urllib.parse import urlsplit
 from urllib.request import urlopen
@@ -11,7 +13,7 @@ import pytest
 
 from tests.across.docs.telegram import serving
 from tests.across.docs.terminal import PRELOAD, address_of, run_python
-from tests.across.docs.test_one_job import save
+from tests.helpers.paths import DOCS
 from tests.helpers.programs import PYTHON, TIMEOUT
 from tests.helpers.terminal import Terminal
 from tests.helpers.waiting import until
@@ -41,9 +43,10 @@ def telegram():
 @pytest.fixture
 def env(telegram, tmp_path, own_cluster):
     """The environment of the page's files, whose bot talks to the mock."""
-    save(tmp_path)
-    for name, more in [("echo.py", USE_THE_MOCK), ("worker_bot.py", LIST_TASKS)]:
-        (tmp_path / name).write_text((tmp_path / name).read_text() + more)
+    page = (DOCS / "one-job.md").read_text()
+    files = dict(re.findall(r"```python\n# (\w+)\.py\n(.*?)```", page, re.DOTALL))
+    for name, more in {"echo": USE_THE_MOCK, "worker_bot": LIST_TASKS, "isolated_bot": ""}.items():
+        (tmp_path / f"{name}.py").write_text(files[name] + more)
     return own_cluster | {"TELEGRAM_URL": telegram.url}
 
 
@@ -82,6 +85,22 @@ def deploy(telegram, workers):
     assert telegram.ask("after the deploy") in workers
 
 
+def test_the_mock_refuses_a_second_poller_until_the_first_hangs_up():
+    def poll(name, seconds):
+        connection = HTTPConnection(*telegram.server_address, timeout=TIMEOUT)
+        connection.request("POST", f"/bot1:{name}/getUpdates", f"timeout={seconds}")
+        return closing(connection)
+
+    with serving() as telegram:
+        with poll("a", TIMEOUT):
+            telegram.wait_for(lambda: telegram.polls)
+            with poll("b", 0) as second, second.getresponse() as response:
+                assert response.status == 409
+        with poll("c", 0) as third, third.getresponse() as response:
+            assert response.status == 200
+    assert telegram.conflicts == ["b"]
+
+
 def test_a_bot_in_the_worker_polls_once_through_outages_and_a_deploy(
     telegram, two_workers, postgres_url, database_servers
 ):
@@ -106,6 +125,7 @@ def test_a_bot_in_the_worker_polls_once_through_outages_and_a_deploy(
     assert [*telegram.answers] == telegram.texts
 
 
+@pytest.mark.full_run  # each isolated task imports aiogram anew, which takes seconds
 def test_an_isolated_bot_polls_once_through_a_deploy(telegram, two_workers):
     deploy(telegram, two_workers("isolated_bot"))
     assert telegram.conflicts == []
