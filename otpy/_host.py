@@ -54,6 +54,8 @@ class PendingStart:
 class Host:
     """The host of one tree, whose stop may take ``shutdown`` seconds."""
 
+    setting: str  # how a message names the option that ``shutdown`` comes from
+
     def __init__(self, shutdown: float, log: Logger) -> None:
         self.shutdown = shutdown
         self.log = log
@@ -76,7 +78,8 @@ class Host:
             self.leave(node)
             drain()
         finally:  # the children also stop gracefully if the drain is cancelled
-            node.deadline.begin(self._time_for_children(), None if with_node else self.top)
+            tree = None if with_node else self.top
+            node.deadline.begin(self._time_for_children(), tree, self.setting)
             is_in_time = self.cut_start_short(node)
             if is_in_time:
                 is_in_time = self.stop_children(node, self._time_for_children())
@@ -148,6 +151,8 @@ class WebHost(Host):
     the old ones left at once, nobody would run their jobs while the new ones import the
     application. So an old worker waits for the first of them, which it can find only on Linux.
     """
+
+    setting = "shutdown= of asgi.lifespan, asgi.Lifespan or asgi.running"
 
     def __init__(self, shutdown: float, log: Logger) -> None:
         super().__init__(shutdown, log)

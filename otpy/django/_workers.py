@@ -28,9 +28,8 @@ def _plan() -> Plan | None:
     # Check the settings now, so that a mistake is reported while the server loads the application.
     given.joined()
     children = given.tree if given.in_workers else ()
-    return Plan(
-        children, given.start_node if given.node else None, given.start_wait, given.shutdown
-    )
+    start_node = given.start_node if given.node else None
+    return Plan(children, start_node, given.start_wait, given.shutdown, setting='OTPY["SHUTDOWN"]')
 
 
 def _request_started(sender: Any, **_: object) -> None:

@@ -51,6 +51,7 @@ class Plan:
     start_link: Callable[[Any], Pid] = supervisor.start_link
     # Returns True once the web server has been asked to stop, even if it still finishes requests.
     is_server_stopping: Callable[[], bool] = lambda: False
+    setting: str = "shutdown= of wsgi.Lifespan"  # how a message names ``shutdown``
 
 
 class Host:
@@ -171,6 +172,7 @@ class Tree(WebHost, Owner):
 
     def __init__(self, plan: Plan, node: Node, tried: threading.Event, serves_from: float) -> None:
         super().__init__(plan.shutdown, LOG)
+        self.setting = plan.setting
         self._plan, self._node, self._tried = plan, node, tried
         self._serves_from = serves_from
         self._was_running = False  # True if the tree was running when the stop began

@@ -1,71 +1,34 @@
 """A graceful stop lets short tasks finish. All times are those of a simulation."""
 
-import asyncio
-
 import pytest
 from tenacity import stop_after_attempt
 
-from otpy import GenServer, NoReply, Ok, gen_server, horde, process, supervisor
-from otpy._host import WebHost
+from otpy import NoReply, gen_server, horde, process, supervisor
 from otpy.election.memory import Memory, MemoryServer
 from otpy.horde import dynamic_supervisor
 from otpy.horde._key.horde import find
 from otpy.runtime._current import current
-from otpy.runtime.logger import logger
 from otpy.testing import Simulation, eventually
 from otpy.testing.case import Case
 from tests.horde.key_shop import errors
-from tests.horde.stored_shop import URL
+from tests.horde.stops import (
+    Progress,
+    Sibling,
+    assert_all_progress_is_handled,
+    attempted,
+    end_by_signal,
+    export,
+    export_async,
+    seconds_to_stop,
+    shop,
+    start_export,
+    start_task,
+    with_deadline,
+)
 from tests.horde.workers import Worker, World, every_kind, running, work
 from tests.horde.workers import workshop as workshop
 
 pytestmark = pytest.mark.usefixtures("workshop")  # it resets ``World``
-
-
-def shop(name="carts", **options):
-    return horde.child_spec(name=name, store=URL, **options)
-
-
-def start_task(*args, name="carts", key="ann", **options):
-    horde.call(name, (Worker, key), running(lambda _: horde.start_task(*args, **options)))
-
-
-def attempted():
-    return [value for _, value in World.attempts]
-
-
-def seconds_to_stop(children, prepare, stop=supervisor.stop):
-    def body():
-        process.flag(trap_exit=True)
-        tree = supervisor.start_link(children)
-        prepare()
-        process.sleep(0.01)
-        began = process.monotonic_time()
-        stop(tree)
-        return round(process.monotonic_time() - began, 1)
-
-    return Simulation(seed=1).run(body)
-
-
-def with_deadline(seconds):
-    host = WebHost(seconds, logger("otpy.asgi"))
-
-    def stop(tree):
-        host.note_start(tree)
-        assert host.stop_tree(current().node, lambda: None, with_node=False)
-
-    return stop
-
-
-class Sibling(GenServer, green=True):
-    """A child that calls a function when it stops."""
-
-    def init(self, function):
-        process.flag(trap_exit=True)
-        return Ok(function)
-
-    def terminate(self, reason, function):
-        function()
 
 
 @every_kind
@@ -256,46 +219,6 @@ def test_the_log_names_the_tasks_that_a_stop_interrupts(caplog):
     caplog.set_level("INFO", "otpy")
     seconds_to_stop([shop()], lambda: [start_task(work, n, n) for n in (1, 5, 6)])
     assert "gives tasks 2.0 s, so these will run again: work (2)" in caplog.text
-
-
-def export(name, key):
-    World.attempts.append((horde.task_id(), "export"))
-    while True:
-        horde.cast(name, (Progress, key), Progress.advance())
-        World.finished.append("sent")
-        process.sleep(0.05)
-
-
-async def export_async(name, key):
-    World.attempts.append((horde.task_id(), "export"))
-    while True:
-        horde.cast(name, (Progress, key), Progress.advance())
-        World.finished.append("sent")
-        await asyncio.sleep(0.05)
-
-
-class Progress(Worker):
-    """Is a little slower than the export, so it always has a cast to handle."""
-
-    @gen_server.request
-    def advance(self, notes):
-        process.sleep(0.055)
-        World.finished.append("handled")
-
-
-def start_export(function, *receiver):
-    request = running(lambda _: horde.start_task(function, *receiver))
-    horde.call("carts", (Progress, "ann"), request)
-
-
-def assert_all_progress_is_handled():
-    assert World.finished.count("handled") == World.finished.count("sent") > 0
-    assert attempted() == ["export"]
-
-
-def end_by_signal(tree):
-    process.exit(tree, "shutdown")
-    process.sleep(10)
 
 
 @pytest.mark.parametrize("function", [export, export_async])

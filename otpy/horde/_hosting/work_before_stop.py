@@ -41,6 +41,20 @@ LAST_CASTS_TIME = 1.0
 LONGEST_SHARE = 0.5  # the fraction of the horde's time to stop that saves and tasks may use
 # A stopping horde waits for a single write for at most this fraction of the remaining time.
 SILENCE_SHARE = 0.125
+SHARE_IS_OVER = (
+    "the horde %s is stopping with saved tasks still running. The stop gives tasks %.1f s, so "
+    "these will run again: %s. A function can ask for more time with "
+    "@horde.task_options(shutdown=...)"
+)
+OWN_TIME_IS_OVER = (
+    "the horde %s is stopping, and these saved tasks have not finished within the shutdown= of "
+    "their task_options, so they will run again: %s"
+)
+DEADLINE_IS_NEAR = (
+    "the horde %s has to stop within a deadline of %.1f s, which is too short for the shutdown= in "
+    "the task_options of these saved tasks, so they will run again: %s. Raise the deadline with "
+    "%s, and let your platform wait as long"
+)
 
 
 class WorkBeforeStop:
@@ -56,9 +70,7 @@ class WorkBeforeStop:
         self.serve = serve
         self.stop = graceful_stop(horde)
         time_left = inf if self.stop is None else self.stop.until - self.now()
-        half = self.now() + LONGEST_SHARE * time_left
-        self.saves_until = min(half, self.node.deadline.end_of(SAVING, horde.pid))
-        self.tasks_until = min(half, self.node.deadline.end_of(WORK, horde.pid))
+        self.tasks_until = self._end_of(WORK)
         # Include the hordes that will stop after this horde. Their saves must not wait for this
         # horde's tasks, and their tasks may still call this horde's keys.
         self.hordes = [
@@ -67,7 +79,13 @@ class WorkBeforeStop:
             if one is horde or (not one.task_runner.is_stopping and graceful_stop(one) is not None)
         ]
         self.patience = min(SLOW_SAVE, SILENCE_SHARE * time_left)
-        self.has_interrupted = False
+        self.interrupted: set[Run] = set()
+
+    def _end_of(self, step: float) -> float:
+        """Return when a step must end that begins now, so that the keys have time to stop."""
+        time_left = inf if self.stop is None else self.stop.until - self.now()
+        half = self.now() + LONGEST_SHARE * time_left
+        return min(half, self.node.deadline.end_of(step, self.horde.pid))
 
     def _serve_for(self, seconds: float) -> None:
         until = self.now() + seconds
@@ -79,10 +97,11 @@ class WorkBeforeStop:
 
         Whatever this does not save, each key saves itself or hands to a successor when it stops.
         """
+        until = self._end_of(SAVING)
         for horde in self.hordes:
-            self._save_changes_of(horde)
+            self._save_changes_of(horde, until)
 
-    def _save_changes_of(self, horde: LocalHorde) -> None:
+    def _save_changes_of(self, horde: LocalHorde, until: float) -> None:
         queue = horde.storage.queue
         if queue is None or horde.key_options.save_interval is None:
             return
@@ -90,13 +109,13 @@ class WorkBeforeStop:
         writes = filter(None, (loop.saving.early_write() for loop in loops))
         while batch := [*islice(writes, BATCHES["write"])]:
             queue.submit("write", [write.job for write in batch])
-            if not self._await_writes(batch):
+            if not self._await_writes(batch, until):
                 return
 
-    def _await_writes(self, batch: list[EarlyWrite]) -> bool:
+    def _await_writes(self, batch: list[EarlyWrite], at_latest: float) -> bool:
         """Wait while the database keeps answering; return whether to go on with another batch."""
         for write in batch:
-            until = min(self.saves_until, self.now() + self.patience)
+            until = min(at_latest, self.now() + self.patience)
             while not write.is_over:
                 if self.now() >= until:
                     return False
@@ -107,46 +126,76 @@ class WorkBeforeStop:
         """Wait for the running task functions, by the rules in ``_key/graceful_stop.py``."""
         if self.stop is None or not self.node.deadline.waits_for_tasks:
             return
-        limits = {
-            run: min(self.tasks_until, self._limit_of(run, self.stop)) for run in self._runs()
-        }
+        self._wait_for_share(self.stop)
+        if any(run.need.shutdown is not None for run in self._runs()):
+            self._wait_for_own_times(self.stop)
+            self.save_changes()  # the keys have served requests meanwhile
+
+    def _wait_for_share(self, stop: GracefulStop) -> None:
+        """Wait for the functions that lack the option ``shutdown``."""
+        runs = [run for run in self._runs() if run.need.shutdown is None]
+        limits = {run: min(self.tasks_until, self._limit_of(run, stop)) for run in runs}
+        while self._is_any_awaited(limits):
+            self._serve_for(POLL_INTERVAL)
+        if late := [run for run in self._unfinished() if run.need.shutdown is None]:
+            LOG.info(SHARE_IS_OVER, self.horde.name, stop.share, _names_of(late))
+
+    def _wait_for_own_times(self, stop: GracefulStop) -> None:
+        """Wait for the functions that have the option ``shutdown``."""
+        runs = [run for run in self._runs() if run.need.shutdown is not None]
+        limits = {run: self._limit_of(run, stop) for run in runs}
+        while self._is_any_awaited(limits):
+            self._interrupt(spared=lambda run: self.now() < limits.get(run, -inf))
+            self._serve_for(POLL_INTERVAL)
+        if has_lost_term(current()):
+            return
+        late = [run for run in self._unfinished() if run in limits]
+        if overdue := [run for run in late if limits[run] < stop.work_ends]:
+            LOG.info(OWN_TIME_IS_OVER, self.horde.name, _names_of(overdue))
+        if cut := [run for run in late if limits[run] >= stop.work_ends]:
+            setting = self.node.deadline.setting_for(self.horde.pid)
+            seconds = stop.until - stop.began
+            LOG.warning(DEADLINE_IS_NEAR, self.horde.name, seconds, _names_of(cut), setting)
+
+    def _is_any_awaited(self, limits: dict[Run, float]) -> bool:
+        """Return whether a function still has time, and its outcome is not handled and saved."""
         # Stop waiting if the horde runs under a leader whose term is lost, because another node may
         # already lead.
-        while not has_lost_term(current()):
-            unsaved = set(self._runs())
-            awaited = (run for run, limit in limits.items() if self.now() < limit)
-            if not any(run in unsaved or _is_being_delivered(run) for run in awaited):
-                break
-            self._serve_for(POLL_INTERVAL)
-        runs = self.horde.task_runner.running_functions()
-        if unfinished := Counter(run.tasks[0].name for run in runs if run.outcomes is None):
-            LOG.info(
-                "the horde %s is stopping with saved tasks still running. The stop gives tasks "
-                "%.1f s, so these will run again: %s",
-                self.horde.name,
-                self.stop.share,
-                ", ".join(f"{name} ({count})" for name, count in unfinished.items()),
-            )
+        if has_lost_term(current()):
+            return False
+        unsaved = set(self._runs())
+        awaited = (run for run, limit in limits.items() if self.now() < limit)
+        return any(run in unsaved or _is_being_delivered(run) for run in awaited)
 
     def _runs(self) -> list[Run]:
         return [run for horde in self.hordes for run in horde.task_runner.running_functions()]
 
+    def _unfinished(self) -> list[Run]:
+        return [run for run in self.horde.task_runner.running_functions() if run.outcomes is None]
+
     def _limit_of(self, run: Run, stop: GracefulStop) -> float:
         age = max(0.0, self.node.clock.wall() - run.began)
         began = self.now() - age
+        if (seconds := run.need.shutdown) is not None:
+            return min(max(stop.began, began) + seconds, stop.work_ends)
         if stop.began - began > stop.share:
             return -inf
         return max(stop.began, began) + stop.share
 
     def interrupt_tasks(self) -> None:
         """Kill the task functions whose time is over, so that they send no further casts."""
+        self._interrupt(spared=lambda _: False)
+        if self.interrupted:
+            self._serve_for(POLL_INTERVAL)  # a killed thread may be in the middle of a cast
+
+    def _interrupt(self, spared: Callable[[Run], bool]) -> None:
         for horde in running_hordes(self.node):
             for run in horde.task_runner.running_functions():
-                if run.outcomes is None and (horde is self.horde or self._is_over(run, horde)):
+                if run.outcomes is not None or run in self.interrupted or spared(run):
+                    continue
+                if horde is self.horde or self._is_over(run, horde):
                     horde.task_runner.interrupt(run)
-                    self.has_interrupted = True
-        if self.has_interrupted:
-            self._serve_for(POLL_INTERVAL)  # a killed thread may be in the middle of a cast
+                    self.interrupted.add(run)
 
     def _is_over(self, run: Run, horde: LocalHorde) -> bool:
         """Return whether another horde stops too, and nobody waits for this task of it any more."""
@@ -163,7 +212,7 @@ class WorkBeforeStop:
         and the other members may be stopping at the same moment.
         """
         node = self.node
-        awaits_tasks = self.has_interrupted and not has_lost_term(current())
+        awaits_tasks = bool(self.interrupted) and not has_lost_term(current())
         if (self.horde.replica.exchange.peers and not awaits_tasks) or node.state != "running":
             return
         began = self.now()
@@ -178,6 +227,11 @@ class WorkBeforeStop:
                 return
             # Back off, because each check visits all keys.
             self._serve_for(max(POLL_INTERVAL, waited / 10))
+
+
+def _names_of(runs: list[Run]) -> str:
+    counts = Counter(run.tasks[0].name for run in runs)
+    return ", ".join(f"{name} ({count})" for name, count in counts.items())
 
 
 def _is_being_delivered(run: Run) -> bool:

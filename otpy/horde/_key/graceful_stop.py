@@ -14,6 +14,9 @@ stop. Other children may be stopped before the horde. Rules:
 4. Functions whose time is over are interrupted before the first horde stops its keys, because they
    may keep casting to those keys. A horde that stops later spares the functions of a key that has
    an unanswered call, because the caller may be a child that stops in between.
+5. A function with the option ``shutdown`` gets that time instead of the share, whatever its age,
+   until the deadline's time for work is over. It gains no time for the other functions, which are
+   interrupted when they would have been without it.
 """
 
 from dataclasses import dataclass
@@ -23,6 +26,7 @@ from otpy.behaviours._internal_server import own_server
 from otpy.behaviours._singleton.holders import above
 from otpy.horde._key.horde import Hordes, LocalHorde
 from otpy.horde._key.loop import KeyLoop
+from otpy.runtime._ending.deadline import end_of_work
 from otpy.runtime.node import Node
 
 TASK_SHARE = 0.25  # the fraction of a stop's time for which task functions may keep running
@@ -36,6 +40,7 @@ class GracefulStop:
     began: float
     share: float  # seconds for which task functions may keep running
     until: float  # the earliest deadline, of the program or of a supervisor above the horde
+    work_ends: float  # the time after which that deadline lets no function run
 
 
 def graceful_stop(horde: LocalHorde) -> GracefulStop | None:
@@ -54,7 +59,8 @@ def graceful_stop(horde: LocalHorde) -> GracefulStop | None:
     began = min(time.began for time in times)
     end = min(time.began + TASK_SHARE * (time.until - time.began) for time in times)
     share = min(end - began, TASK_TIME if deadline is None or end == inf else inf)
-    return GracefulStop(began, share, min(time.until for time in times))
+    until = min(time.until for time in times)
+    return GracefulStop(began, share, until, min(map(end_of_work, times)))
 
 
 def is_in_ending_tree(horde: LocalHorde) -> bool:

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from otpy import process
 from otpy.horde._storage._machines.books import Task
@@ -40,6 +40,7 @@ class TaskOptions:
     stop: "Condition | None" = None
     retry: "Condition | None" = None
     concurrency: int | None = None
+    shutdown: float | None = None
 
     def is_failure(self, task: Task, result: Any) -> bool:
         """Return whether ``retry`` rejects a result."""
@@ -103,8 +104,9 @@ def task_options(
     stop: "Condition | None" = None,
     retry: "Condition | None" = None,
     concurrency: int | None = None,
+    shutdown: Seconds | Literal["infinity"] | None = None,
 ) -> Callable[[F], F]:
-    """Set the time limit and the retries of a function that runs as a saved task::
+    """Set the time limits and the retries of a function that runs as a saved task::
 
         @horde.task_options(timeout=30, retry=retry_if_exception_type(OSError))
         def charge(card, cents): ...
@@ -121,6 +123,16 @@ def task_options(
       attempts.
     - ``concurrency``: how many attempts of this function may run at once on each node, in all
       hordes together. An attempt that has timed out counts until its thread has really ended.
+    - ``shutdown``: how long a graceful stop waits for the function, however long it has run
+      already. Without this option, the function gets the short time that ``horde.start_task``
+      describes, whatever its ``timeout``.
+
+    The time of ``shutdown`` counts from the beginning of the stop, or from the start of a function
+    that begins during the stop. With ``"infinity"``, only ``timeout`` and the
+    [deadline of the stop](../deploy.md#stopping) limit the wait. That deadline always applies, less
+    up to 1.5 seconds in which the horde saves the result and hands its servers over. If it cuts the
+    function short, a warning names the option that raises it, and the task runs again on the next
+    node. The children before the horde in your list stop after this wait, so leave time for them.
 
     The policies see the number of the attempt, its outcome and the time since the first attempt.
     That time leaves out the task's waits for a turn on its present node. A policy may be async, as
@@ -137,13 +149,17 @@ def task_options(
         raise BadArgument(f"timeout={shown(timeout)}; expected seconds above 0, or None")
     if concurrency is not None and not (type(concurrency) is int and concurrency > 0):
         raise BadArgument(f"concurrency={shown(concurrency)}; expected an int above 0, or None")
+    stop_time = INFINITE if shutdown == "infinity" else in_seconds(shutdown)
+    if stop_time is not None and not is_seconds(stop_time):
+        raise BadArgument(f'shutdown={shown(shutdown)}; expected seconds, "infinity" or None')
     for name, policy in {"wait": wait, "stop": stop, "retry": retry}.items():
         _check_policy(name, policy)
 
     def declare(function: F) -> F:
         if not callable(function):
             raise BadArgument("horde.task_options needs a function; put it below other decorators")
-        setattr(function, ATTRIBUTE, TaskOptions(seconds, wait, stop, retry, concurrency))
+        options = TaskOptions(seconds, wait, stop, retry, concurrency, stop_time)
+        setattr(function, ATTRIBUTE, options)
         return function
 
     return declare

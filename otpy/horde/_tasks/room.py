@@ -30,7 +30,7 @@ _PARTS = msgspec.msgpack.Decoder(list[msgspec.Raw])  # a type code, the function
 
 
 def need_of(task: Task) -> Need:
-    """Return the queue of a task, with the concurrency limit that the deployed code sets."""
+    """Return the queue of a task, with the limits that the deployed code sets."""
     if task.receiver is not None:
         return Need(task.receiver, MAX_TO_ONE_KEY)
     try:
@@ -40,7 +40,8 @@ def need_of(task: Task) -> Need:
             function = decode_exact(task.work)[0]
     except (DecodeError, msgspec.DecodeError):  # the task's attempt will report the error
         return Need(task.name, inf)
-    return Need(class_name(function), options_of(function).concurrency or inf)
+    options = options_of(function)
+    return Need(class_name(function), options.concurrency or inf, options.shutdown)
 
 
 class NodeRoom:

@@ -225,7 +225,7 @@ class TaskRunner:
 
     def _warn_of_overdue(self) -> None:
         now = self.node.clock.now()
-        for (name, limit), since, count in self.room.backlog():
+        for (name, limit, _), since, count in self.room.backlog():
             seconds = self.node.clock.wall() - since
             if seconds < OVERDUE or now < self.warned_at.get(name, -inf) + WARNING_INTERVAL:
                 continue
@@ -248,7 +248,7 @@ class TaskRunner:
         """Return the tasks that run or wait, by horde and function."""
         running = Counter(x.need.name for x in self.running_functions() if x.outcomes is None)
         loads = {name: TaskLoad(count, 0, 0.0) for name, count in running.items()}
-        for (name, _), since, count in self.room.backlog():
+        for (name, *_), since, count in self.room.backlog():
             loads[name] = TaskLoad(running[name], count, max(0.0, self.node.clock.wall() - since))
         return {(self.horde, str(name)): load for name, load in loads.items()}
 

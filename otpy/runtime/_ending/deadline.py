@@ -29,21 +29,35 @@ SAVING: Final = 0.5  # saving a state
 RECORDING: Final = 0.75  # telling a ledger or other nodes the outcome
 ALL: Final = 1.0
 KEPT_LOSSES = 10  # texts that the host gets; the log has all
+# How a message names the option that has set a limit, unless a host has set it.
+CHILD_SETTING = "shutdown= in the child spec"
+OTHER_SETTING = f"the timeout of the call that stops the tree, or {CHILD_SETTING}"
 
 
 class Limit(NamedTuple):
     """A deadline for a stop.
 
     ``until`` is the deadline, and ``began`` is the time at which it was set, both on the node's
-    clock. The last ``reserve`` seconds are kept for recording unfinished work.
+    clock. The last ``reserve`` seconds are kept for recording unfinished work. ``setting``
+    names the option with which the user can raise the limit.
     """
 
     until: float
     reserve: float
     began: float
+    setting: str
 
 
-NO_LIMIT = Limit(inf, 0.0, inf)
+NO_LIMIT = Limit(inf, 0.0, inf, OTHER_SETTING)
+
+
+def _reserve_of(seconds: float) -> float:
+    return min(LONGEST_RESERVE, RESERVE_SHARE * seconds)
+
+
+def end_of_work(time: StopTime) -> float:
+    """Return when work must end that has been running since before the reserve of a stop."""
+    return time.until - (1 - WORK) * _reserve_of(time.until - time.began)
 
 
 class Deadline:
@@ -62,10 +76,11 @@ class Deadline:
         self.killed: set[Pid] = set()  # processes that a loss has named
         self.killed_with_tree: set[Pid] = set()  # one loss stands for all processes of a tree
 
-    def begin(self, seconds: float, tree: Pid | None = None) -> None:
+    def begin(self, seconds: float, tree: Pid | None = None, setting: str = OTHER_SETTING) -> None:
         """Set the deadline, unless an earlier one is set.
 
-        With ``tree`` it applies only to that supervisor, because the node runs on.
+        With ``tree`` it applies only to that supervisor, because the node runs on. ``setting``
+        names the option that ``seconds`` comes from.
         """
         procs = self._node.procs
         self._needing_reserve = [
@@ -76,18 +91,17 @@ class Deadline:
                 self._earlier.pop(pid, None)
                 self.kept_by.discard(pid)
         if tree is None:
-            self._limit = min(self._limit, self._after(seconds))
+            self._limit = min(self._limit, self._after(seconds, setting))
         else:
-            self._earlier[tree] = self._after(seconds)
+            self._earlier[tree] = self._after(seconds, setting)
 
     def time_left(self) -> float:
         """Return the seconds until the deadline of the whole node."""
         return max(0.0, self._limit.until - self._node.clock.now())
 
-    def _after(self, seconds: float) -> Limit:
-        reserve = min(LONGEST_RESERVE, RESERVE_SHARE * seconds)
+    def _after(self, seconds: float, setting: str) -> Limit:
         now = self._node.clock.now()
-        return Limit(now + seconds, reserve, now)
+        return Limit(now + seconds, _reserve_of(seconds), now, setting)
 
     def _of(self, pid: Pid) -> Limit:
         return min(self._limit, self._earlier.get(pid, NO_LIMIT))
@@ -95,6 +109,10 @@ class Deadline:
     def applies_to(self, pid: Pid) -> bool:
         """Return whether a process is part of a stop that has a deadline."""
         return self._of(pid).until < inf
+
+    def setting_for(self, pid: Pid) -> str:
+        """Return the name of the option that gives a stopping process more time."""
+        return self._of(pid).setting
 
     def time_of(self, pids: Iterable[Pid]) -> StopTime | None:
         """Return the deadline that was set first for the node or one of these processes, if any."""
@@ -105,7 +123,7 @@ class Deadline:
         """Give a child the deadline of its parent, or an earlier one in ``seconds``."""
         note_stop_request(self._node.procs.get(child), seconds)
         if self.applies_to(parent):
-            own = NO_LIMIT if seconds is None else self._after(seconds)
+            own = NO_LIMIT if seconds is None else self._after(seconds, CHILD_SETTING)
             self._earlier[child] = min(self._of(parent), own)
 
     def keep(self, pid: Pid) -> bool:
@@ -117,7 +135,7 @@ class Deadline:
 
     def end_of(self, step: float, pid: Pid) -> float:
         """Return when a step must end that a process begins now, such as ``WORK``."""
-        until, reserve, _ = self._of(pid)
+        until, reserve, *_ = self._of(pid)
         left = max(0.0, until - self._node.clock.now())
         return until - (1 - step) * min(reserve, left)
 

@@ -114,7 +114,7 @@ class Stopping:
     def prepare(self, reason: Any, timeout: float) -> None:
         """Set the deadline, drain the node and run the ``before_stop`` hooks."""
         node = self.node
-        node.deadline.begin(timeout)
+        node.deadline.begin(timeout, setting="timeout= of Node.stop")
         node.readiness.enter("stopping", reason)
         node.drain()
         if self._hooks():

@@ -85,6 +85,8 @@ def _is_no_report(record: logging.LogRecord) -> bool:
 class Program(Host):
     """A run of a tree."""
 
+    setting = "--shutdown, or shutdown= of otpy.run"
+
     def __init__(self, options: Options, pipe: Pipe) -> None:
         super().__init__(options.shutdown, logger(LOG.name))
         self.options = options

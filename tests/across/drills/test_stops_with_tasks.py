@@ -142,3 +142,24 @@ def test_a_host_waits_for_a_short_task_but_a_script_does_not(tmp_path, host):
     (tmp_path / "quick_shop.py").write_text(SHORT_TASK + HOSTS[host])
     said = programs.run([PYTHON, "quick_shop.py"], cwd=tmp_path, env=alone(tmp_path)).stdout
     assert said.split() == ([] if host == "script" else ["called", "sent"])
+
+
+SETTINGS = {
+    "run": "--shutdown",
+    "asgi": "shutdown= of asgi.lifespan",
+    "wsgi": "shutdown= of wsgi.Lifespan",
+}
+HANGS = """
+@horde.task_options(shutdown=600)
+def mail():
+    begun.set()
+    threading.Event().wait()
+"""
+
+
+@pytest.mark.parametrize("host", SETTINGS)
+def test_a_host_names_its_deadline_if_that_cuts_a_task_short(tmp_path, host):
+    start = HOSTS[host].replace("shutdown=60", "shutdown=6")
+    (tmp_path / "slow_shop.py").write_text(SHORT_TASK + HANGS + start)
+    log = programs.run([PYTHON, "slow_shop.py"], cwd=tmp_path, env=alone(tmp_path)).stderr
+    assert f"run again: mail (1). Raise the deadline with {SETTINGS[host]}" in log

@@ -37,6 +37,7 @@ class Need(NamedTuple):
 
     name: Name
     limit: float
+    shutdown: float | None = None  # the seconds that the function asks for in a graceful stop
 
 
 class Wait(NamedTuple):
