@@ -27,6 +27,7 @@ from otpy import (
     process,
     sys,
     task,
+    timer,
 )
 from otpy.horde import dynamic_supervisor, registry
 from otpy.horde._routing.key_values import identity
@@ -486,6 +487,34 @@ def test_ticks_are_saved_and_do_not_keep_a_process_from_being_idle(shop):
     s.call(A, "items")
     s.sim.let_pass(10.0)
     assert (Store.rows, processes(s.sim)) == ({"ann": (["tick"] * 3, 3)}, [])
+
+
+class Reminded(Cart):
+    def init(self, key):
+        timer.send_interval(1.0, process.self_pid(), "remind")
+        return Ok([])
+
+    def handle_info(self, message, items):
+        pass
+
+
+class Beating(Cart, every=1.0):
+    def handle_tick(self, items):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("cls", "options"),
+    [(Beating, {}), (Beating, {"store": "sqlite:///carts.db"}), (Ticking, {}), (Reminded, {})],
+)
+def test_a_tick_that_is_due_with_the_idle_timeout_does_not_keep_a_process(shop, cls, options):
+    s = shop(cls, idle_timeout=5, **options)
+    for key in range(20):
+        s.call(A, "items", key)
+    s.sim.let_pass(4.0)
+    assert len(processes(s.sim)) == 20
+    s.sim.let_pass(1.5)
+    assert processes(s.sim) == []
 
 
 class Expiring(Cart):

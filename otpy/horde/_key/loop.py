@@ -21,6 +21,7 @@ from typing import Any, NoReturn
 
 from otpy import process
 from otpy.behaviours._server_loop import Loop
+from otpy.behaviours._ticker import Ticker
 from otpy.behaviours.results import Ignore, Ok, Stop
 from otpy.distribution.codec import DecodeError, decode, decode_exact, encode_stored
 from otpy.horde._children.local_child import ChildLoop, Report, callback
@@ -48,7 +49,7 @@ from otpy.horde._routing.key_values import (
 )
 from otpy.horde._rows.row import ClassRows, check_rows_of
 from otpy.runtime._mistakes import warn_once
-from otpy.runtime.mailbox import hold, queue_length, unread
+from otpy.runtime.mailbox import hold, queued, unread
 from otpy.runtime.marks import handles_message
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Call, Cast, From
@@ -365,7 +366,7 @@ class KeyLoop(ChildLoop):
         timeout = self.horde.key_options.idle_timeout
         assert timeout is not None
         self._note_timers()
-        left = self.last_request + timeout - self.local.idle_for - self.now()
+        left = self._idle_time_left()
         # A key that has just moved may be busy only with its start. Check it again soon, because it
         # may move on before a whole timeout has passed.
         pause = left if left > 0 else min(timeout, self.now() - self.last_request)
@@ -382,8 +383,23 @@ class KeyLoop(ChildLoop):
                 "use horde.set_alarm. A server that stops loses its state, unless the state is "
                 "saved",
             )
-        if left <= 0 and not self._has_work():
+        if left > 0:
+            return
+        if not self._has_work():
             self._stop_idle()
+        elif unread(self.proc) and not self._has_timer():
+            # A periodic message may be due at the same instant as each of these checks. So check
+            # once more behind the messages that wait now.
+            self.proc.put(Step(self._stop_if_still_idle))
+
+    def _stop_if_still_idle(self) -> None:
+        if self._idle_time_left() <= 0 and not self._has_work():
+            self._stop_idle()
+
+    def _idle_time_left(self) -> float:
+        timeout = self.horde.key_options.idle_timeout
+        assert timeout is not None
+        return self.last_request + timeout - self.local.idle_for - self.now()
 
     def _has_timer(self) -> bool:
         return self.idle_timeout is not None or self.proc.node.timers.has_pending(self.proc.pid)
@@ -408,8 +424,12 @@ class KeyLoop(ChildLoop):
 
     def _has_work(self) -> bool:
         """Return whether the process has or awaits a message, owes a reply, or has a timer."""
-        is_busy = bool(queue_length(self.proc) or self.proc.deferred)
+        is_busy = self._has_message() or bool(self.proc.deferred)
         return is_busy or self._has_timer() or self._awaits_request()
+
+    def _has_message(self) -> bool:
+        """Return whether anything but the tick of ``every=`` waits in the mailbox."""
+        return any(type_of(item) is not Ticker for item in queued(self.proc, 2))
 
     def _awaits_request(self) -> bool:
         """Return whether the request that started this key may still be on its way."""
