@@ -337,11 +337,11 @@ def check_may_wait(what: str, instead: str | None = None) -> None:
     """
     if may_wait():
         return
+    form = "async for with" if what in ITERATORS else "await"
+    use_aio = f"use {form} {instead or f'aio.{what}'}(...)"
     if running_loop() is not None:
-        form = "async for with" if what in ITERATORS else "await"
         raise WouldBlockLoop(
-            f"{what} would block the event loop of this thread; "
-            f"use {form} {instead or f'aio.{what}'}(...)"
+            f"{what} would block the event loop of this thread; {use_aio}"
             + (" later, because a module cannot await while it is imported" if _imports() else "")
         )
     if THREAD.sched is not None and THREAD.proc is None:
@@ -353,5 +353,6 @@ def check_may_wait(what: str, instead: str | None = None) -> None:
     raise WouldBlockLoop(
         f"{what}: this thread works for {task and task.pid!r}, which lives on an event loop "
         "and cannot wait here; start the work with await aio.blocking(fn, ...): then it is "
-        "a process of its own"
+        "a process of its own. If a library starts the thread, as it does for an agent's tool, "
+        f"define your function with async def, and {use_aio}"
     )

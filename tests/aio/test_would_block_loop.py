@@ -30,6 +30,7 @@ from otpy import (
     gen_stage,
     gen_statem,
     global_,
+    horde,
     partition_supervisor,
     pg,
     process,
@@ -345,6 +346,9 @@ def test_a_thread_that_works_for_an_async_process_is_told_so(node: Node, witness
     async def body() -> None:
         with pytest.raises(WouldBlockLoop, match=r"cannot wait here.*aio\.blocking\(fn"):
             await asyncio.to_thread(gen_server.call, SERVER, "x")
+        # A library that runs a plain function on a thread awaits an async one.
+        with pytest.raises(WouldBlockLoop, match=r"async def, and use await aio\.horde\.call\("):
+            await asyncio.to_thread(horde.call, "shop", (GenServer, "ann"), "x")
         assert await aio.blocking(gen_server.call, SERVER, "x") == []
 
     _, ref = process.spawn(body, monitor=True)

@@ -5,11 +5,13 @@ import enum
 import sys
 import threading
 from collections import Counter, OrderedDict, defaultdict, deque
+from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import cache, partial
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
+import anyio
 import attrs
 import msgspec
 import pydantic
@@ -337,6 +339,25 @@ class WithTask(Cart):
     async def handle_continue(self, step, cart):
         await self.task
         return NoReply()
+
+
+class WithGroup(Cart):
+    async def init(self, key):
+        self.group = await asyncio.TaskGroup().__aenter__()
+        return Ok(self.first())
+
+
+class WithExitStack(Cart):
+    async def init(self, key):
+        self.stack = AsyncExitStack()
+        await self.stack.enter_async_context(anyio.create_task_group())
+        return Ok(self.first())
+
+
+@pytest.mark.parametrize("cls", [WithGroup, WithExitStack])
+def test_a_task_group_on_self_is_no_reference_to_the_state(carts, caplog, cls):
+    assert [add(key, "tea", cls) for key in ("ann", "bob")] == [["tea"], ["tea"]]
+    assert "keeps its state" not in caplog.text
 
 
 @pytest.mark.parametrize("cls", [Continuing, WithTask])

@@ -22,6 +22,7 @@ from otpy.behaviours.results import UNSET, Ok
 from otpy.distribution.codec import PLAIN
 from otpy.distribution.codec._copying import copied_template
 from otpy.horde._key.state_warnings import attributes_of, own_classes
+from otpy.runtime._current import running_task
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.node import Node
 from otpy.runtime.process_state import Process
@@ -89,10 +90,11 @@ def _reachable(value: object, constants: Container[int]) -> Iterator[object]:
     """Yield a value and the objects nearest to it, without running any of their code.
 
     The search does not enter constants, because ``self.defaults = DEFAULTS`` is no reference to the
-    server's own state.
+    server's own state. It also skips the server's own asyncio task, which holds the state, and to
+    which objects such as a task group refer.
     """
     found = [value]
-    seen = {id(value)}
+    seen = {id(value), id(running_task())}
     for one in found:  # the list grows meanwhile
         yield one
         if len(found) >= MAX_SEARCHED or id(one) in constants:
