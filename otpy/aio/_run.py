@@ -58,13 +58,15 @@ class process:
     """Run a block as the current task's process, or as a temporary one.
 
     The task needs a temporary one if it has none, or if ``node`` is not the node of an implicit
-    one. Raises ``BadArgument``.
+    one. With ``is_users_block``, the tasks that the block creates go on after it. Raises
+    ``BadArgument``.
     """
 
-    def __init__(self, node: Node | None = None) -> None:
+    def __init__(self, node: Node | None = None, is_users_block: bool = False) -> None:
         if node is not None:
             check_node("aio", node)
         self._node = node
+        self._is_users_block = is_users_block
         self._temporary: TaskProcess | None = None
 
     async def __aenter__(self) -> TaskProcess:
@@ -78,7 +80,11 @@ class process:
     async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         if (proc := self._temporary) is None:
             return
-        if isinstance(error, GeneratorExit):  # its loop is gone; what runs here has another context
+        if isinstance(error, GeneratorExit):
+            # The block's loop is gone, or its generator is closed, as when a client leaves a
+            # stream. Either way, this code may run in another context.
+            if self._is_users_block:
+                self._leave_block(proc)
             proc.stranded()
             return
         try:
@@ -87,7 +93,13 @@ class process:
         finally:
             TASK_PROCESS.reset(self._token)
             proc.task = None  # none of its code runs any more, so its names can be released at once
+            if self._is_users_block:
+                self._leave_block(proc)
             proc.end(reason_after(error))
+
+    def _leave_block(self, proc: TaskProcess) -> None:
+        outer = self._token.old_value
+        proc.leave_block(outer if isinstance(outer, TaskProcess) else None)
 
 
 @asynccontextmanager
@@ -103,9 +115,16 @@ async def attached(node: Node | None = None) -> AsyncGenerator[Pid, None]:
     The task becomes a process of ``node``. By default, that is the node of the surrounding process,
     task or event loop, or else the default node. A task that already is a process stays the same
     process.
+
+    An asyncio task that you create in the block acts for the block's process, but cannot receive
+    its messages. When the block ends, even by an exception or a cancellation, that task goes on as
+    if you had created it just outside the block, and so do its callbacks and threads. So cancel it
+    yourself if it should end with the block. Only if the block's process was killed, or if the
+    server or the leader's term around the block has ended, does the task get ``ProcessExit`` at
+    its next ``send``, ``cast`` or ``broadcast``.
     """
     before = own_process()
-    async with process(node) as me:
+    async with process(node, is_users_block=True) as me:
         yield me.pid
         if me is not before:
             warn_of_children(me)

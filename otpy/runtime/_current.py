@@ -205,11 +205,16 @@ def in_task() -> "TaskProcess | None":
     """Return the process that the running task is, or that started the task, or None.
 
     An implicit process belongs to its own task only; tasks that this one starts have no process.
+    A task that has outlived its ``aio.attached()`` block belongs to the code around that block.
     """
     proc = TASK_PROCESS.get()
+    if proc is None or (THREADS_INHERIT and _is_inherited(proc)):
+        return None
+    if proc.has_left_block and not proc.is_work_over():
+        proc = proc.outside_blocks()
     if proc is not None and proc.implicit and proc.task is not running_task():
         return None
-    return None if THREADS_INHERIT and proc is not None and _is_inherited(proc) else proc
+    return proc
 
 
 def _is_inherited(proc: "TaskProcess") -> bool:
@@ -286,6 +291,8 @@ def current() -> "Process":
 
         return implicit_process()
     if not proc.alive:
+        if proc.has_left_block and in_task() is not proc:
+            return current()  # the block has ended on another thread since the search above
         proc.raise_dead()
     return proc
 

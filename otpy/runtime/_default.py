@@ -91,17 +91,16 @@ def borrowed_node() -> Node:
 def surrounding_node(default: Callable[[], Node] = default_node) -> Node:
     """Return the node of the current process or event loop, or else the default node.
 
-    A plain task is on the node of the task that started it. Creates no process.
+    A plain task is on the node of the task that started it, and a task that has outlived its
+    ``aio.attached(node)`` block stays on that node. Creates no process.
     """
-    proc = current_or_none()
-    if proc is not None:
-        return proc.node
-    if THREAD.node is not None:
-        return THREAD.node
-    starter = TASK_PROCESS.get()
+    proc, starter = current_or_none(), TASK_PROCESS.get()
+    around = THREAD.node if proc is None else proc.node
+    if around is not None and not (starter is not None and starter.has_left_block):
+        return around
     if starter is not None and running_task() is not None and starter.node.state == "running":
         return starter.node
-    return default()
+    return around or default()
 
 
 def check_node(what: str, node: object) -> None:

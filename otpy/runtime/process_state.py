@@ -439,6 +439,9 @@ class Process:
     sending: AbstractContextManager[Any] = nullcontext()
     body_over = True  # True if no thread or task of its own runs its code
     is_task = False
+    # True for the process of an ``aio.attached()`` block that has ended without being killed. The
+    # block's threads go on, so a send that one of them has begun as this process is completed.
+    has_left_block = False
     os_process: "OsProcess | None" = None  # the OS process that runs its code
     undo: Undo | None = None  # if set, each receive adds the step that returns its message
 

@@ -18,7 +18,7 @@ from otpy._system import clocks
 from otpy._system.frozen_time import may_be_frozen
 from otpy._system.thread_locks import recover_from_thread_start
 from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
-from otpy.runtime._ending.origins import ORIGIN, Origin
+from otpy.runtime._ending.origins import ORIGIN, Origin, terms_of
 from otpy.runtime._ending.stray_tasks import StrayTasks
 from otpy.runtime._loop_timers import LoopTimer, call_later, is_frozen_time
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
@@ -209,7 +209,7 @@ class TaskProcess(LockedProcess):
 
     __slots__ = (
         *("_alarm", "_due", "_future", "_steps", "_turn_began", "_waits", "implicit"),
-        *("is_temporary", "jobs", "loop", "task"),
+        *("_outer", "has_left_block", "is_temporary", "jobs", "loop", "task"),
     )
     kind = "async"
     is_task = True
@@ -236,6 +236,32 @@ class TaskProcess(LockedProcess):
         self._steps = 0  # calls of ``turn_is_over`` since then
         self.is_temporary = False  # made for one call or block
         self.implicit = False  # made for a plain task; the tasks that it starts are plain
+        self.has_left_block = False
+        self._outer: TaskProcess | None  # set together with ``has_left_block``
+
+    def leave_block(self, outer: "TaskProcess | None") -> None:
+        """Pass the tasks of an ``aio.attached()`` block on to the process around it, if any.
+
+        The tasks of a block that was killed stay with it, so they get ``ProcessExit``.
+        """
+        if self.alive:
+            self._outer = outer and outer.outside_blocks()
+            self.has_left_block = True
+            self.task = None
+
+    def outside_blocks(self) -> "TaskProcess | None":
+        """Return this process or, if its block has ended, the nearest one around that block."""
+        proc: TaskProcess | None = self
+        while proc is not None and proc.has_left_block:
+            proc = proc._outer
+        return proc
+
+    @staticmethod
+    def is_work_over() -> bool:
+        """Return whether the process or a term for which the calling code works has ended."""
+        if (origin := ORIGIN.get()) is None:
+            return False
+        return not origin.proc.alive or any(x.is_over or x.is_lost() for x in terms_of(*origin))
 
     def wake(self) -> None:
         self.waiting = RUNNING
@@ -271,7 +297,7 @@ class TaskProcess(LockedProcess):
     def has_work_on_loop(self) -> bool:
         """Return whether an asyncio task or timer that its code has created is still there."""
         return any(
-            context.get(TASK_PROCESS) is self and work is not self.task and work is not self._alarm
+            creator_in(context) is self and work is not self.task and work is not self._alarm
             for work, context in work_on_loop(self.loop)
         )
 
@@ -509,10 +535,16 @@ def work_on_loop(loop: asyncio.AbstractEventLoop) -> Iterator[tuple[Work, contex
                 yield work, part
 
 
+def creator_in(context: contextvars.Context) -> TaskProcess | None:
+    """Return the process that the task or timer with this context belongs to, if any."""
+    proc = context.get(TASK_PROCESS)
+    return proc and proc.outside_blocks()
+
+
 def _tasks_and_creators() -> Iterator[tuple[str, TaskProcess | None]]:
     """Yield the name and the creator of each task on this loop, unless it is being cancelled."""
     for work, context in work_on_loop(asyncio.get_running_loop()):
-        creator = context.get(TASK_PROCESS)
+        creator = creator_in(context)
         is_own = creator is None or creator.task is work
         if isinstance(work, asyncio.Task) and not is_own and not work.cancelling():
             yield name_of_work(work), creator

@@ -192,10 +192,10 @@ def put_from(me: LockedProcess, target: LockedProcess, item: Any) -> bool:
     """
     THREAD.at = target
     with target.lock:
-        if me.alive and target.alive:
+        if (me.alive or me.has_left_block) and target.alive:
             target.append(item)
             return True
-    if not me.alive:
+    if not me.alive and not me.has_left_block:
         me.raise_dead()
     return False
 

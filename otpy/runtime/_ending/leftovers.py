@@ -16,7 +16,6 @@ from contextlib import suppress
 from contextvars import Context
 from typing import TYPE_CHECKING
 
-from otpy.runtime._current import TASK_PROCESS
 from otpy.runtime._ending.origins import ORIGIN, Origin, terms_of
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._mistakes import warn_once
@@ -93,8 +92,10 @@ class Leftovers:
 
     def _ended_starter(self, context: Context) -> Process | None:
         """Return the process that a context comes from, if it has worked in the term and ended."""
+        from otpy.runtime.tasks import creator_in
+
         term, origin = self._term, context.get(ORIGIN)
-        if origin is None and (task := context.get(TASK_PROCESS)) is not None:
+        if origin is None and (task := creator_in(context)) is not None:
             origin = Origin(task)  # a node without elections does not set ``ORIGIN``
         if origin is None:
             return None
