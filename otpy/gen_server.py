@@ -126,6 +126,11 @@ class GenServer(CallbackModule, Generic[S]):
       name that you pass to a start function takes precedence.
     - ``every`` calls ``handle_tick`` at this interval, in seconds or as a ``timedelta``. It also
       changes the defaults of ``backoff`` and ``shutdown``, as ``GenServer.handle_tick`` explains.
+    - ``terminate_on_shutdown=True`` runs ``terminate`` when the supervisor stops the server, after
+      the messages that are already in its mailbox. Both must fit into the ``shutdown`` time. Unlike
+      trapping exits, it still lets the crash of a linked process end the server. Without the
+      option, the log says once, at the level ``INFO``, that a stop has skipped your ``terminate``.
+      If you intend that, pass False.
     - ``stall_limit`` is the number of seconds that one callback may take, including ``init``. If a
       callback takes longer, the process exits with ``("stall_limit", seconds)``, and ``terminate``
       does not run. By default, the server inherits the limit of the nearest supervisor class above
@@ -298,9 +303,10 @@ class GenServer(CallbackModule, Generic[S]):
         """Clean up before the process ends. This may be an ``async def`` in any server.
 
         It runs when a callback returns ``Stop`` or raises an exception, and after
-        ``gen_server.stop``. When the supervisor stops the server, it runs only if the server traps
-        exits, has ``every=``, is a ``Leader``, or is the server of a key in a horde. A server that
-        traps exits also runs it after any other exit signal from its parent.
+        ``gen_server.stop``. When the supervisor stops the server, it runs only if the class has
+        ``terminate_on_shutdown=True`` or ``every=``, or if the server traps exits, is a ``Leader``,
+        or is the server of a key in a horde. Such a server also ends and runs ``terminate`` when
+        its parent, the process that has called ``start_link``, ends for any reason.
 
         It does not run if ``init`` fails or the process is killed, so do not rely on it to save
         data.
@@ -626,7 +632,7 @@ def cast(server: Dest, request: Any) -> None:
     If the server crashes, or its supervisor stops it, the casts in its mailbox are dropped too, and
     the log says how many. After a crash, the number is part of the report. After an orderly stop,
     the supervisor logs one warning for all its children, which under pytest has the level INFO. To
-    handle those casts before it stops, let the server call ``process.flag(trap_exit=True)``. A
+    handle those casts before it stops, give its class ``terminate_on_shutdown=True``. A
     stop draws no warning if the only dropped cast is one that the server has sent to itself,
     because that is usually the next step of a loop.
     """

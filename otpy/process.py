@@ -118,7 +118,7 @@ from otpy.runtime.mailbox import queue_length, queued
 from otpy.runtime.marks import expects_exit
 from otpy.runtime.names import register, registered, unregister, where, whereis
 from otpy.runtime.offload import await_coroutine, blocking, offload
-from otpy.runtime.process_state import RECEIVE, SLEEP, Alias, Leave, Monitor, Process, timed
+from otpy.runtime.process_state import RECEIVE, SLEEP, Alias, Monitor, Process, timed
 from otpy.runtime.reports import initial_call
 from otpy.runtime.resources import controlling_process, disown, own
 from otpy.runtime.scheduler import GreenProcess
@@ -644,7 +644,7 @@ def _shut_down(pid: Pid, seconds: float | None = None) -> None:  # pyright: igno
     if proc is None:
         exit(pid, SHUTDOWN)
     else:
-        proc.submit(Leave(me.pid, pid, SHUTDOWN, seconds))
+        proc.shut_down(me.pid, seconds)
 
 
 def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:

@@ -9,12 +9,12 @@ import logging
 from fastapi import FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from otpy import CallExit, GenServer, Ok, Pid, Reply, aio, asgi, gen_server, process
+from otpy import CallExit, GenServer, Ok, Pid, Reply, aio, asgi, gen_server
 
 LOG = logging.getLogger("uvicorn.error")
 
 
-class Journal(GenServer[list[int]]):
+class Journal(GenServer[list[int]], terminate_on_shutdown=True):
     """Keeps what the counter gave out; it may block, it has a thread of its own."""
 
     @classmethod
@@ -22,7 +22,6 @@ class Journal(GenServer[list[int]]):
         return gen_server.start_link(cls, arg, name=cls)
 
     def init(self, arg: object, /) -> Ok[list[int]]:
-        process.flag(trap_exit=True)  # so that terminate runs
         return Ok([])
 
     @gen_server.request
@@ -37,7 +36,7 @@ class Journal(GenServer[list[int]]):
         LOG.info("journal closed with %d entries: %s", len(given), reason)
 
 
-class Counter(GenServer[int]):
+class Counter(GenServer[int], terminate_on_shutdown=True):
     """Counts. It runs on the web server's event loop, because its requests are async."""
 
     @classmethod
@@ -45,7 +44,6 @@ class Counter(GenServer[int]):
         return gen_server.start_link(cls, start, name=cls)
 
     def init(self, start: int, /) -> Ok[int]:
-        process.flag(trap_exit=True)
         return Ok(start)
 
     @gen_server.request

@@ -44,6 +44,7 @@ class ClassOptions(ProcessOptions, total=False):
 
     interrupt: Interrupt
     stall_limit: Seconds | None
+    terminate_on_shutdown: bool
     kernel: bool  # for otpy's own servers
 
 
@@ -120,6 +121,15 @@ def checked_stall_limit(cls: type, limit: Any) -> float:
             "timedelta"
         )
     return seconds
+
+
+def _check_terminate_on_shutdown(cls: "type[CallbackModule]", value: bool) -> None:
+    what = f"class {cls.__name__}: terminate_on_shutdown"
+    check_flag(what, value)
+    if issubclass(cls, SupervisorClass):
+        raise BadArgument(f"{what}: a supervisor has no terminate; give the option to its children")
+    if cls._otpy_ends_in_order and not value:
+        raise BadArgument(f"{what}=False: a Leader or a class with every= always runs terminate")
 
 
 def instance_of(cls: type[T]) -> T:
@@ -251,8 +261,14 @@ class CallbackModule(ChildClass):
     _otpy_isolation: ClassVar[Isolation | None] = None  # only a plain GenServer can have it
     survives_bad_reply: ClassVar[bool] = True  # has no effect; programs for 0.3 may read it
     _otpy_ends_in_order: ClassVar[bool] = False  # its parent's exit signal runs ``terminate``
+    # The class option, which adds to ``_otpy_ends_in_order``. It is None if no class has given it.
+    _otpy_terminate_on_shutdown: ClassVar[bool | None] = None
     _otpy_interrupt: ClassVar[Interrupt] = "once"  # for a thread that outlives its process
-    _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt", "stall_limit")
+    _otpy_own_options: ClassVar[tuple[str, ...]] = (
+        "interrupt",
+        "stall_limit",
+        "terminate_on_shutdown",
+    )
     _otpy_takes_name = True
     _otpy_forwards_casts: ClassVar[bool] = False  # True if otpy's server passes on a user's casts
     # The next three attributes decide how long a callback may run (``_singleton/holders.py``). When
@@ -273,6 +289,7 @@ class CallbackModule(ChildClass):
         kernel: bool = False,
         interrupt: Interrupt | None = None,
         stall_limit: Seconds | None = None,
+        terminate_on_shutdown: bool | None = None,
         name: Any = UNSET,
         hide_state: bool | None = None,
         max_queue: int | None = None,
@@ -293,6 +310,9 @@ class CallbackModule(ChildClass):
             cls._otpy_interrupt = interrupt
         if stall_limit is not None:
             cls._otpy_stall_limit = checked_stall_limit(cls, stall_limit)
+        if terminate_on_shutdown is not None:
+            _check_terminate_on_shutdown(cls, terminate_on_shutdown)
+            cls._otpy_terminate_on_shutdown = terminate_on_shutdown
         callbacks = [getattr(cls, name) for name in cls._otpy_callbacks()]
         callbacks += [method.function for method in cls._otpy_methods.values()]
         cls._otpy_is_async = any(map(is_coroutine_function, callbacks))
@@ -353,6 +373,8 @@ class CallbackModule(ChildClass):
 
 class SupervisorClass(CallbackModule):
     """The base of the supervisor classes, whose ``init`` a process of otpy calls."""
+
+    _otpy_own_options: ClassVar[tuple[str, ...]] = ("interrupt", "stall_limit")
 
     @classmethod
     def _otpy_callbacks(cls) -> Iterable[str]:

@@ -31,6 +31,7 @@ from otpy.behaviours._sys_protocol import Debug
 from otpy.behaviours.results import NoReply, Reply, Stop
 from otpy.runtime._current import is_cancelled
 from otpy.runtime._ending.term import has_lost_lease
+from otpy.runtime._mistakes import warn_once
 from otpy.runtime._watch.frames import is_frame_of_loop
 from otpy.runtime._watch.interrupt import callback_of
 from otpy.runtime._watch.stalls import Allowance
@@ -90,6 +91,10 @@ LOGS = {
     "gen_statem_terminate": logger("otpy.gen_statem"),
 }
 NOW = object()
+SKIPPED_TERMINATE = (
+    "{} is shut down without running its terminate. To run it, give the class the option "
+    "terminate_on_shutdown=True"
+)
 
 
 # The error report of a behaviour that does not end gracefully.
@@ -416,7 +421,20 @@ class BehaviourLoop:
         return False
 
     def ends_in_order(self, sender: Pid) -> bool:
-        return self.module._otpy_ends_in_order is True and sender == self.parent
+        module = self.module
+        is_asked = module._otpy_ends_in_order is True or module._otpy_terminate_on_shutdown is True
+        return is_asked and sender == self.parent
+
+    def note_skipped_terminate(self) -> None:
+        kind: Any = type_of(self.module)
+        if self.starter is not None or self.standby is not None:
+            return
+        is_inherited = str(getattr(kind.terminate, "__module__", "")).startswith("otpy.")
+        if not is_inherited and kind._otpy_terminate_on_shutdown is None:
+            text = SKIPPED_TERMINATE.format(class_name(kind))
+            warn_once(
+                self.proc.node, "skipped terminate", text, LOGS[self.label], level=logging.INFO
+            )
 
     def prepare_leave(self, signal: Leave) -> Effects:
         return None

@@ -232,7 +232,8 @@ class DrainingLoop(ProducingLoop):
     def _end_drain(self) -> NoReturn:
         item = self.draining
         assert item is not None
-        if item.kind != LEAVE or self.proc.trap_exit:
+        ends_in_order = self.parent is not None and self.ends_in_order(self.parent)
+        if item.kind != LEAVE or self.proc.trap_exit or ends_in_order:
             self.stop(item.request, None)
         self._warn_of_events_left()
         raise ProcessExit(item.request)

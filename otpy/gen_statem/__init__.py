@@ -179,13 +179,14 @@ class GenStatem(CallbackModule, Generic[S, D]):
     ``handle_event``, "state_functions" for a method per state, where the state is a str and the
     method's name: ``def open(self, event_type, content, data)``. ``state_enter=True`` for a call
     with ``Enter(old_state)`` at the start, when the state changes and when it is repeated.
-    ``name``, ``green``, ``interrupt`` and the options of a child, such as ``restart``, are as for a
-    GenServer. A class with an ``async def`` callback runs as a task on the node's event loop.
+    ``name``, ``green``, ``interrupt``, ``terminate_on_shutdown`` and the options of a child, such
+    as ``restart``, are as for a GenServer. A class with an ``async def`` callback runs as a task on
+    the node's event loop.
     """
 
     callback_mode: ClassVar[str | None] = None
     state_enter: ClassVar[bool] = False
-    _otpy_own_options = ("callback_mode", "state_enter", "interrupt", "stall_limit")
+    _otpy_own_options = ("callback_mode", "state_enter", *CallbackModule._otpy_own_options)
 
     def __init_subclass__(
         cls,
@@ -238,7 +239,10 @@ class GenStatem(CallbackModule, Generic[S, D]):
         raise NotImplementedError(f"{type(self).__name__} has no handle_event")
 
     def terminate(self, reason: Any, state: S, data: D, /) -> Awaitable[None] | None:
-        """Clean up. Runs on ``Stop``, on an exception, and on exit signals if exits are trapped.
+        """Clean up after ``Stop`` or an exception.
+
+        When the supervisor stops the machine, this runs only if the class has
+        ``terminate_on_shutdown=True``, or if the machine traps exits.
 
         It may be an ``async def`` if another callback is one.
         """

@@ -32,7 +32,7 @@ from otpy.terms.handover import PROVES, tag_with, unhandled
 from otpy.terms.messages import Down, Exit, Response, SpawnReply
 from otpy.terms.names import At
 from otpy.terms.pid import Pid, Ref
-from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, NORMAL, is_word
+from otpy.terms.reasons import KILL, KILLED, NOCONNECTION, NOPROC, NORMAL, SHUTDOWN, is_word
 from otpy.terms.signals import (
     CallSignal,
     CancelCallSignal,
@@ -266,6 +266,10 @@ class LoopInterface(Protocol):
     def ends_in_order(self, sender: Pid) -> bool:
         """Return whether an exit signal from ``sender`` runs ``terminate`` without trap_exit."""
         return False
+
+    def note_skipped_terminate(self) -> None:
+        """Say in the log that a shutdown skips ``terminate``, if the user may have expected it."""
+        return
 
     def prepare_leave(self, signal: Leave) -> Effects:
         """Let the loop take charge of a shutdown request.
@@ -815,6 +819,13 @@ class Process:
         # Treat this as a kill, so that ``orphan_grace`` limits how long the process lingers. Its
         # supervisor might otherwise wait forever.
         return self.die(signal.reason, is_kill=True)
+
+    def shut_down(self, sender: Pid, seconds: float | None) -> None:
+        """Ask the process to end with "shutdown" after its callback. Any thread may call this."""
+        server = behaviour_of(self)
+        if self.alive and sender == server.parent and not self._traps(sender):
+            server.note_skipped_terminate()
+        self.submit(Leave(sender, self.pid, SHUTDOWN, seconds))
 
     def _on_leave(self, signal: Leave) -> Effects:
         if self.ending is NOT_ENDING:

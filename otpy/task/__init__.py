@@ -36,9 +36,8 @@ def look_up(caller, item):
     gen_server.reply(caller, 30)
 
 
-class Prices(GenServer, name="prices"):
+class Prices(GenServer, name="prices", terminate_on_shutdown=True):
     def init(self, arg):
-        process.flag(trap_exit=True)  # so that terminate runs; not needed in the server of a key
         self.tasks = []
         return Ok(None)
 
@@ -47,9 +46,6 @@ class Prices(GenServer, name="prices"):
         started = task.start_link(look_up, gen_server.caller(), item)
         self.tasks = [*filter(process.alive, self.tasks), started]
         return NoReply()
-
-    def handle_info(self, message, state):  # the exit of a task
-        pass
 
     def terminate(self, reason, state):
         refs = [process.monitor(pid) for pid in self.tasks]

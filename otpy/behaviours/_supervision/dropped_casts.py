@@ -17,9 +17,9 @@ from otpy.runtime.reports import with_report
 LOG = logger("otpy.supervisor")
 MAX_NAMED = 5  # kinds of children that one line lists at most
 REMEDY = (
-    "To handle the casts that arrive before its stop, a server must call "
-    "process.flag(trap_exit=True) in init, and have enough time (shutdown=). Later casts are still "
-    "dropped, so list their senders after the server, or use calls"
+    "To handle the casts that arrive before its stop, a server needs enough time (shutdown=), and "
+    "the class option terminate_on_shutdown=True or process.flag(trap_exit=True) in init. Later "
+    "casts are still dropped, so list their senders after the server, or use calls"
 )
 
 # The specification of each stopped child that has left casts unhandled, and the number of those.

@@ -37,7 +37,6 @@ from otpy.horde._children.move import Move
 from otpy.horde._children.reports import LOG, Reports
 from otpy.horde._children.unsendable import explained
 from otpy.runtime._current import current, ends_caller
-from otpy.runtime.process_state import Leave
 from otpy.runtime.reports import reason_of, shown_reason
 from otpy.terms.awaitables import is_coroutine
 from otpy.terms.errors import NotSendable
@@ -383,7 +382,7 @@ def _stop(move: Move) -> None:
         process.exit(local.pid, SHUTDOWN)
     else:
         parent = local.runner or local.index.me
-        proc.submit(Leave(parent, local.pid, SHUTDOWN, local.spec.shutdown_timeout))
+        proc.shut_down(parent, local.spec.shutdown_timeout)
 
 
 def kill(local: LocalChild) -> None:

@@ -28,7 +28,7 @@ from otpy.runtime._ending.origins import outwards
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._watch.stalls import note_task
 from otpy.runtime.logger import logger
-from otpy.runtime.process_state import Leave, Process, behaviour_of
+from otpy.runtime.process_state import Process, behaviour_of
 from otpy.terms._doubling import Doubling
 from otpy.terms.messages import Exit
 from otpy.terms.pid import Pid
@@ -367,6 +367,6 @@ class _EndOfMembers:
         if not starter.alive and (obeys or not is_word(starter.reason, NORMAL)):
             proc.submit(ExitSignal(starter.pid, proc.pid, starter.reason, True))
         elif server is not None:
-            proc.submit(Leave(starter.pid, proc.pid, SHUTDOWN, self.node.orphan_grace))
+            proc.shut_down(starter.pid, self.node.orphan_grace)
         else:
             proc.submit(ExitSignal(starter.pid, proc.pid, SHUTDOWN, False))
