@@ -24,7 +24,7 @@ from otpy.runtime._loop_timers import LoopTimer, call_later, is_frozen_time
 from otpy.runtime.framework import JOINED, WrappedLoop, scoped
 from otpy.runtime.logger import LOG_THREAD, logger
 from otpy.runtime.process_state import ANY, RUNNING, LastWork, LoopInterface
-from otpy.runtime.reports import class_of, code_name, outcome, reason_of
+from otpy.runtime.reports import class_of, code_name, code_of, outcome, reason_of
 from otpy.runtime.scheduler import (
     FOREVER,
     MAX_DISPATCH_MESSAGES,
@@ -68,6 +68,12 @@ T = TypeVar("T")
 Work: TypeAlias = "asyncio.Task[Any] | asyncio.TimerHandle"
 AWAITABLE = (asyncio.Future, asyncio.TaskGroup)
 CLEAN_UP = 1.0  # seconds for which a loop that stops waits for the tasks that it has cancelled
+MAX_NAMED_TASKS = 5  # in the warning below
+LEFTOVER_TASKS = (
+    "%s: the stop has waited %.1f s for asyncio tasks that nobody ends, and cancels them now: %s. "
+    "Start such work with task.start_link, so that it ends with its server. If a task belongs to a "
+    "client, close the client in terminate, and give the server's class terminate_on_shutdown=True"
+)
 ARM_DELAY = 0.05  # seconds for which the wait of a temporary process needs no timer of its own
 MAX_SEARCHED_AWAITABLES = 1_000  # objects that are searched for the thread jobs of a task
 # The frames below a greenlet's first use count toward its recursion limit for good, so a greenlet
@@ -758,11 +764,23 @@ class LoopThread:
         rest = asyncio.all_tasks() - {asyncio.current_task()}
         if rest:
             _, late = await asyncio.wait(rest, timeout=timeout)
-            for task in late:
-                task.cancel()
             if late:
+                self._warn_of_leftovers(late, timeout)
+                for task in late:
+                    task.cancel()
                 await asyncio.wait(late, timeout=CLEAN_UP)
         generators = asyncio.create_task(self.loop.shutdown_asyncgens())
         await asyncio.wait({generators}, timeout=CLEAN_UP)
         self._over = True
         self.loop.call_soon(self.loop.stop)
+
+    def _warn_of_leftovers(self, late: "set[asyncio.Task[Any]]", seconds: float) -> None:
+        by_task = {work: name_of_work(work) for work in late}
+        for work, context in work_on_loop(self.loop):
+            # A process that has ignored its kill is better known by the code that it runs.
+            if (proc := creator_in(context)) is not None and proc.task is work and work in late:
+                by_task[work] = f"the process that runs {code_of(proc)}"
+        names = sorted(set(by_task.values()))
+        if len(names) > MAX_NAMED_TASKS:
+            names[MAX_NAMED_TASKS:] = [f"and {len(names) - MAX_NAMED_TASKS} more"]
+        LOG.warning(LEFTOVER_TASKS, self.node.name, seconds, ", ".join(names))

@@ -1,6 +1,11 @@
-"""An asyncio task that outlives the crash of its async server gets one warning for each class."""
+"""An asyncio task that outlives the crash of its async server gets one warning for each class.
+
+The stop of a node names the tasks that it has to cancel.
+"""
 
 import asyncio
+import re
+from contextlib import suppress
 
 import pytest
 
@@ -8,6 +13,7 @@ from otpy import (
     CallExit,
     GenServer,
     GenStatem,
+    Node,
     Ok,
     aio,
     asgi,
@@ -181,3 +187,33 @@ def test_many_crashes_share_a_search(node, caplog, monkeypatch):
         process.exit(pid, "kill")
     assert classes_with_warnings(caplog) == ["Feed"]
     assert len(searches) < 20
+
+
+async def stubborn():
+    with suppress(asyncio.CancelledError):
+        await asyncio.Event().wait()
+    await asyncio.Event().wait()
+
+
+class ClosingFeed(Feed, terminate_on_shutdown=True):
+    def terminate(self, reason, state):
+        self.reader.cancel()
+
+
+@pytest.mark.parametrize(
+    ("start", "named"),
+    [
+        (lambda: supervisor.stop(supervisor.start_link([Feed])), "now: the task read. "),
+        (lambda: process.spawn(stubborn), "the process that runs .*stubborn"),
+        (lambda: supervisor.stop(supervisor.start_link([ClosingFeed])), None),
+    ],
+)
+def test_the_stop_of_a_node_names_the_tasks_that_it_cancels(caplog, start, named):
+    node = Node("feeds@127.0.0.1").start()
+    with node.attached():
+        start()
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0), node.loop).result()  # it has begun
+    node.stop(0.2 if named else 60)
+    warnings = [text for text in warnings_in(caplog) if "cancels them" in text]
+    assert len(warnings) == bool(named)
+    assert all(re.search(f"{named}.*terminate_on_shutdown=True", text) for text in warnings)
