@@ -25,7 +25,9 @@ from otpy import aio, asgi, pubsub
 
 Question = Annotated[str, Body(embed=True, min_length=1, max_length=10_000)]
 
-app = FastAPI(lifespan=asgi.lifespan(children, strategy="one_for_one", node="llm_chat"))
+# The deadline of a stop leaves room for the 20 seconds in which an answer may finish.
+lifespan = asgi.lifespan(children, strategy="one_for_one", node="llm_chat", shutdown=25)
+app = FastAPI(lifespan=lifespan)
 
 
 @app.get("/")

@@ -1,7 +1,9 @@
 """Each conversation is a durable server, and each answer is a saved task.
 
-The task runs beside the server, which stays free to show its history or to stop the answer. Only
-finished answers are saved, so an answer that a deploy interrupts begins again on the next node.
+The task runs beside the server, which stays free to show its history or to stop the answer. A
+deploy lets the answer finish. Only finished answers are saved, so after a kill it begins again.
+
+``docs/chat-agents.md`` explains this file, and replaces its model by an agent with a tool.
 """
 
 import os
@@ -28,7 +30,7 @@ class Turn:
     status: Literal["answering", "done", "stopped", "failed"] = "answering"
 
 
-@horde.task_options(timeout=120, stop=stop_after_attempt(3))
+@horde.task_options(timeout=120, shutdown=20, stop=stop_after_attempt(3))
 async def write_answer(chat: str, messages: list[dict[str, str]]) -> str:
     text = ""
     async for token in model.generate(messages):

@@ -1,7 +1,9 @@
 """The commands that a reader of the manual types."""
 
+import json
 import re
 from subprocess import STDOUT
+from urllib.request import Request, urlopen
 
 from otpy.testing import eventually
 from tests.across.docs.output import shows
@@ -50,6 +52,14 @@ def uvicorn(app, env):
 def address_of(server):
     """Wait until uvicorn or gunicorn listens, and return its URL."""
     return server.satisfies(re.compile(r"(?:running on|Listening at:) (http://\S+)").search)[1]
+
+
+def request(server, path, **body):
+    """Get a path from a web server, or post ``body`` to it; return the JSON of the response."""
+    data = json.dumps(body).encode() if body else None
+    asked = Request(address_of(server) + path, data, {"Content-Type": "application/json"})
+    with urlopen(asked, timeout=TIMEOUT) as response:
+        return json.load(response)
 
 
 def run_python(*words, env, preload=PRELOAD, **options):

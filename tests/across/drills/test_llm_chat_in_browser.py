@@ -1,4 +1,4 @@
-"""The example of a chat with a language model in Chromium, through a deploy under uvicorn."""
+"""The example of a chat with a language model in Chromium, through a deploy and a kill."""
 
 import json
 import socket
@@ -113,11 +113,25 @@ def test_a_chat_goes_on_through_a_reload_a_deploy_and_a_stop(
     answer.say("two, ")
     await_texts(page, *texts, "One, two, ")
 
-    # The old server stops in spite of the open page, and the new one begins the answer again.
-    new = start()
+    # The old server stops in spite of the open page, but it finishes the answer first.
+    killed = start()
     old.terminate()
+    old_log = tmp_path / "server-0.log"
+    eventually(lambda: "Waiting for application shutdown" in old_log.read_text(), PATIENT)
+    answer.say("three.")
+    answer.finish()
+    texts.append("One, two, three.")
     old.wait(PATIENT)
-    answer.wait_until_cancelled()
+    await_texts(page, *texts)
+
+    # After a kill, the next server begins the answer again.
+    ask(page, "In digits, please.")
+    texts.append("In digits, please.")
+    answer = provider.next_answer()
+    answer.say("I, ")
+    await_texts(page, *texts, "I, ")
+    new = start()
+    killed.kill()
     again = provider.next_answer()
     assert again.messages == answer.messages
     page.wait("document.querySelector('#notice').textContent === ''")
@@ -155,5 +169,5 @@ def test_a_chat_goes_on_through_a_reload_a_deploy_and_a_stop(
     new.wait(PATIENT)
     assert page.exceptions == []
     for log in tmp_path.glob("server-*.log"):
-        assert "Application shutdown complete" in log.read_text()
+        assert ("Application shutdown complete" in log.read_text()) == (log.stem != "server-1")
         assert "Traceback" not in log.read_text()
