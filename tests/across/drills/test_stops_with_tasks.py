@@ -159,7 +159,7 @@ def mail():
 
 @pytest.mark.parametrize("host", SETTINGS)
 def test_a_host_names_its_deadline_if_that_cuts_a_task_short(tmp_path, host):
-    start = HOSTS[host].replace("shutdown=60", "shutdown=6")
-    (tmp_path / "slow_shop.py").write_text(SHORT_TASK + HANGS + start)
+    program = SHORT_TASK + HANGS + HOSTS[host]
+    (tmp_path / "slow_shop.py").write_text(program.replace("shutdown=60", "shutdown=6"))
     log = programs.run([PYTHON, "slow_shop.py"], cwd=tmp_path, env=alone(tmp_path)).stderr
     assert f"run again: mail (1). Raise the deadline with {SETTINGS[host]}" in log
