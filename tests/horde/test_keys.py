@@ -491,8 +491,11 @@ def test_ticks_are_saved_and_do_not_keep_a_process_from_being_idle(shop):
 
 class Reminded(Cart):
     def init(self, key):
+        return Ok([], continue_=None)
+
+    def handle_continue(self, arg, items):
+        # This timer is set after that of the idle timeout, so its message arrives behind the check.
         timer.send_interval(1.0, process.self_pid(), "remind")
-        return Ok([])
 
     def handle_info(self, message, items):
         pass
