@@ -11,12 +11,13 @@ import pytest
 from websockets.sync.client import connect
 
 from examples.llm_chat.scripted_model import Provider
-from tests.across.docs.terminal import PRELOAD, address_of, request
+from tests.across.docs.terminal import PRELOAD, address_of, request, run_python
 from tests.helpers.paths import DOCS, ROOT
 from tests.helpers.programs import PYTHON, TIMEOUT
 from tests.helpers.terminal import Terminal
 
 PAGE = (DOCS / "chat-agents.md").read_text()
+WITH_AGENT = (*PRELOAD, "fastapi", "uvicorn", "pydantic_ai")
 ANSWER = "Your table is booked."
 # The test model answers at once. So it first has to wait for the test, after any tool has run.
 HELD_APP = """
@@ -49,27 +50,31 @@ def bookings():
 
 @pytest.fixture
 def provider():
-    if find_spec("pydantic_ai") is None:  # its import takes seconds, and only the workers need it
-        pytest.importorskip("pydantic_ai")
     with closing(Provider()) as provider:
         yield provider
 
 
 @pytest.fixture
-def start(tmp_path, own_cluster, provider):
-    """Replace the example's conversation as the page says; ``start()`` then starts a worker."""
+def example(tmp_path):
+    """Copy the example, and replace its conversation as the page says."""
+    if find_spec("pydantic_ai") is None:  # its import takes seconds, and only the programs need it
+        pytest.importorskip("pydantic_ai")
     example = tmp_path / "examples" / "llm_chat"
     shutil.copytree(ROOT / "examples" / "llm_chat", example)
     (example.parent / "__init__.py").touch()
     blocks = re.findall(r"```python\n(# conversation\.py.*?)```", PAGE, re.DOTALL)
     (example / "conversation.py").write_text("\n\n".join(blocks))
+
+
+@pytest.fixture
+def start(tmp_path, own_cluster, example, provider):
+    """``start()`` starts a web worker, whose model waits for the provider."""
     (tmp_path / "held.py").write_text(f"PORT = {provider.port}\n{HELD_APP}")
     command = [PYTHON, "-m", "uvicorn", "held:app", "--port", "0"]
-    preload = (*PRELOAD, "fastapi", "uvicorn", "pydantic_ai")
     with ExitStack() as started:
 
         def start():
-            worker = Terminal(command, preload=preload, cwd=tmp_path, env=own_cluster)
+            worker = Terminal(command, preload=WITH_AGENT, cwd=tmp_path, env=own_cluster)
             address_of(started.enter_context(worker))
             return worker
 
@@ -134,3 +139,33 @@ def test_a_turn_survives_a_deploy_and_a_kill_with_one_booking_and_can_be_stopped
         story.wait_until_cancelled()
         last_turn(tab, "stopped")
     assert "Traceback" not in new.text
+
+
+TALKATIVE_MODEL = """
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
+
+from examples.llm_chat.conversation import Conversation, agent, children
+from otpy import horde, process, pubsub, supervisor
+
+async def stream(messages, info):
+    if len(messages) == 1:
+        yield "Let me book that."
+        yield {1: DeltaToolCall("book_table", '{"day": "2030-05-01", "guests": 2}')}
+    else:
+        yield "It is "
+        yield "booked."
+
+agent.model = FunctionModel(stream_function=stream)
+supervisor.start_link(children)
+pubsub.subscribe("drafts", "ann")
+horde.call("chats", (Conversation, "ann"), Conversation.ask("A table, please."), 60)
+for [turn] in horde.watch("chats", (Conversation, "ann"), Conversation.history()):
+    if turn.status != "answering":
+        break
+print(*(process.receive(dict, timeout=60)["draft"] for _ in range(3)), turn.answer, sep="|")
+"""
+
+
+def test_the_words_before_a_tool_call_are_only_a_draft(own_cluster, example):
+    said = run_python("-c", TALKATIVE_MODEL, env=own_cluster, preload=WITH_AGENT).stdout
+    assert said == "Let me book that.|It is |It is booked.|It is booked.\n"
