@@ -92,8 +92,8 @@ LOGS = {
 }
 NOW = object()
 SKIPPED_TERMINATE = (
-    "{} is shut down without running its terminate. To run it, give the class the option "
-    "terminate_on_shutdown=True"
+    "{} is shut down without running its terminate. To run it, write "
+    "class {}(..., terminate_on_shutdown=True)"
 )
 
 
@@ -232,7 +232,9 @@ def _failed_callback(
     """Return the name of the callback that has failed, which may also be ``terminate``."""
     frames = [] if error is None else [frame for frame, _ in walk_tb(error.__traceback__)]
     own = [frame for frame in reversed(frames) if not is_frame_of_loop(frame)]
-    usual = callback_for(item) or ("init" if loop.starter is not None else "terminate")
+    # The exit of the parent reaches no handler, but leads straight to ``terminate``.
+    handler = None if type(item) is Exit and loop.of_parent(item) else callback_for(item)
+    usual = handler or ("init" if loop.starter is not None else "terminate")
     return callback_of(own, cls, None) or usual
 
 
@@ -431,7 +433,7 @@ class BehaviourLoop:
             return
         is_inherited = str(getattr(kind.terminate, "__module__", "")).startswith("otpy.")
         if not is_inherited and kind._otpy_terminate_on_shutdown is None:
-            text = SKIPPED_TERMINATE.format(class_name(kind))
+            text = SKIPPED_TERMINATE.format(class_name(kind), kind.__name__)
             warn_once(
                 self.proc.node, "skipped terminate", text, LOGS[self.label], level=logging.INFO
             )

@@ -170,8 +170,7 @@ def test_without_the_option_a_stop_says_once_that_it_skips_terminate(caplog, bas
     refute_received(("terminated", "shutdown"))
     [line] = skipped(caplog)
     assert line.levelname == "INFO"
-    assert base.__name__ in line.message
-    assert "terminate_on_shutdown=True" in line.message
+    assert f"class {base.__name__}(..., terminate_on_shutdown=True)" in line.message
 
 
 def below_dynamic_supervisor(child):
@@ -237,6 +236,15 @@ def test_a_class_without_terminate_or_with_false_gets_no_line(caplog):
     supervisor.stop(supervisor.start_link([Plain, (asking(Writer, False), self_pid())]))
     refute_received(("terminated", "shutdown"))
     assert skipped(caplog) == []
+
+
+def test_the_report_of_a_terminate_that_lacks_a_parameter_names_it(caplog):
+    class Hasty(Writer):
+        def terminate(self, state):
+            pass
+
+    supervisor.stop(start((Hasty, self_pid()))[0])
+    assert "Hasty.terminate raised TypeError" in caplog.text
 
 
 def test_a_subclass_inherits_the_option():

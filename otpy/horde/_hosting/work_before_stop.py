@@ -43,12 +43,13 @@ LONGEST_SHARE = 0.5  # the fraction of the horde's time to stop that saves and t
 SILENCE_SHARE = 0.125
 SHARE_IS_OVER = (
     "the horde %s is stopping with saved tasks still running. The stop gives tasks %.1f s, so "
-    "these will run again: %s. A function can ask for more time with "
-    "@horde.task_options(shutdown=...)"
+    "these will run again: %s. To ask for more time, put @horde.task_options(shutdown=...) above "
+    "the function that you pass to horde.start_task"
 )
 OWN_TIME_IS_OVER = (
     "the horde %s is stopping, and these saved tasks have not finished within the shutdown= of "
-    "their task_options, so they will run again: %s"
+    "their task_options, so they will run again: %s. A stopping horde begins no further task, so "
+    "check that they do not wait for one"
 )
 DEADLINE_IS_NEAR = (
     "the horde %s has to stop within a deadline of %.1f s, which is too short for the shutdown= in "
