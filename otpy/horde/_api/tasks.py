@@ -122,10 +122,10 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     **In a graceful stop,** running tasks get a quarter of the program's deadline to finish. That
     time begins when the children begin to stop, after any ``--drain``, and all hordes share it. The
     stop does not wait at all for a task that has already run for longer than this quarter. A
-    function that needs longer asks for its own time with ``task_options(shutdown=...)``, which
-    replaces all the fractions and times in this section. A task that does not finish runs again on
-    the next node, and the interrupted attempt does not count. Durable servers then get up to a
-    second to handle the casts that the task has already sent.
+    function with ``task_options(shutdown=...)`` gets that time instead, also in the cases below
+    that name a quarter or 2 s. A task that does not finish runs again on the next node, and the
+    interrupted attempt does not count. Durable servers then get up to a second to handle the casts
+    that the task has already sent.
 
     Meanwhile a durable server still answers calls, and runs its timers, ``then`` and ``on_error``.
     It leaves further task functions to the next node, with one exception. A child that stops before
