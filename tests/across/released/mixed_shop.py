@@ -37,6 +37,7 @@ from otpy import (
     gen_stage,
     horde,
     node,
+    pg,
     presence,
     process,
     pubsub,
@@ -415,6 +416,8 @@ def exchange_news(names: list[str]) -> None:
     me = node.self_()
     presence.track("visitors", self_pid(), "all", me, Item(me))
     eventually(lambda: {*HEARD.get("joins", [])} == {*names}, TIMEOUT)
+    # A broadcast reaches only the nodes whose pubsub this one has found, maybe after presence.
+    eventually(lambda: len(pg.get_members("servers", scope="news.Servers")) == len(names), TIMEOUT)
     pubsub.broadcast("news", "all", Item(me))
     eventually(lambda: sorted(HEARD.get("news", [])) == names, TIMEOUT)
     presence.untrack("visitors", self_pid(), "all", me)
