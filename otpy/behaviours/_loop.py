@@ -132,7 +132,7 @@ def report_termination(
             _log_termination(loop, status, error, item)
         if isinstance(item, Cast) and is_tuple(last) and last[:1] == ("$gen_cast",):
             last = last[1]  # the event names the callback
-        note_crash(loop.proc, why, error, callback_for(item), last)
+        note_crash(loop.proc, why, error, _handler_of(loop, item), last)
 
 
 def _clear_locals(error: BaseException | None) -> None:
@@ -232,10 +232,13 @@ def _failed_callback(
     """Return the name of the callback that has failed, which may also be ``terminate``."""
     frames = [] if error is None else [frame for frame, _ in walk_tb(error.__traceback__)]
     own = [frame for frame in reversed(frames) if not is_frame_of_loop(frame)]
-    # The exit of the parent reaches no handler, but leads straight to ``terminate``.
-    handler = None if type(item) is Exit and loop.of_parent(item) else callback_for(item)
-    usual = handler or ("init" if loop.starter is not None else "terminate")
+    usual = _handler_of(loop, item) or ("init" if loop.starter is not None else "terminate")
     return callback_of(own, cls, None) or usual
+
+
+def _handler_of(loop: "BehaviourLoop", item: Any) -> str | None:
+    """Return the callback for an item, or None for the parent's exit, which reaches no handler."""
+    return None if type(item) is Exit and loop.of_parent(item) else callback_for(item)
 
 
 def _client(item: Any) -> Pid | None:

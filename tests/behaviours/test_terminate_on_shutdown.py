@@ -238,13 +238,16 @@ def test_a_class_without_terminate_or_with_false_gets_no_line(caplog):
     assert skipped(caplog) == []
 
 
-def test_the_report_of_a_terminate_that_lacks_a_parameter_names_it(caplog):
+def test_the_report_of_a_terminate_that_lacks_a_parameter_names_it(caplog, node):
     class Hasty(Writer):
         def terminate(self, state):
             pass
 
-    supervisor.stop(start((Hasty, self_pid()))[0])
+    test = self_pid()
+    node.events.attach("test", "process_crashed", lambda event, data: process.send(test, data))
+    supervisor.stop(start((Hasty, test))[0])
     assert "Hasty.terminate raised TypeError" in caplog.text
+    assert process.receive(dict, timeout=WAIT)["callback"] is None
 
 
 def test_a_subclass_inherits_the_option():
