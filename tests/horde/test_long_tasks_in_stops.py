@@ -10,6 +10,7 @@ from otpy import BadArgument, horde, process, supervisor
 from otpy.election.memory import Memory, MemoryServer
 from otpy.testing import Simulation
 from tests.helpers.logs import warnings_in
+from tests.horde.carts import Store
 from tests.horde.key_shop import errors
 from tests.horde.stops import (
     Progress,
@@ -24,6 +25,7 @@ from tests.horde.stops import (
     start_task,
     with_deadline,
 )
+from tests.horde.stored_shop import batches as batches
 from tests.horde.workers import Worker, World, every_kind, running, work
 from tests.horde.workers import workshop as workshop
 
@@ -68,6 +70,14 @@ def long_export(name, key):
     export(name, key)
 
 
+@horde.task_options(shutdown=20)
+def paying_turn():
+    process.sleep(1)
+    start_task(work, "payment", key="bob")
+    while not World.finished:
+        process.sleep(0.5)
+
+
 @every_kind
 @pytest.mark.parametrize("function", [turn, async_turn])
 def test_a_turn_is_finished_and_saved_while_its_server_answers(workshop, caplog, cls, function):
@@ -84,6 +94,38 @@ def test_a_turn_is_finished_and_saved_while_its_server_answers(workshop, caplog,
     assert attempted() == ["answer", "next"]
     assert s.call(other, "pid").node != home
     assert node.deadline.losses == errors(caplog) == warnings_in(caplog) == []
+
+
+def test_a_turn_is_finished_although_the_other_nodes_die_meanwhile(workshop):
+    s = workshop()
+    home, *others = s.places()
+    s.start(turn, "answer", 3, then=Worker.note)
+    s.stop_node(home)
+    s.sim.let_pass(1)
+    for other in others:
+        s.sim.kill(other)
+    assert s.after(10) == attempted() == ["answer"]
+
+
+@pytest.mark.parametrize(("outage", "is_saved"), [(5, True), (60, False)])
+def test_a_turn_that_ends_in_an_outage_is_saved_later_or_reported(
+    batches, caplog, outage, is_saved
+):
+    def fail_for_a_while():
+        Store.is_away = True
+        process.sleep(outage)
+        Store.is_away = False
+
+    def prepare():
+        start_task(turn, "answer", 3, then=Worker.note)
+        batches.clear()
+        process.spawn(fail_for_a_while)
+
+    seconds = seconds_to_stop([shop()], prepare, with_deadline(25))
+    assert min(outage, 20) <= seconds <= min(outage + 2, 25)
+    assert World.finished == ["answer"]
+    assert bool(batches) is is_saved
+    assert ("stopped without saving 1 of its keys" in caplog.text) is not is_saved
 
 
 @pytest.mark.parametrize("age", [0, 7, 200])
@@ -212,6 +254,14 @@ def test_the_stop_goes_on_when_the_task_is_cancelled():
         process.spawn(cancel_later)
 
     assert seconds_to_stop([shop()], prepare, with_deadline(25)) == 3.0
+
+
+def test_the_log_gives_a_hint_if_a_turn_waits_for_a_task_that_cannot_begin(caplog):
+    caplog.set_level("INFO", "otpy")
+    seconds = seconds_to_stop([shop()], lambda: start_task(paying_turn), with_deadline(25))
+    assert (seconds, attempted()) == (20.0, [])
+    assert "paying_turn (1). " in caplog.text
+    assert "wait for another saved task" in caplog.text
 
 
 def test_a_tree_that_ends_without_being_asked_does_not_wait():

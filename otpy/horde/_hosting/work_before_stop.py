@@ -48,8 +48,8 @@ SHARE_IS_OVER = (
 )
 OWN_TIME_IS_OVER = (
     "the horde %s is stopping, and these saved tasks have not finished within the shutdown= of "
-    "their task_options, so they will run again: %s. A stopping horde begins no further task, so "
-    "check that they do not wait for one"
+    "their task_options, so they will run again: %s. If they need longer, raise that time. It will "
+    "not help if they wait for another saved task, because a stopping horde begins none"
 )
 DEADLINE_IS_NEAR = (
     "the horde %s has to stop within a deadline of %.1f s, which is too short for the shutdown= in "
