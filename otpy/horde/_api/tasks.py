@@ -121,11 +121,9 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
 
     **In a graceful stop,** running tasks get a quarter of the program's deadline to finish. That
     time begins when the children begin to stop, after any ``--drain``, and all hordes share it. The
-    stop does not wait at all for a task that has already run for longer than this quarter. A
-    function with ``task_options(shutdown=...)`` gets that time instead, also in the cases below
-    that name a quarter or 2 s. A task that does not finish runs again on the next node, and the
-    interrupted attempt does not count. Durable servers then get up to a second to handle the casts
-    that the task has already sent.
+    stop does not wait at all for a task that has already run for longer than this quarter. A task
+    that does not finish runs again on the next node, and the interrupted attempt does not count.
+    Durable servers then get up to a second to handle the casts that the task has already sent.
 
     Meanwhile a durable server still answers calls, and runs its timers, ``then`` and ``on_error``.
     It leaves further task functions to the next node, with one exception. A child that stops before
@@ -137,6 +135,9 @@ def start_task(  # type: ignore[misc]  # mypy cannot match ``*Args`` to ``Any``
     If the stop has no deadline, as in ``supervisor.stop(tree)``, tasks get 2 s. They never get more
     than a quarter of that call's ``timeout``, or of a ``shutdown=`` in the horde's child spec. They
     get the same time when a supervisor restarts the horde along with a sibling.
+
+    These times are only the default. A function can ask for its own time with the option
+    ``shutdown`` of ``horde.task_options``.
 
     otpy does not wait for tasks if a tree ends without being asked to stop: at the end of a script,
     by an exit signal, through ``auto_shutdown`` or with a lost leadership. Nor does it wait in the

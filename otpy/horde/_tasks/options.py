@@ -133,7 +133,9 @@ def task_options(
     up to 1.5 seconds in which the horde saves the result and hands its servers over. If it cuts the
     function short, a warning names the option that raises it, and the task runs again on the next
     node. The children before the horde in your list stop after this wait, so leave time for them.
-    The node begins no further task meanwhile, so the function must not wait for one.
+
+    While a horde waits for the function, it begins no further task on this node. So the function
+    must not wait for the result of another saved task, or it will run out of time and begin again.
 
     The policies see the number of the attempt, its outcome and the time since the first attempt.
     That time leaves out the task's waits for a turn on its present node. A policy may be async, as
