@@ -3,7 +3,7 @@
 import pytest
 
 from otpy import StoreError, StoreRefused, horde
-from otpy.horde._storage.sql import Locked, RowRefused
+from otpy.horde._storage.sql import Locked, MySQL, RowRefused
 from otpy.testing import Proxy
 from tests.horde.key_tables import db as db
 from tests.horde.key_tables import only
@@ -40,7 +40,16 @@ GOOD = [*range(100, 120)]
 
 
 @pytest.fixture
-def table(empty_shop, db):
+def table(empty_shop, db, monkeypatch):
+    write = MySQL.write_with_rows
+
+    def write_after_rollback(dialect, changes, rows):
+        # After some errors otpy drops the connection, and the database rolls back a moment later.
+        # Until then the rows are locked. A durable server would retry, but these tests do not.
+        db.sql("SELECT id FROM otpy_keys FOR UPDATE")
+        return write(dialect, changes, rows)
+
+    monkeypatch.setattr(MySQL, "write_with_rows", write_after_rollback)
     db.sql("CREATE TABLE things (id INT PRIMARY KEY, cents INT)")
     empty_shop.keep_things_in("things")
     return db.table("shop")
