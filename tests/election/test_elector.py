@@ -9,6 +9,7 @@ import pytest
 
 from otpy import GenServer, Leader, StoreError, election, gen_server, process, supervisor, sys
 from otpy.election import Memory, MemoryServer
+from otpy.election._elector import LAST_REQUESTS_TIME
 from otpy.election._machine import MAX_DRIFT
 from otpy.election.memory import MemoryStore
 from otpy.runtime._current import current
@@ -175,6 +176,40 @@ def test_nothing_of_an_elector_outlives_its_candidate(sim, start):
     sim.let_pass(1.0)
     assert {*sim.nodes[A].procs} == before
     assert not list(sim.nodes[A].listings["election"](False))
+
+
+def stop_node(sim, node):
+    """Stop a node gracefully, and return the seconds that this took."""
+    sim.nodes[node].halt("normal", 8.0)
+    return sim.wait(lambda: sim.nodes[node].state == "stopped")
+
+
+def test_a_node_that_stops_after_its_leader_still_gives_the_key_back(sim, server, start):
+    pid, _ = start(A)
+    server.fault = lambda: process.sleep(0.3)
+    sim.call(A, gen_server.stop, pid)
+    sim.let_pass(0.01)
+    stop_node(sim, A)
+    assert server.holding("job") is None
+
+
+def test_a_node_that_stops_gives_back_the_key_that_its_follower_has_just_won(sim, server, start):
+    rival, _ = start(B)
+    start(A)
+    server.delay = 0.3
+    sim.call(B, gen_server.stop, rival)
+    sim.wait(lambda: server.last_token == 2)
+    stop_node(sim, A)
+    assert server.holding("job") is None
+
+
+@pytest.mark.parametrize(("outage", "seconds"), [(0.0, LAST_REQUESTS_TIME), (2 * TTL, 0.0)])
+def test_a_silent_store_hardly_delays_the_stop_of_a_follower(sim, server, start, outage, seconds):
+    start(B)
+    server.fault = silence
+    start(A)
+    sim.let_pass(outage)
+    assert stop_node(sim, A) < seconds + 0.5
 
 
 @pytest.mark.parametrize(("has_isolated_task", "margin"), [(False, 0.0), (True, 0.5)])
