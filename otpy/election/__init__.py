@@ -49,9 +49,14 @@ only about 10 seconds after a lost lease, and such a loop delays every stop of y
 otpy does not stop the threads, asyncio tasks and asyncio timers that your code starts, so stop them
 yourself, for example in a ``finally`` block. If an elected child or a ``Leader`` has ended, and an
 asyncio task or timer from its term is still there about 15 seconds later, otpy logs a warning that
-names it. The same warning is not repeated at each restart. otpy cannot see the timers of uvloop,
-and it warns of threads only after a lost lease, because Python does not record which code started a
-thread.
+names it. The same warning is not repeated at each restart. otpy cannot see the timers of uvloop.
+
+otpy looks for threads only after a lost lease, and warns of a thread only if it knows that the
+term's code has started it. For that, the thread must inherit its starter's context, as it does on
+free-threaded Python and, from Python 3.14 on, with ``-X thread_inherit_context=1``. Otherwise a
+sibling or a web server may just as well have started it, so otpy logs the thread at the level INFO,
+or mentions it in the warning about asyncio. The same goes for the threads of a green process other
+than a ``Leader``, and of plain code under a ``Global`` name on a node without elections.
 
 A leader that stops or crashes gives its lease back as soon as its code has finished. The other
 candidates have to wait for the lease to expire only if nobody can give it back: after ``kill -9``,

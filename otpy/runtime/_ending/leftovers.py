@@ -3,12 +3,14 @@
 | the leftover | is reported after |
 |---|---|
 | an asyncio task or timer of a process that has ended | each term of a leader, and a lost lease |
-| a thread | a lost lease only, because Python does not record which code has started a thread |
+| a thread | a lost lease only |
 
 Nothing is cancelled, because a leftover may be harmless, as the worker of a connection pool is.
 
 A term keeps no list of its ended processes. Each task and timer has a copy of its starter's
-context, and that context leads to the process and its terms.
+context, and that context leads to the process and its terms. A thread has such a copy only where
+threads inherit contexts, as on a free-threaded build. Without it, any code of the program may have
+started the thread, so the thread is logged as information and never causes a warning.
 """
 
 import threading
@@ -16,7 +18,8 @@ from contextlib import suppress
 from contextvars import Context
 from typing import TYPE_CHECKING
 
-from otpy.runtime._ending.origins import ORIGIN, Origin, terms_of
+from otpy.runtime._current import TASK_PROCESS
+from otpy.runtime._ending.origins import ORIGIN, Origin, context_of, terms_of
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.logger import logger
@@ -36,11 +39,19 @@ HARMLESS_THREADS = ("otpy", "ThreadActor", "asyncio_", "ThreadPoolExecutor", "An
 # The name prefixes of timers that only tidy up connections. A shared pool sets such a timer in the
 # context of a connection's user, and TLS sets one until the peer has confirmed a close.
 HARMLESS_TIMERS = ("asyncpg.", "aiohttp.helpers.", "asyncio.sslproto.")
+ADVICE = (
+    "Keep the function waiting and stop that work in a finally block (in a server, trap exits and "
+    "stop it in terminate), give its jobs to Cron or a Leader, or keep the function waiting in a "
+    "task with isolated=True"
+)
 WARNING = (
     "The term of %s is {}, but otpy cannot stop what has begun during it: %s. %sIf that does the "
-    "job, it now works beside the successor. Keep the function waiting and stop that work in a "
-    "finally block (in a server, trap exits and stop it in terminate), give its jobs to Cron or a "
-    "Leader, or keep the function waiting in a task with isolated=True"
+    f"job, it now works beside the successor. {ADVICE}"
+)
+DOUBT = "otpy cannot tell which code has started %s, which may have nothing to do with the term"
+NOTE = (
+    f"The term of %s is lost, and threads that have begun meanwhile still run. {DOUBT}. But if "
+    f"such a thread does the job, it now works beside the successor. {ADVICE}"
 )
 
 
@@ -92,33 +103,62 @@ class Leftovers:
 
     def _ended_starter(self, context: Context) -> Process | None:
         """Return the process that a context comes from, if it has worked in the term and ended."""
-        from otpy.runtime.tasks import creator_in
-
-        term, origin = self._term, context.get(ORIGIN)
-        if origin is None and (task := creator_in(context)) is not None:
-            origin = Origin(task)  # a node without elections does not set ``ORIGIN``
-        if origin is None:
-            return None
-        proc = origin.proc
-        if proc.alive or runs_code(proc):
+        origin = _origin_in(context)
+        if origin is None or origin.proc.alive or runs_code(origin.proc):
             return None  # ``old_terms.py`` reports a dead process whose own code still runs
-        if proc is term.holder and term.is_elected and origin.held is not term:
-            return None  # a ``Leader`` has started the work in ``init``, or as a follower
-        return proc if term in terms_of(*origin) else None
+        return origin.proc if self._is_of_term(origin) else None
+
+    def _is_of_term(self, origin: Origin) -> bool:
+        term = self._term
+        if origin.proc is term.holder and term.is_elected and origin.held is not term:
+            return False  # a ``Leader`` has started the work in ``init``, or as a follower
+        return term in terms_of(*origin)
+
+    def _living_threads(self) -> tuple[list[str], list[str]]:
+        """Describe the threads that the term has started, and those whose starter is unknown."""
+        own: list[str] = []
+        unknown: list[str] = []
+        for thread in self._threads:
+            if thread.is_alive():
+                origin = _origin_in(context_of(thread))
+                if origin is None or self._is_of_term(origin):
+                    (unknown if origin is None else own).append(f"the thread {thread.name!r}")
+        return own, unknown
 
     def _warn(self) -> None:
-        left = [f"the thread {one.name!r}" for one in self._threads if one.is_alive()]
+        own, unknown = self._living_threads()
+        term_name = shown(self._term.name)
+        if not (own or self._found):
+            if unknown:
+                LOG.info(NOTE, term_name, _listed(unknown))
+            return
+        left = list(own or unknown)
         if self._found:
             left.append("a task or timer of asyncio")
-        if not left:
-            return
         starters = [f"{code} has left {name} behind. " for code, name in self._found.items()]
-        parts = shown(self._term.name), ", ".join(left[-MAX_NAMED:]), "".join(starters[:MAX_NAMED])
-        if self._term.was_lost and self._term.is_leased:
-            LOG.warning(WARNING.format("lost"), *parts)
+        parts = term_name, _listed(left), "".join(starters[:MAX_NAMED])
+        text = WARNING.format("lost" if self._term.was_lost else "over")
+        if unknown and not own:
+            LOG.warning(f"{text}. {DOUBT}", *parts, _listed(unknown))
+        elif self._term.was_lost and self._term.is_leased:
+            LOG.warning(text, *parts)
         else:  # only once, because a child that returns has one short term after another
-            outcome = "lost" if self._term.was_lost else "over"
-            warn_once(self._node, "leftovers of a term", WARNING.format(outcome) % parts, LOG)
+            warn_once(self._node, "leftovers of a term", text % parts, LOG)
+
+
+def _origin_in(context: Context) -> Origin | None:
+    """Return the process that a context comes from, or None if the context does not say."""
+    origin = context.get(ORIGIN)
+    if origin is None and context.get(TASK_PROCESS) is not None:
+        from otpy.runtime.tasks import creator_in
+
+        if (task := creator_in(context)) is not None:
+            return Origin(task)  # a node without elections does not set ``ORIGIN``
+    return origin
+
+
+def _listed(leftovers: list[str]) -> str:
+    return ", ".join(leftovers[-MAX_NAMED:])
 
 
 def _code_name(dead: Process) -> str:

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from otpy.runtime._ending.term import Term
 
 # Relies on internals of CPython: a thread's ``_context``. If that changes, a thread on a
-# free-threaded build stays in the term that started it. Check with tests/election/test_origins.py.
+# free-threaded build stays in the term that started it, and one that outlives the term gets no
+# warning. Check with tests/election/test_origins.py and tests/election/test_leftover_threads.py.
 
 T = TypeVar("T")
 
@@ -98,6 +99,12 @@ def current_origin() -> Origin | None:
             is_own = origin is not None and origin.proc is proc and proc is not THREAD.proc
             return origin if is_own else Origin(proc)
     return None if THREADS_INHERIT and _is_plain_thread() else origin
+
+
+def context_of(thread: threading.Thread) -> Context:
+    """Return a copy of a thread's context, which is empty if Python does not give access to it."""
+    context = getattr(thread, "_context", None)  # a subclass may use the name for something else
+    return context.copy() if isinstance(context, Context) else Context()
 
 
 def _is_plain_thread() -> bool:
