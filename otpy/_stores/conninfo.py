@@ -17,6 +17,7 @@ from otpy._stores.host_options import has_bad_port, is_port, listed_hosts, split
 from otpy._stores.postgres import SCHEME
 from otpy._stores.route import Host, is_socket_path
 from otpy._stores.server_url import parsed
+from otpy._system.users import home_folders
 from otpy.terms.errors import BadArgument
 from otpy.terms.secrets import trimmed
 
@@ -39,6 +40,8 @@ DEFAULTS: Params = {
     "keepalives_count": 3,
 }
 EXAMPLE = "postgresql://user@host/db"
+DEFAULT_CERTIFICATE = ".postgresql/postgresql.crt"  # the client's, in the home folder
+NO_FILE = f"{os.devnull}/none"
 
 
 @dataclass(frozen=True, repr=False)
@@ -62,6 +65,25 @@ class _Server(NamedTuple):
 def conninfo_of(conninfo: object) -> Conninfo:
     """Return what a URL or a connection string says. Raises ``BadArgument``."""
     return parsed(conninfo, _parse, EXAMPLE, _for_libpq)
+
+
+def without_denied_certificate(params: Params) -> Params:
+    """Return parameters with which a home folder that may not be entered has no certificate.
+
+    Otherwise libpq gives up on TLS when it looks there, as under systemd's ``ProtectHome=yes``.
+    """
+    named = (params.get("sslcert"), os.environ.get("PGSSLCERT"))
+    if any(named) or params.get("service") or os.environ.get("PGSERVICE"):  # a service may name one
+        return params
+    is_denied = False
+    for home in home_folders():  # which of them counts depends on the version of libpq
+        try:
+            os.stat(os.path.join(home, DEFAULT_CERTIFICATE))
+        except OSError as error:
+            is_denied |= isinstance(error, PermissionError)
+        else:
+            return params
+    return {**params, "sslcert": NO_FILE} if is_denied else params
 
 
 def _for_libpq(conninfo: str) -> str:

@@ -22,7 +22,7 @@ from psycopg.rows import tuple_row
 
 from otpy._stores import libpq
 from otpy._stores.address import checked_address
-from otpy._stores.conninfo import Conninfo, Params, conninfo_of
+from otpy._stores.conninfo import Conninfo, Params, conninfo_of, without_denied_certificate
 from otpy._stores.dialer import Dialer, wait
 from otpy._stores.owner import own_socket
 from otpy._stores.postgres import BEGIN_ON_PRIMARY, NO_PRIMARY, READ_COMMITTED, READ_ONLY
@@ -287,7 +287,7 @@ class Database(Dialer[Conninfo, Connection]):
     def _log_in(self, address: str, until: float) -> Connection:
         if self.url.has_bad_port and (me := current_or_none()) is not None:
             warn_once(me.node, "bad port", BAD_PORT, LOG)
-        params = self.url.params[self.index]
+        params = without_denied_certificate(self.url.params[self.index])
         if address and not is_socket_path(address):
             params = {**params, "hostaddr": address}  # "host" stays, for TLS and passwords
         try:

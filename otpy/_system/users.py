@@ -2,6 +2,7 @@
 
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 
@@ -13,6 +14,17 @@ def user_id() -> int:
 def session_folder() -> Path:
     """Return the runtime directory of the user's login sessions. It exists only with systemd."""
     return Path(f"/run/user/{user_id()}")
+
+
+def home_folders() -> set[str]:
+    """Return the user's home folder by the environment and by the account, which may differ."""
+    homes = {os.path.expanduser("~")} - {"~"}
+    if sys.platform != "win32":
+        import pwd
+
+        with suppress(KeyError):  # a container may have no account for its user
+            homes.add(pwd.getpwuid(os.geteuid()).pw_dir)
+    return homes
 
 
 def is_open_to_others(path: Path) -> bool:

@@ -6,6 +6,7 @@ controller clears the tables of the previous one.
 """
 
 import inspect
+import os
 import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
@@ -281,11 +282,15 @@ def _upwards(directory: Path) -> list[Path]:
     return [folder / "pyproject.toml" for folder in (directory, *directory.parents)]
 
 
+def _project_files() -> list[Path]:
+    """Return the files from the current directory upwards, in the folders that may be entered."""
+    return [file for file in _upwards(Path.cwd()) if os.path.isfile(file)]
+
+
 @may_use_files
 def find(name: str, places: list[Path]) -> ApplicationSpec:
     """Find a specification. Raises ``ApplicationError(("no such application", name))``."""
-    files = [file for file in _upwards(Path.cwd()) if file.is_file()]
-    searched = list(dict.fromkeys([*places, *files]))
+    searched = list(dict.fromkeys([*places, *_project_files()]))
     for file in searched:
         found = _in_file(name, file)
         if found is not None:
@@ -307,8 +312,8 @@ def find(name: str, places: list[Path]) -> ApplicationSpec:
 @may_use_files
 def name_of_class(module: type[Application]) -> str | None:
     """Return the name of the application that a ``pyproject.toml`` has with this ``mod``."""
-    for file in _upwards(Path.cwd()):
-        for name, table in _applications(file).items() if file.is_file() else ():
+    for file in _project_files():
+        for name, table in _applications(file).items():
             mod = table.get("mod") if is_mapping(table) else None
             path = mod[0] if is_sequence(mod) and mod else mod
             same_name = isinstance(path, str) and path.endswith(module.__name__)

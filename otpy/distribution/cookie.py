@@ -25,6 +25,7 @@ COOKIE_VARIABLES = ("OTPY_COOKIE", "OTPY_COOKIE_FILE")
 MIN_LENGTH = 20  # characters
 MARK = "\ufeff"  # the byte-order mark that editors put before a text
 _CURVE, _GOSSIP, _ROWS = b"otpy curve key 1", b"otpy gossip key 1", b"otpy nodes key 1"
+GIVE_COOKIE = "give cookie=, or set OTPY_COOKIE for a web worker"
 OR_REMOVE = "or remove it: a new one is made, which nodes with the old cookie refuse"
 
 
@@ -99,7 +100,7 @@ def stored_cookie(path: Path | None = None) -> str:
     try:
         data = _stored(path)
     except OSError as error:
-        raise NodeError(f"{path} cannot be used ({error.strerror}); give cookie=") from error
+        raise NodeError(f"{path} cannot be used ({error.strerror}); {GIVE_COOKIE}") from error
     return _text(path, data)
 
 
@@ -144,7 +145,7 @@ def _home() -> Path:
         return Path.home()
     except RuntimeError:
         raise NodeError(
-            "there is no home directory in which the user's cookie could be; give cookie="
+            f"there is no home directory in which the user's cookie could be; {GIVE_COOKIE}"
         ) from None
 
 

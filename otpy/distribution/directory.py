@@ -72,7 +72,7 @@ def outside_test_run(name: str) -> Entry | None:
     if os.environ.get(TEST_RUN_VARIABLE):
         for path in sorted({*_usual_paths()} - {*user_paths()}):
             with contextlib.suppress(OSError, NodeError):
-                if path.is_dir() and (entry := Directory(path).get(name)) is not None:
+                if os.path.isdir(path) and (entry := Directory(path).get(name)) is not None:
                     return entry
     return None
 
@@ -81,7 +81,8 @@ def _usual_paths() -> list[Path]:
     """The directories of this user's nodes. The one that earlier releases use comes first.
 
     Login sessions have a runtime directory, which cron, ``su`` and system services do not know.
-    Each node is therefore entered there and below the directory of temporary files.
+    Each node is therefore entered there and below the directory of temporary files. A service that
+    may not enter the former, as under systemd's ``ProtectHome=yes``, uses only the latter.
     """
     runtime = os.environ.get("XDG_RUNTIME_DIR")
     places = [Path(runtime)] if runtime else []
@@ -89,7 +90,7 @@ def _usual_paths() -> list[Path]:
         places.append(_temporary())
     if not runtime and "TMPDIR" not in os.environ:  # a program with its own TMPDIR stays separate
         session = session_folder()
-        places += [session] if session.is_dir() else []
+        places += [session] if os.path.isdir(session) else []
     return [place / f"otpy-nodes-{user_id()}" for place in dict.fromkeys(places)]
 
 
@@ -224,7 +225,7 @@ class Directory:
         """Write the files of this OS process's nodes again that somebody has removed."""
         with self._changing:
             for entry in list(self._own):
-                if entry.pid == os.getpid() and not self._file(entry.name).exists():
+                if entry.pid == os.getpid() and not os.path.exists(self._file(entry.name)):
                     with contextlib.suppress(NodeNameTaken):
                         self.add(entry)
 

@@ -19,6 +19,7 @@ In each ttl, a leader sends the server 5 requests, and a follower sends 0.1 on a
 """
 
 import math
+import os
 import re
 from dataclasses import KW_ONLY, dataclass, field
 from http.client import HTTPMessage
@@ -172,14 +173,14 @@ class KubernetesLease(StoreElection):
         account = self._account
         host, token, ca = variable("KUBERNETES_SERVICE_HOST"), account / "token", None
         missing = [] if host else ["the variable KUBERNETES_SERVICE_HOST"]
-        if self.token is None and not token.is_file():
+        if self.token is None and not os.path.isfile(token):
             missing.append(f"the file {token}")
         if not host or missing:
             raise BadArgument(
                 f"KubernetesLease({self.name!r}): outside a pod with a service account, pass "
                 f"server=, token= and ca= (missing: {' and '.join(missing)})"
             )
-        if self.ca is None and (account / "ca.crt").is_file():
+        if self.ca is None and os.path.isfile(account / "ca.crt"):
             ca = str(account / "ca.crt")
         port = variable("KUBERNETES_SERVICE_PORT") or "443"
         found = {
@@ -187,7 +188,7 @@ class KubernetesLease(StoreElection):
             "token": self.token or token,
             "ca": self.ca or ca,
         }
-        if self.namespace is None and (account / "namespace").is_file():
+        if self.namespace is None and os.path.isfile(account / "namespace"):
             found["namespace"] = (account / "namespace").read_text(encoding="utf-8")
         vars(self).update(found)
 

@@ -199,7 +199,7 @@ def checked_path(what: str, value: Any) -> Path:
         )
     path = Path(text)
     try:
-        return path if path.exists() else path.expanduser()
+        return path if os.path.exists(path) else path.expanduser()
     except RuntimeError as error:  # there is no such user, or no home
         raise BadArgument(
             f"{what}={shown(value):.80}: {error}; expected a path without a ~"

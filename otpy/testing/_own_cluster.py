@@ -9,6 +9,7 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
+from glob import glob
 from pathlib import Path
 
 from otpy._system.users import session_folder, user_id
@@ -31,8 +32,8 @@ def keep_apart() -> Callable[[], None]:
     def undo() -> None:
         os.environ.pop(VARIABLE, None)
         for place in places:
-            for folder in Path(place).glob(f"otpy-nodes-{user_id()}{suffix}*"):
-                shutil.rmtree(folder, ignore_errors=True)
+            for name in glob(f"otpy-nodes-{user_id()}{suffix}*", root_dir=place):
+                shutil.rmtree(Path(place, name), ignore_errors=True)
 
     return undo
 

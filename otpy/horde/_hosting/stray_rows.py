@@ -9,9 +9,11 @@ member has the class of a row, and one of these holds:
 """
 
 import atexit
+import os
 import sys
 import threading
 from contextlib import suppress
+from glob import glob
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -136,4 +138,4 @@ def _may_exist(module: str) -> bool:
     if spec is None or not parts:
         return spec is not None
     paths = [Path(folder, *parts) for folder in spec.submodule_search_locations or ()]
-    return any(x.is_dir() or any(x.parent.glob(f"{x.name}.*")) for x in paths)
+    return any(os.path.isdir(x) or glob(f"{x.name}.*", root_dir=x.parent) for x in paths)

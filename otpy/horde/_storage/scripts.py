@@ -7,6 +7,7 @@ A mark is a digest of a name by which a file can be imported. The tag of such a 
 compares whole tags, and writes no marks.
 """
 
+import os
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -34,7 +35,7 @@ def _names_of(file: str | None) -> list[str]:
         return []
     path = Path(file).resolve()
     root = path.parent
-    while (root / "__init__.py").exists() and root != root.parent:
+    while os.path.exists(root / "__init__.py") and root != root.parent:
         root = root.parent
     relative = [path.relative_to(root)]
     with suppress(ValueError, OSError):  # a folder without ``__init__.py`` is a package, too
