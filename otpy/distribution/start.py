@@ -150,7 +150,8 @@ def start_mesh(
 
     Raises ``BadArgument``, ``AddressInUse``, ``NodeNameTaken`` and ``WeakCookie``; ``NodeError``
     for a host that is not this machine's, an address that other nodes cannot use, a cookie file
-    that cannot be used, and if the program may not open enough files. Nothing stays open then.
+    that cannot be used, a sandbox that forbids ``AF_NETLINK``, and if the program may not open
+    enough files. Nothing stays open then.
     """
     net_ticktime = in_seconds(net_ticktime)
     options = MeshOptions(

@@ -9,12 +9,17 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from otpy.distribution._machines.dialing import DIAL_AGAIN
 from otpy.terms.data_class import DataClass
+from otpy.terms.errors import NodeError
 
 if TYPE_CHECKING:
     from otpy.distribution.outbox import Outbox, OutboxLock
 
 MAX_FRAME = 256 * 1024  # bytes: a longer frame is refused, because no node sends one
 READ_TURN_TIME = 0.005  # seconds of reading frames before other sockets and jobs have their turn
+
+
+class NoNetlink(NodeError):
+    """The program's sandbox keeps a node from listening, so a further attempt is of no use."""
 
 
 class Link(Protocol):

@@ -52,6 +52,7 @@ import zmq.backend
 from zmq.utils import z85
 
 from otpy._system import packet_sockets
+from otpy._system.interfaces import fatal_listing_error
 from otpy._system.limits import with_remedy
 from otpy._system.polling import READABLE, Waker, new_poll
 from otpy._system.sockets import REFUSAL_TIME, Ends, ends_of, plain_host
@@ -64,7 +65,7 @@ from otpy.distribution.fragments import PIECE_BYTES
 from otpy.distribution.outbox import Outbox, OutboxLock
 from otpy.distribution.refusals import Refusals
 from otpy.distribution.serving import Serving
-from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, Timings
+from otpy.distribution.transport import MAX_FRAME, READ_TURN_TIME, Handler, NoNetlink, Timings
 from otpy.runtime._current import THREAD, ends_caller
 from otpy.runtime.logger import logger
 from otpy.runtime.ports import Clock
@@ -114,6 +115,10 @@ SHUT_OUT = (
 )
 BEHIND_NAT = (
     ". Behind NAT, put the outer address into the node's name, and give it the host 0.0.0.0"
+)
+NEEDS_NETLINK = (
+    "ZeroMQ needs a socket of the family AF_NETLINK to list the network interfaces ({}). Add "
+    "AF_NETLINK to RestrictAddressFamilies= of the systemd unit, or allow it in your sandbox"
 )
 BUSY = "no handshake within {:g} s: the node is busy or suspended, or something else listens there"
 
@@ -609,7 +614,11 @@ class Wire:
         return socket
 
     def bind(self, host: str, port: int) -> int:
-        """Listen and return the port. Raises ``AddressInUse``, or ``NodeError`` for a bad host."""
+        """Listen and return the port. Raises ``AddressInUse``, or another ``NodeError``."""
+        # libzmq first takes each host but "*" for the name of an interface, even an address.
+        if host != "*" and (denied := fatal_listing_error()):
+            self.close_all()
+            raise NoNetlink(f"cannot listen on {host}: {NEEDS_NETLINK.format(denied.strerror)}")
         self.router.ipv6 = ":" in host
         try:
             try:

@@ -15,6 +15,8 @@ from otpy.behaviours._singleton.claims import leave
 from otpy.cluster.options import NodeOptions
 from otpy.cluster.start import local_node
 from otpy.distribution._listing import NoDatabase
+from otpy.distribution.cookie import GIVE_COOKIE
+from otpy.distribution.transport import NoNetlink
 from otpy.inspection.overview import why_gave_up
 from otpy.runtime._default import leave_node, set_default_node
 from otpy.runtime.framework import closing
@@ -66,6 +68,7 @@ class Host:
         self._opened, self._tried, self._stopping = (threading.Event() for _ in range(3))
         self._thread = threading.Thread(target=self._run, name="otpy-worker", daemon=True)
         self._wait_until = 0.0
+        self._never_opens: str | None = None  # why no further attempt can open the node
 
     def start(self) -> None:
         """Begin to start the node and the tree, unless that has begun."""
@@ -114,15 +117,20 @@ class Host:
 
     def _open(self) -> Node | None:
         """Return the node for the tree; None if the tree must not start."""
+        if self._never_opens:
+            return self._stand_in(self._never_opens)
         try:
             return self.plan.node() if self.plan.node else self._stand_in("its node is set to None")
         except NoDatabase as error:  # a deploy with a wrong password must not look healthy
             self._stand_in(text_of(error), NOT_JOINED)
             self._opened.set()
             return None
+        except NoNetlink as error:
+            self._never_opens = text_of(error)
+            return self._stand_in(self._never_opens)
         except BaseException as error:  # noqa: BLE001 - nothing may end the worker
             why = redacted(text_of(error) or type_name(error))
-            return self._stand_in(why.replace("give cookie=", "set OTPY_COOKIE"))
+            return self._stand_in(why.replace(GIVE_COOKIE, "set OTPY_COOKIE"))
 
     def _run(self) -> None:
         node, pause = None, 0.0

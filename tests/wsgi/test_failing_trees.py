@@ -28,6 +28,7 @@ from otpy import (
 )
 from otpy.cron import Cron
 from otpy.distribution._listing import NoDatabase
+from otpy.distribution.transport import NoNetlink
 from otpy.runtime._default import set_default_node
 from otpy.testing import eventually
 from otpy.wsgi._tree import Host, Plan
@@ -228,6 +229,21 @@ def test_no_tree_starts_until_the_database_of_the_cluster_can_be_used(boot, answ
     answers.set()
     eventually(host.tree_runs, WAIT)
     recovers(host)
+
+
+def test_a_node_that_the_sandbox_forbids_is_not_opened_again(boot):
+    attempts = []
+
+    def open_node():
+        attempts.append(None)
+        raise NoNetlink("it needs AF_NETLINK")
+
+    host = boot([Prices], open_node)
+    assert host._open() is host.node()  # what the worker does after each pause
+    assert len(attempts) == 1
+    assert "in no cluster" in problems(host)["worker_node"]
+    assert "AF_NETLINK" in problems(host)["worker_node"]
+    assert host.tree_runs()
 
 
 def test_a_view_outlives_the_move_and_the_next_request_is_in_the_cluster(boot, answers, in_cluster):
