@@ -35,6 +35,7 @@ when it is restarted, and its first start fails with "already_started".
   given up.
 """
 
+import threading
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -99,6 +100,7 @@ from otpy.behaviours.results import Ignore, Ok, Reply, Stop
 from otpy.process import Dest, monotonic_time
 from otpy.runtime import waiting
 from otpy.runtime._current import current, current_for_blocking
+from otpy.runtime._ending.leftovers import note_threads_of_start
 from otpy.runtime._ending.term import has_lost_term
 from otpy.runtime.arguments import check_flag
 from otpy.terms.backoff import backoff_of
@@ -491,7 +493,12 @@ def _new_child(spec: ChildSpec) -> Child:
 def _start(
     child: Child, how: Callable[[Child], tuple[bool, Any]] = start_child_process
 ) -> tuple[bool, Any]:
+    me = current()
+    earlier_threads = threading.enumerate() if me.node.threads_beside else []
     ok, value = how(child)
+    # A supervisor among the children does this for each of its own.
+    if me.node.threads_beside and child.spec.type == "worker":
+        note_threads_of_start(me, value[0] if ok else None, earlier_threads)
     return ok, ("EXIT", value.reason) if isinstance(value, StartCrash) else value
 
 

@@ -51,12 +51,12 @@ yourself, for example in a ``finally`` block. If an elected child or a ``Leader`
 asyncio task or timer from its term is still there about 15 seconds later, otpy logs a warning that
 names it. The same warning is not repeated at each restart. otpy cannot see the timers of uvloop.
 
-otpy looks for threads only after a lost lease, and warns of a thread only if it knows that the
-term's code has started it. For that, the thread must inherit its starter's context, as it does on
-free-threaded Python and, from Python 3.14 on, with ``-X thread_inherit_context=1``. Otherwise a
-sibling or a web server may just as well have started it, so otpy logs the thread at the level INFO,
-or mentions it in the warning about asyncio. The same goes for the threads of a green process other
-than a ``Leader``, and of plain code under a ``Global`` name on a node without elections.
+otpy warns of threads only after a lost lease. Python does not usually record which code has started
+a thread, so the warning names all that began during the term. It leaves out those that began while
+a ``Supervisor`` was starting another child, and logs them at the level INFO. So if a sibling needs
+a thread, start it in that sibling's ``init``. Where threads inherit their starter's context, as on
+free-threaded Python, otpy can usually tell for certain, and does not blame the term for the threads
+of other processes.
 
 A leader that stops or crashes gives its lease back as soon as its code has finished. The other
 candidates have to wait for the lease to expire only if nobody can give it back: after ``kill -9``,

@@ -58,6 +58,7 @@ from otpy.terms.values import Seconds, in_seconds
 if TYPE_CHECKING:
     import asyncio
 
+    from otpy.runtime._ending.term import Term
     from otpy.runtime.tasks import LoopThread
 
 T = TypeVar("T")
@@ -167,6 +168,9 @@ class Node:
         # True once an election has started on this node. Until then, new processes skip the
         # tracking of terms in ``_ending/origins.py``.
         self.has_elections = False
+        # For each leased term that lasts, the threads that have begun while a supervisor was
+        # starting a child outside that term. ``_ending/leftovers.py`` does not blame it for them.
+        self.threads_beside: dict[Term, weakref.WeakSet[threading.Thread]] = {}
         self.router: Router | None = None
         self.owner: Owner | None = None
         self.connections = Connections(self)

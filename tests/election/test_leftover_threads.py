@@ -1,4 +1,4 @@
-"""A lost term is blamed only for the threads that its own code has started."""
+"""A lost term is blamed for the threads of its own code, and not for those of its siblings."""
 
 import contextvars
 import logging
@@ -14,6 +14,7 @@ from otpy import (
     Leader,
     Ok,
     Reply,
+    Supervisor,
     Task,
     election,
     gen_server,
@@ -29,7 +30,7 @@ from tests.election.fixtures import lose
 from tests.election.leftover_scene import LONG, forever, scene_on
 
 pytestmark = pytest.mark.otpy_leaves_processes
-NOTE = "otpy cannot tell which code has started"
+NOTE = "during the start of a child outside the term"
 
 
 class Threads:
@@ -79,7 +80,6 @@ def scene(node, caplog, monkeypatch):
 
 
 only_recorded = pytest.mark.parametrize("threads", ["recorded"], indirect=True)
-only_unrecorded = pytest.mark.parametrize("threads", ["unrecorded"], indirect=True)
 
 
 class Sibling(GenServer):
@@ -127,6 +127,11 @@ def lead(scene, kind="leader", function=int):
     return tree
 
 
+def record_origins():
+    """Start an election, because until then a node does not mark the contexts of its processes."""
+    supervisor.start_link([elected("leader", election.Memory("first", ttl=LONG), int)])
+
+
 def warnings_after_loss(scene):
     lose(scene.store)
     return scene.warnings()
@@ -136,52 +141,74 @@ def notes(scene):
     return [one for one in scene.caplog.records if NOTE in one.getMessage()]
 
 
-def warning_of(name):
-    return leftovers.WARNING.format("lost") % ("'job'", f"the thread {name!r}", "")
+def warning_of(name, is_certain=True):
+    text = leftovers.WARNING.format("lost") % ("'job'", f"the thread {name!r}", "")
+    return text if is_certain else f"{text}. {leftovers.DOUBT}"
 
 
 @pytest.mark.parametrize("kind", ["leader", "server", "task"])
-def test_a_term_is_not_blamed_for_the_threads_of_other_code(scene, threads, kind):
-    tree = lead(scene, kind)
+def test_a_term_is_not_blamed_for_the_thread_that_a_sibling_starts_with(scene, threads, kind):
+    def start_web():
+        assert scene.started.wait(30)  # the term begins before or during this start
+        threads.start("web")
+
+    children = [elected(kind, scene.store, scene.started.set), (Sibling, start_web)]
+    tree = supervisor.start_link(children)
+    supervisor.terminate_child(tree, Sibling)
+    supervisor.restart_child(tree, Sibling)
+    assert warnings_after_loss(scene) == []
+    assert [one.levelname for one in notes(scene)] == ([] if threads.is_recorded else ["INFO"])
+
+
+@only_recorded
+def test_a_term_is_not_blamed_for_the_later_threads_of_a_sibling(scene, threads):
+    tree = lead(scene)
     start_web = partial(threads.start, "web", partial(threads.start, "request"))
     web = supervisor.start_child(tree, (Sibling, start_web))
     gen_server.call(web, partial(threads.start, "callback"))
-    supervisor.terminate_child(tree, Sibling)
-    supervisor.restart_child(tree, Sibling)
-    threads.start("of the main thread")
-    threads.wait_for(6)
+    threads.wait_for(3)
     assert warnings_after_loss(scene) == []
 
 
+def test_a_term_is_blamed_for_the_thread_of_a_child_in_its_own_tree(scene, threads):
+    class Jobs(Supervisor):
+        def init(self, arg):
+            return supervisor.init([(Sibling, partial(threads.start, "scheduler"))])
+
+    scene.elect(Jobs)
+    threads.wait_for(1)
+    assert warnings_after_loss(scene) == [warning_of("scheduler", threads.is_recorded)]
+
+
+@only_recorded
 def test_a_term_is_not_blamed_for_the_thread_of_another_election(scene, threads):
     lead(scene)
     other = election.Memory("other", ttl=LONG)
     supervisor.start_link([elected("server", other, partial(threads.start, "other"))])
     threads.wait_for(1)
     assert warnings_after_loss(scene) == []
-    assert len(notes(scene)) == (0 if threads.is_recorded else 1)
 
 
+@only_recorded
 def test_once_is_not_blamed_for_the_thread_of_other_code(scene, threads):
     def migrate():
         gen_server.call(sibling, partial(threads.start, "web"))
         lose(scene.store)
         process.receive()
 
+    record_origins()
     sibling = gen_server.start_link(Sibling, int)
     process.spawn(supervisor.start_link, [election.once(scene.store, migrate)])
     assert scene.warnings() == []
 
 
-@only_recorded
 @pytest.mark.parametrize(
     "kind", ["leader", "green leader", "server", "task", "member", "coroutine"]
 )
 def test_the_warning_names_only_the_thread_of_the_term(scene, threads, kind):
     tree = lead(scene, kind, partial(threads.start, "scheduler"))
     supervisor.start_child(tree, (Sibling, partial(threads.start, "web")))
-    threads.start("of the main thread")
-    assert warnings_after_loss(scene) == [warning_of("scheduler")]
+    assert warnings_after_loss(scene) == [warning_of("scheduler", threads.is_recorded)]
 
 
 @only_recorded
@@ -201,39 +228,28 @@ def test_a_thread_from_the_init_of_a_leader_belongs_to_no_term(scene, threads):
         def elected(self, state, lease):
             scene.started.set()
 
+    record_origins()
     supervisor.start_link([Billing])
     threads.wait_for(2)
     assert warnings_after_loss(scene) == []
 
 
-@only_unrecorded
-def test_a_thread_of_unknown_origin_gets_a_note(scene, threads):
-    lead(scene, function=partial(threads.start, "scheduler"))
-    assert warnings_after_loss(scene) == []
-    [note] = notes(scene)
-    assert (note.name, note.levelname) == ("otpy.process", "INFO")
-    assert "The term of 'job' is lost" in note.getMessage()
-    assert f"{NOTE} the thread 'scheduler'" in note.getMessage()
-
-
-@only_unrecorded
-def test_a_warning_of_asyncio_says_that_a_thread_is_of_unknown_origin(scene, threads):
-    lead(scene, "coroutine", scene.start_scheduler)
-    threads.start("web")
-    [text] = warnings_after_loss(scene)
-    assert "it: the thread 'web', a task or timer of asyncio." in text
-    assert f"{NOTE} the thread 'web'" in text
+def test_the_node_forgets_a_term_that_is_over(scene):
+    tree = lead(scene)
+    assert len(scene.node.threads_beside) == 1
+    supervisor.stop(tree)
+    eventually(lambda: not scene.node.threads_beside)
 
 
 def test_a_thread_may_have_an_attribute_with_the_name_of_its_context(scene):
     has_begun, may_end = threading.Event(), threading.Event()
     lead(scene)
-    thread = threading.Thread(target=lambda: (has_begun.set(), may_end.wait()))
+    thread = threading.Thread(target=lambda: (has_begun.set(), may_end.wait()), name="odd")
     thread.start()
     assert has_begun.wait(30)
     context, thread._context = getattr(thread, "_context", None), "of a library"
     try:
-        assert warnings_after_loss(scene) == []
+        assert warnings_after_loss(scene) == [warning_of("odd", is_certain=False)]
     finally:
         thread._context = context
         may_end.set()
@@ -254,8 +270,8 @@ def test_a_name_with_a_quorum_is_blamed_only_for_its_own_thread(
         node.attached(),
         scene_on(node, caplog, monkeypatch) as scene,
     ):
-        supervisor.start_link([Jobs])
+        tree = supervisor.start_link([Jobs])
         threads.wait_for(1)
-        gen_server.start_link(Sibling, partial(threads.start, "web"))
+        supervisor.start_child(tree, (Sibling, partial(threads.start, "web")))
         process.exit(gen_server.whereis(Global("job")), ("lease_lost", "job"))
-        assert scene.warnings() == ([warning_of("scheduler")] if threads.is_recorded else [])
+        assert scene.warnings() == [warning_of("scheduler", threads.is_recorded)]

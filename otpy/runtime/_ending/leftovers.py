@@ -10,21 +10,24 @@ Nothing is cancelled, because a leftover may be harmless, as the worker of a con
 A term keeps no list of its ended processes. Each task and timer has a copy of its starter's
 context, and that context leads to the process and its terms. A thread has such a copy only where
 threads inherit contexts, as on a free-threaded build. Without it, any code of the program may have
-started the thread, so the thread is logged as information and never causes a warning.
+started the thread, and the warning says so. The usual case is the ``init`` of a sibling, so a
+thread that has begun while a supervisor was starting another child is only logged as information.
 """
 
 import threading
+from collections.abc import Container
 from contextlib import suppress
 from contextvars import Context
 from typing import TYPE_CHECKING
 
 from otpy.runtime._current import TASK_PROCESS
-from otpy.runtime._ending.origins import ORIGIN, Origin, context_of, terms_of
+from otpy.runtime._ending.origins import ORIGIN, Origin, context_of, outwards, terms_of
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.logger import logger
 from otpy.runtime.process_state import Process
 from otpy.runtime.threads import LockedProcess
+from otpy.terms.pid import Pid
 from otpy.terms.texts import shown
 
 if TYPE_CHECKING:
@@ -39,29 +42,33 @@ HARMLESS_THREADS = ("otpy", "ThreadActor", "asyncio_", "ThreadPoolExecutor", "An
 # The name prefixes of timers that only tidy up connections. A shared pool sets such a timer in the
 # context of a connection's user, and TLS sets one until the peer has confirmed a close.
 HARMLESS_TIMERS = ("asyncpg.", "aiohttp.helpers.", "asyncio.sslproto.")
-ADVICE = (
-    "Keep the function waiting and stop that work in a finally block (in a server, trap exits and "
-    "stop it in terminate), give its jobs to Cron or a Leader, or keep the function waiting in a "
-    "task with isolated=True"
-)
 WARNING = (
     "The term of %s is {}, but otpy cannot stop what has begun during it: %s. %sIf that does the "
-    f"job, it now works beside the successor. {ADVICE}"
+    "job, it now works beside the successor. Keep the function waiting and stop that work in a "
+    "finally block (in a server, trap exits and stop it in terminate), give its jobs to Cron or a "
+    "Leader, or keep the function waiting in a task with isolated=True"
 )
-DOUBT = "otpy cannot tell which code has started %s, which may have nothing to do with the term"
+DOUBT = "Python does not record who starts a thread, so other code may have done that"
 NOTE = (
-    f"The term of %s is lost, and threads that have begun meanwhile still run. {DOUBT}. But if "
-    f"such a thread does the job, it now works beside the successor. {ADVICE}"
+    "The term of %s is lost, and %s began during the start of a child outside the term. That is "
+    "harmless, unless the term's own code started it at the same moment"
 )
 
 
 class Leftovers:
     """The search for the leftovers of one term, which has just ended."""
 
-    def __init__(self, term: "Term", threads: list[threading.Thread], grace: float) -> None:
+    def __init__(
+        self,
+        term: "Term",
+        threads: list[threading.Thread],
+        beside: Container[threading.Thread],
+        grace: float,
+    ) -> None:
         self._term = term
         self._node = term.holder.node
         self._threads = [one for one in threads if not one.name.startswith(HARMLESS_THREADS)]
+        self._beside = beside  # the threads that have begun during the start of another child
         self._grace = grace  # seconds in which leftovers may end by themselves
         self._loops = self._node._event_loops()  # those that are yet to be searched
         self._found: dict[str, str] = {}  # one leftover for each function or class that has any
@@ -114,36 +121,48 @@ class Leftovers:
             return False  # a ``Leader`` has started the work in ``init``, or as a follower
         return term in terms_of(*origin)
 
-    def _living_threads(self) -> tuple[list[str], list[str]]:
-        """Describe the threads that the term has started, and those whose starter is unknown."""
+    def _living_threads(self) -> tuple[list[str], list[str], list[str]]:
+        """Describe the term's own threads, those of unknown origin, and those of other starts."""
         own: list[str] = []
         unknown: list[str] = []
-        for thread in self._threads:
-            if thread.is_alive():
-                origin = _origin_in(context_of(thread))
-                if origin is None or self._is_of_term(origin):
-                    (unknown if origin is None else own).append(f"the thread {thread.name!r}")
-        return own, unknown
+        beside: list[str] = []
+        for thread in [one for one in self._threads if one.is_alive()]:
+            name = f"the thread {thread.name!r}"
+            if (origin := _origin_in(context_of(thread))) is None:
+                (beside if thread in self._beside else unknown).append(name)
+            elif self._is_of_term(origin):
+                own.append(name)
+        return own, unknown, beside
 
     def _warn(self) -> None:
-        own, unknown = self._living_threads()
+        own, unknown, beside = self._living_threads()
         term_name = shown(self._term.name)
-        if not (own or self._found):
-            if unknown:
-                LOG.info(NOTE, term_name, _listed(unknown))
-            return
+        if beside:
+            LOG.info(NOTE, term_name, _listed(beside))
         left = list(own or unknown)
         if self._found:
             left.append("a task or timer of asyncio")
+        if not left:
+            return
         starters = [f"{code} has left {name} behind. " for code, name in self._found.items()]
         parts = term_name, _listed(left), "".join(starters[:MAX_NAMED])
-        text = WARNING.format("lost" if self._term.was_lost else "over")
-        if unknown and not own:
-            LOG.warning(f"{text}. {DOUBT}", *parts, _listed(unknown))
-        elif self._term.was_lost and self._term.is_leased:
-            LOG.warning(text, *parts)
+        text = f"{WARNING}. {DOUBT}" if unknown and not own else WARNING
+        if self._term.was_lost and self._term.is_leased:
+            LOG.warning(text.format("lost"), *parts)
         else:  # only once, because a child that returns has one short term after another
-            warn_once(self._node, "leftovers of a term", text % parts, LOG)
+            outcome = "lost" if self._term.was_lost else "over"
+            warn_once(self._node, "leftovers of a term", text.format(outcome) % parts, LOG)
+
+
+def note_threads_of_start(
+    supervisor: Process, child: Pid | None, earlier: list[threading.Thread]
+) -> None:
+    """Record the threads that have begun during a child's start, for the terms it is not in."""
+    begun = set(threading.enumerate()).difference(earlier)
+    around = list(outwards(supervisor.term))
+    for term, threads in supervisor.node.threads_beside.copy().items():
+        if term.holder.pid != child and term not in around:
+            threads.update(begun)
 
 
 def _origin_in(context: Context) -> Origin | None:

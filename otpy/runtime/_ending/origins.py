@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from otpy.runtime._ending.term import Term
 
 # Relies on internals of CPython: a thread's ``_context``. If that changes, a thread on a
-# free-threaded build stays in the term that started it, and one that outlives the term gets no
-# warning. Check with tests/election/test_origins.py and tests/election/test_leftover_threads.py.
+# free-threaded build stays in the term that started it, and a term may be blamed for the threads of
+# others. Check with tests/election/test_origins.py and tests/election/test_leftover_threads.py.
 
 T = TypeVar("T")
 

@@ -82,6 +82,8 @@ class Term:
         self.is_done = False  # True if the holder ends because it has no more work, as an idle key
         self.unfinished: dict[Process, None] = {}  # dead members whose code may still run
         self.elsewhere: dict[Pid, Process] = {}  # the owners of linked tasks on other nodes
+        if is_watched:
+            holder.node.threads_beside[self] = WeakSet()
 
     # Each kind of term may override these.
 
@@ -197,13 +199,14 @@ class Term:
     def _watch_leftovers(self) -> None:
         """Have a warning logged later if threads, asyncio tasks or timers outlive the term."""
         node = self.holder.node
+        beside = node.threads_beside.pop(self, ())
         if self.was_lost and self.earlier_threads is not None:
             threads = [one for one in threading.enumerate() if one not in self.earlier_threads]
         elif self.is_leadership and not node.simulated:
             threads = []
         else:
             return
-        Leftovers(self, threads, grace=HAND_OVER_TIME + 2 * node.orphan_grace).watch()
+        Leftovers(self, threads, beside, grace=HAND_OVER_TIME + 2 * node.orphan_grace).watch()
 
     def stopper_of(self, dead: Process) -> From | None:
         """Return the call that stopped the holder, if its answer can wait until the members end."""
