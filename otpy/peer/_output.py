@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from otpy._system.journal import print_to_stderr
 from otpy.distribution.codec import PLAIN
 from otpy.peer._conversation import MAIN_IN_CHILD, described, rebuilt
 from otpy.peer._pickling import Made, or_else
@@ -155,7 +156,7 @@ class _Handler(logging.Handler):
             if record.exc_info and not record.exc_text:
                 fields["exc_text"] = _FORMATTER.formatException(record.exc_info)
             if not self._notify(("log",), pack(_field(fields))):
-                print(_FORMATTER.format(record), file=sys.stderr)
+                print_to_stderr(_FORMATTER.format(record), record.levelno)
         except Exception as error:  # noqa: BLE001 - as the handlers of ``logging`` do
             raise_if_from_handler(error)
             self.handleError(record)

@@ -1,13 +1,13 @@
 """Killing all descendants of an OS process, and naming those that survive. Linux only."""
 
 import signal
-import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from otpy._system import clocks, descendants, processes
+from otpy._system.journal import print_to_stderr
 
 KILL_TIMEOUT = 2.0  # seconds for killed processes to end
 REFUSAL_TIMEOUT = 0.1  # seconds in which a process that may not be killed can follow its parent
@@ -65,4 +65,4 @@ def print_survivors(survivors: Sequence[Survivor]) -> None:
     """Report survivors in place of a node that cannot log them."""
     if survivors:
         with suppress(OSError):  # the reader may have ended with the node
-            print(f"otpy {survivors_text(survivors)}", file=sys.stderr, flush=True)
+            print_to_stderr(f"otpy {survivors_text(survivors)}")

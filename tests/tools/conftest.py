@@ -9,6 +9,7 @@ from tests.peer.stoppers import CLEANS_UP, Journal
 from tests.tools.leading import Hosts
 from tests.tools.looking import Shop
 from tests.tools.running import Running
+from tests.tools.service import Service
 
 
 @pytest.fixture
@@ -23,6 +24,13 @@ def run(tmp_path):
     yield start
     for one in started:
         one.close()
+
+
+@pytest.fixture
+def service(tmp_path):
+    """Start programs whose output goes to an imitation of systemd's journal."""
+    with ExitStack() as stack:
+        yield lambda *words, **more: Service(tmp_path, stack, words, **more)
 
 
 @pytest.fixture

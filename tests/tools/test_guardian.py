@@ -8,12 +8,12 @@ import socket
 import subprocess
 import sys
 import threading
-from types import SimpleNamespace
 
 import pytest
 
 from otpy.testing import eventually
-from otpy.tools.run.guardian import FAULTS, FORWARDED, QUIET_TIME, Guardian, StopRequests
+from otpy.tools.run._stack_reader import QUIET_TIME, StackReader
+from otpy.tools.run.guardian import FAULTS, FORWARDED, StopRequests
 from otpy.tools.run.stacks import places
 from tests.tools.running import UNSHARE
 
@@ -186,7 +186,9 @@ def test_the_stacks_of_a_program_that_gets_the_processor_late_are_awaited(monkey
     late = threading.Timer(1.5 * QUIET_TIME, os.write, (write, b"stacks"))
     with open(read), open(write, "w"), monkeypatch.context() as patch:
         patch.setattr(os, "kill", lambda *_: late.start())
-        found = Guardian._stacks(None, SimpleNamespace(pid=None, stacks=read))
+        reader = StackReader(None, read)
+        reader.ask()
+        found = reader.answer()
         late.join()
     assert found == "stacks"
 

@@ -23,6 +23,10 @@ class Pipe:
     def __init__(self, watchdog):
         self.watchdog = watchdog
         self.heard = []
+        self.reports = []
+
+    def report(self, what, value):
+        self.reports.append((what, value))
 
     def notify(self, *states):
         self.heard += [(state, time.monotonic()) for state in states]
@@ -95,6 +99,7 @@ def test_run_13_and_15_a_scheduler_that_hangs_shows_no_sign_of_life(node, held):
         failed = time.monotonic()
         eventually(lambda: time.monotonic() > failed + 10 * pipe.watchdog)
         assert not [at for at in pipe.signs() if at > failed]
+        assert [what for what, _ in eventually(lambda: pipe.reports)] == ["stuck"]
     finally:
         server.shutdown()
         server.server_close()

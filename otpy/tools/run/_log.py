@@ -11,6 +11,7 @@ disables otpy's loggers was not written for them. So they keep their level, and 
 import logging
 from typing import Any
 
+from otpy._system.journal import with_priority
 from otpy.runtime.logger import HOOKS, IS_QUIET
 from otpy.tools.run.log_formats import JsonFormatter, formatter_of
 
@@ -27,6 +28,22 @@ def _is_news(record: logging.LogRecord) -> bool:
     """
     report: dict[str, Any] = getattr(record, "otpy_report", {})
     return report.get("label") != "progress"
+
+
+def stderr_handler() -> "logging.StreamHandler[Any]":
+    """Return a handler for stderr that tells the journal the level of each record.
+
+    It is no subclass, because programs look for the console's handler by its exact type. Nor can a
+    formatter do this, because programs replace it, or lend it to the handler of a file.
+    """
+    handler = logging.StreamHandler()
+
+    def format_for_stream(record: logging.LogRecord) -> str:
+        text = logging.StreamHandler.format(handler, record)
+        return with_priority(text, record.levelno, handler.stream)
+
+    vars(handler)["format"] = format_for_stream
+    return handler
 
 
 class Log:

@@ -7,15 +7,15 @@ takes too long. Unlike a guardian, the thread can do neither while C code holds 
 import os
 import signal
 import socket
-import sys
 import threading
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from math import inf
 from types import FrameType
 from typing import NoReturn
 
 from otpy._system import clocks
+from otpy._system.journal import print_to_stderr
 from otpy._system.signals import QUIT, existing
 from otpy.tools.run.pipe import (
     END_GRACE,
@@ -38,6 +38,8 @@ POLL_INTERVAL = 0.25  # seconds between two checks of the deadline
 
 class Unguarded(Pipe):
     """Takes the reports that a guardian would get."""
+
+    has_guardian = False
 
     def __init__(self, command: str = "otpy run") -> None:
         self._notifier = Notifier(os.environ)
@@ -91,6 +93,9 @@ class Unguarded(Pipe):
                 self._budget = value
             case "stops", float() | int():
                 self._allow(value)
+            case "stuck", str():  # nobody could say it later, when the watchdog fires
+                with suppress(OSError, ValueError):  # stderr is broken or closed
+                    print_to_stderr(f"{self.command}: {value}")
             case "ends", int():
                 self._code = value
                 if value == ORPHANED:  # Python may wait for the orphan's thread
@@ -126,6 +131,6 @@ class Unguarded(Pipe):
 
 def _exit(code: int, text: str) -> NoReturn:
     try:
-        print(f"otpy run: {text}", file=sys.stderr, flush=True)
+        print_to_stderr(f"otpy run: {text}")
     finally:
         os._exit(code)

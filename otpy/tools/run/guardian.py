@@ -6,6 +6,7 @@ user code, so it always can:
 - It ends the program at a second signal, at SIGQUIT, and when a stop takes too long.
 - With ``--nodes N`` it runs N programs, and starts one that dies again.
 - It passes on what the programs report to systemd, which listens to the first process only.
+- When systemd's watchdog fires, it names the code that hangs; see ``_hangs.py``.
 - As the process with id 1 it collects the orphaned processes of the container.
 
 Ctrl-C and systemd send a signal to the guardian and to each program, ``kill`` to one of them only.
@@ -26,7 +27,11 @@ from contextlib import suppress
 from typing import Any
 
 from otpy._system import clocks
+from otpy._system.journal import ERROR, INFO, is_journal, print_to_stderr
+from otpy._system.signal_states import is_suspended
 from otpy._system.terminal import discard_failing_output
+from otpy.tools.run._hangs import Countdown, Hang
+from otpy.tools.run._stack_reader import StackReader
 from otpy.tools.run.pipe import (
     END_GRACE,
     ENDED,
@@ -35,7 +40,6 @@ from otpy.tools.run.pipe import (
     NOT_STARTED,
     ORPHANED,
     ORPHANED_EXIT_TIME,
-    STACKS,
     STOPS,
     Pipe,
     StopRequests,
@@ -50,8 +54,6 @@ FORWARDED = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, signal.SIG
 # A shell stops and continues all processes of a job by these. The first process of a container has
 # no shell.
 JOB_CONTROL = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT)
-STACKS_TIMEOUT = 3.0  # seconds in which a program on a busy machine begins to write its stacks
-QUIET_TIME = 0.25  # seconds without output after which the stacks of a program are complete
 RESTART_PAUSE = 1.0  # seconds until a node that died is started again
 RECOVERY_TIME = 5.0  # seconds; a node whose tree was up for less has not recovered
 MAX_RESTARTS = 3  # restarts of a node that does not recover
@@ -71,7 +73,8 @@ class Member:
 
     def begin(self, pid: int, channel: socket.socket, stacks: int) -> None:
         """Note a new process, with the socket for its reports and the pipe for its stacks."""
-        self.pid, self.channel, self.stacks = pid, channel, stacks
+        self.pid, self.channel, self.stacks = pid, channel, StackReader(pid, stacks)
+        self.hang = Hang(pid, self.stacks)
         self.due = None
         self.heard = StopRequests()  # signals that reached it, by its own account
         self.stops_on_hangup = False
@@ -111,6 +114,8 @@ class Guardian:
         self.result: int | None = None  # with --once, the code of the command that has finished
         self.members = [Member(1)]
         self.notifier = Notifier(os.environ)
+        self.countdown = Countdown(self.notifier.watchdog)
+        self.has_watchdog_fired = False
         self.agreed: dict[str, set[int]] = {}  # the nodes that have reported a state to systemd
         self.asked = StopRequests()  # signals that reached the guardian
         self.last: int = signal.SIGTERM  # the latest signal that asked for a stop
@@ -134,8 +139,8 @@ class Guardian:
         for number in self.relayed:
             signal.signal(number, ignore)
 
-    def _say(self, text: str) -> None:
-        print(f"{self.command}: {text}", file=sys.stderr, flush=True)
+    def _say(self, text: str, level: int = ERROR) -> None:
+        print_to_stderr(f"{self.command}: {text}", level)
 
     def run(self) -> Pipe | int:
         """Return the exit code when all programs have ended.
@@ -154,6 +159,8 @@ class Guardian:
             self._wait(running)
             for member in running:
                 self._read_reports(member)
+                member.stacks.read()
+            self._examine_silent(running)
             self._take_signals()
             self._collect()
             self._decide()
@@ -183,7 +190,7 @@ class Guardian:
         for other in self.members:
             if other.pid:
                 other.channel.close()
-                os.close(other.stacks)
+                other.stacks.close()
         for end in (outer, self.inbox, self.outbox):
             end.close()
         os.close(read)
@@ -193,11 +200,13 @@ class Guardian:
         return pipe
 
     def _wait(self, running: list[Member]) -> None:
-        """Wait for a signal, a report, or the time of the next step."""
+        """Wait for a signal, a report, stacks, or the time of the next step."""
         dues = [member.due for member in self.members if member.due is not None]
-        due = min([*dues, *(member.deadline for member in running)], default=float("inf"))
+        due = min([*dues, *(member.deadline for member in running), self.countdown.due])
         left = None if due == float("inf") else max(0.0, due - clocks.monotonic())
-        select.select([self.inbox, *(member.channel for member in running)], [], [], left)
+        channels = [member.channel.fileno() for member in running]
+        stacks = [member.stacks.fileno() for member in running if member.stacks.is_open]
+        select.select([self.inbox.fileno(), *channels, *stacks], [], [], left)
 
     # Reports and signals.
 
@@ -229,6 +238,8 @@ class Guardian:
                 case "nodes":  # are wanted, of which it is the first
                     known = len(self.members)
                     self.members += map(Member, range(known + 1, int(value) + 1))
+                case "stuck":  # there, and therefore gives no sign of life
+                    member.hang.cause = value
                 case "notify":
                     self._notify(member, value.splitlines())
                 case _ if report[0] in STOPS:
@@ -254,11 +265,15 @@ class Guardian:
             else:
                 if state == "READY=1":
                     member.up = clocks.monotonic()
+                elif state == "WATCHDOG=1":
+                    member.hang.forget()
                 agreed = self.agreed.setdefault(state, set())
                 agreed.add(member.number)
                 if agreed >= {one.number for one in self.members if one.pid or one.due == 0.0}:
                     agreed.clear()
                     outgoing.append(state)
+        for state in outgoing:
+            self.countdown.note(state)
         if outgoing:
             self.notifier.send(*outgoing)
 
@@ -277,6 +292,8 @@ class Guardian:
                 self.last = number
             elif number == signal.SIGQUIT:
                 self._end_all(number)
+            elif number == signal.SIGABRT:
+                self._abort()
             elif number != signal.SIGCHLD:
                 for member in self.members:
                     if member.pid:
@@ -287,6 +304,39 @@ class Guardian:
             if member.pid:
                 with suppress(OSError):  # it has just ended, or is frozen and has a backlog
                     member.channel.send(bytes([number]))
+
+    # systemd's watchdog.
+
+    def _examine_silent(self, running: list[Member]) -> None:
+        """Examine the programs that give no sign of life, if the watchdog is about to fire."""
+        if self.countdown.expires():
+            for member in running:
+                if member.number not in self.agreed.get("WATCHDOG=1", ()):
+                    member.hang.examine()
+
+    def _abort(self) -> None:
+        """Say where the programs hang, and pass SIGABRT on to them."""
+        running = [member for member in self.members if member.pid]
+        if silent := [member for member in running if member.hang.is_examined]:
+            self.has_watchdog_fired = True  # systemd now waits for the end of the whole service
+            for member in self.members:
+                member.due = None
+            self._say_findings("SIGABRT from the watchdog: {} hangs", silent)
+        elif self.notifier.watchdog is not None or is_journal(sys.stderr):
+            for member in running:
+                member.hang.examine()
+            self._say_findings("SIGABRT for {}", running)
+        for member in running:
+            member.hang.forget()
+            os.kill(member.pid, signal.SIGABRT)
+            if is_suspended(member.pid):
+                os.kill(member.pid, signal.SIGCONT)
+
+    def _say_findings(self, heading: str, members: list[Member]) -> None:
+        for member in members:
+            who = self.subject if len(self.members) == 1 else f"node {member.number}"
+            with suppress(OSError):  # a broken log must not keep the signal from the programs
+                self._say(f"{heading.format(who)}: {member.hang.finding()}")
 
     # Ends.
 
@@ -307,7 +357,7 @@ class Guardian:
         self._read_reports(member)
         member.pid = 0
         member.channel.close()
-        os.close(member.stacks)
+        member.stacks.close()
         if member.last:
             self._say(member.last)
         how = f"ended with exit code {code}"
@@ -317,10 +367,10 @@ class Guardian:
             code = member.reported_code
         elif code < 0:
             how, code = f"was ended by {name_of(-code)}", 128 - code
-            if self.stopping or len(self.members) == 1:
+            if self.stopping or self.has_watchdog_fired or len(self.members) == 1:
                 self._say(f"{self.subject} {how}")
         member.code = code
-        if self.stopping or self.has_hung_up:
+        if self.stopping or self.has_hung_up or self.has_watchdog_fired:
             return
         hopeless = code in (MISUSED, NOT_STARTED) and member.up is None and not member.restarts
         if len(self.members) == 1 or code == 0 or hopeless:
@@ -353,7 +403,8 @@ class Guardian:
             if member.reported_code in (LATE, ORPHANED):  # its last line has named the cause
                 member.end(member.reported_code)
             else:
-                where = places(self._stacks(member))
+                member.stacks.ask()
+                where = places(member.stacks.answer())
                 member.end(LATE)
                 member.last = (
                     f"killed after {member.budget:g} s, because it did not answer: {where}"
@@ -367,8 +418,9 @@ class Guardian:
             if not member.pid:
                 continue
             if member.budget is None:
-                self._say(f"{name_of(number)}: stopped before {self.subject} was loaded")
-                member.end(128 + number if self.once else 0)
+                code, level = (128 + number, ERROR) if self.once else (0, INFO)
+                self._say(f"{name_of(number)}: stopped before {self.subject} was loaded", level)
+                member.end(code)
                 continue
             if member.deadline == float("inf"):
                 member.deadline = clocks.monotonic() + member.budget
@@ -386,14 +438,3 @@ class Guardian:
             if member.pid and member.verdict is None:
                 member.end(128 + number)
                 member.last, last = last, ""  # one line for all nodes
-
-    def _stacks(self, member: Member) -> str:
-        """Return the stacks of a program's threads, as ``faulthandler`` writes them."""
-        os.kill(member.pid, STACKS)
-        found = b""
-        while select.select([member.stacks], [], [], QUIET_TIME if found else STACKS_TIMEOUT)[0]:
-            part = os.read(member.stacks, MAX_REPORT_BYTES)
-            if not part:
-                break
-            found += part
-        return found.decode(errors="replace")

@@ -13,14 +13,18 @@ from collections.abc import Callable
 
 from otpy._system import clocks
 from otpy.inspection.overview import leads
+from otpy.runtime._watch.interrupt import frames_of
 from otpy.runtime.node import Node
 from otpy.runtime.problems import duration_text
 from otpy.tools.look.text import clean
+from otpy.tools.run.log_formats import escaped
 from otpy.tools.run.pipe import Pipe
 from otpy.tools.run.probe_port import MAX_CONNECTIONS, TEXT, Answer, ProbeServer
+from otpy.tools.run.stacks import place_of_thread
 
 LIVENESS_TIMEOUT = 10.0  # seconds without a sign of life of the kernel scheduler until /livez fails
 PROBE_INTERVAL = 1.0  # seconds between two questions to the scheduler
+RETRIES = 10  # a silent scheduler is checked this many times as often
 SHOWN_NAMES = 10  # names in the status for systemd
 MAX_SCRAPES = MAX_CONNECTIONS // 2  # scrapes at once, so that slow ones leave room for probes
 
@@ -105,12 +109,18 @@ class Health:
         every = self.pipe.watchdog  # seconds between two signs of life for systemd
         due = clocks.monotonic() if every is not None else float("inf")
         reported = ""
+        misses = 0  # checks in a row that have found the scheduler silent
         while node.state == "running":
             node.kernel.post(None, self._answer)
             time.sleep(max(0.0, min(self.interval, due - clocks.monotonic())))
-            if every is not None and due <= clocks.monotonic() and not self.alive():
-                self.pipe.notify("WATCHDOG=1")
-                due = clocks.monotonic() + every
+            if every is not None and due <= clocks.monotonic():
+                misses = misses + 1 if self.alive() else 0
+                if misses == 0:
+                    self.pipe.notify("WATCHDOG=1")
+                elif misses == 2:  # the first may follow a pause of the whole program
+                    self.pipe.report("stuck", _stuck_text(node))
+                pause = min(every, self.interval) / RETRIES if misses else every
+                due = clocks.monotonic() + pause
             if self.pipe.service and self.started and not self.reason:
                 status = self._status()
                 if status != reported:
@@ -119,6 +129,15 @@ class Health:
 
     def _answer(self) -> None:
         self._answered = clocks.monotonic()
+
+
+def _stuck_text(node: Node) -> str:
+    """Return where the node's kernel scheduler is stuck."""
+    frames = [
+        (frame.f_code.co_filename, str(frame.f_lineno), frame.f_code.co_name)
+        for frame in frames_of(node.kernel.thread)
+    ]
+    return escaped(f"the scheduler is stuck: {place_of_thread(frames)}")
 
 
 def serve(address: tuple[str, int], health: Health) -> ProbeServer:

@@ -13,7 +13,7 @@ from typing import Any
 
 from otpy._system.forks import CAN_FORK
 from otpy._system.kernel import prctl
-from otpy._system.signals import existing
+from otpy._system.signals import existing, spare_signals
 from otpy.tools.run.systemd import Notifier
 
 # Relies on internals of Linux: ``prctl``, called through ctypes. If that call stops working, a
@@ -26,6 +26,8 @@ REPORTED = (*STOPS, *existing("SIGQUIT", "SIGUSR1"))  # signals that the program
 # On this signal the program writes the stacks of its threads to a pipe of the guardian. C code does
 # that, even while the interpreter is locked. macOS has no real-time signals.
 STACKS = existing("SIGRTMAX", "SIGXCPU", "SIGABRT")[0]
+# On this one it writes only the stack of the thread that gets the signal.
+THREAD_STACK = spare_signals()[0] if existing("SIGRTMIN") else None
 PR_SET_PDEATHSIG = 1
 # Seconds between checks for the guardian, where the kernel does not report its end.
 POLL_INTERVAL = 1.0
@@ -58,6 +60,8 @@ class Pipe:
     signs of life, if it wants any. The program's last line begins with ``command``.
     """
 
+    has_guardian = True
+
     def __init__(self, channel: socket.socket, node: int, notifier: Notifier, command: str) -> None:
         self.command = command
         self.node = node
@@ -80,6 +84,8 @@ class Pipe:
             faulthandler.disable()
             faulthandler.enable()
         faulthandler.register(STACKS, file=stacks, all_threads=True)
+        if THREAD_STACK is not None:
+            faulthandler.register(THREAD_STACK, file=stacks, all_threads=False)
         _end_with(guardian)
 
     def listen(self, handler: Callable[[int, FrameType | None], None]) -> None:

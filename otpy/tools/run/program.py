@@ -21,6 +21,7 @@ from otpy import application, process
 from otpy._host import LEAST_STEP_TIME, Host, PendingStart
 from otpy._system import clocks
 from otpy._system.forks import require_fork
+from otpy._system.journal import print_to_stderr
 from otpy._system.signals import QUIT, USER_1
 from otpy._system.terminal import stop_on_hangup
 from otpy.behaviours._supervision.stop_limits import await_ends, awaited, is_killable
@@ -47,7 +48,7 @@ from otpy.terms.pid import Pid
 from otpy.terms.reasons import KILL, is_shutdown
 from otpy.terms.texts import text_of
 from otpy.tools.run._fatal_signals import show_stack_at_fatal_signal
-from otpy.tools.run._log import Log
+from otpy.tools.run._log import Log, stderr_handler
 from otpy.tools.run.dump import write_dump
 from otpy.tools.run.exit_report import (
     SHOWN_PROCESSES,
@@ -94,7 +95,7 @@ class Program(Host):
         self.events: queue.SimpleQueue[tuple[str, Any]] = queue.SimpleQueue()
         self.health = Health(pipe, options.min_nodes)
         self.causes = Causes()
-        self.handler = logging.StreamHandler()
+        self.handler = stderr_handler()
         self.logging = Log(self.handler)
         self.node: Node | None = None
         self.app: str | None = None  # set instead of ``top`` if the tree is an application
@@ -117,7 +118,9 @@ class Program(Host):
 
     def _run(self, tree: Any) -> int:
         options = self.options
-        show_stack_at_fatal_signal()
+        # The watchdog's SIGABRT does not reach the thread that hangs, which a guardian would name.
+        is_watched_alone = self.pipe.watchdog is not None and not self.pipe.has_guardian
+        show_stack_at_fatal_signal(all_threads=is_watched_alone)
         self.logging.begin(options.log_format, level_of(options))
         self._listen()
         self.pipe.report("handles", options.drain + options.shutdown)
@@ -188,7 +191,7 @@ class Program(Host):
         LOG_THREAD.settle(LOG_TIMEOUT)
         if self.exits_at_once:
             self.handler.acquire()  # the stop goes on meanwhile, and must not log after this line
-        print(f"{self.pipe.command}: {escaped(text)}\n", end="", file=sys.stderr, flush=True)
+        print_to_stderr(f"{self.pipe.command}: {escaped(text)}")
         if self.exits_at_once:
             os._exit(code)
         return code
