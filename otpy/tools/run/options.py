@@ -28,11 +28,12 @@ from typing import Annotated, Any, Literal, NoReturn, get_args, get_origin
 from msgspec.structs import fields, replace
 
 from otpy._system.files import is_mounted_read_only
+from otpy._system.journal import print_to_stderr
 from otpy.cluster.options import NodeOptions
 from otpy.discovery import Dns, Gossip, LocalDirectory, Static
 from otpy.distribution._listing import CLUSTER_VARIABLE, cluster_options, is_none
 from otpy.distribution._machines.dialing import MAX_PORT
-from otpy.distribution.cookie import COOKIE_VARIABLES, cookie_of, stored_cookie
+from otpy.distribution.cookie import COOKIE_VARIABLES, GIVE_COOKIE, cookie_of, stored_cookie
 from otpy.distribution.directory import NoDirectory, user_directories
 from otpy.distribution.start import OtherNodes
 from otpy.runtime.arguments import typed_path
@@ -414,7 +415,7 @@ class Parser(BaseParser):
 
     def fail(self, message: str) -> NoReturn:
         """End the program with exit code 2."""
-        print(f"{self.prog}: {message.removeprefix('argument ')}", file=sys.stderr)
+        print_to_stderr(f"{self.prog}: {message.removeprefix('argument ')}")
         sys.exit(MISUSED)
 
 
@@ -694,7 +695,7 @@ def _own_cookie() -> str:
 
 
 def _for_command(error: NodeError) -> str:
-    return str(error).replace("give cookie=", "set OTPY_COOKIE or OTPY_COOKIE_FILE")
+    return str(error).replace(GIVE_COOKIE, "set OTPY_COOKIE or OTPY_COOKIE_FILE")
 
 
 def name_of(options: Options, local: bool) -> str:
