@@ -33,13 +33,15 @@ def is_journal(stream: object) -> bool:
 
 def with_priority(text: str, level: int, stream: object) -> str:
     """Return what to write to a stream for a text of a log level. Only the journal gets more."""
-    prefix = next((prefix for least, prefix in PREFIXES.items() if level >= least), None)
-    if prefix is None or not is_journal(stream):
+    if not is_journal(stream):
         return text
+    prefix = next((prefix for least, prefix in PREFIXES.items() if level >= least), "")
     marked = LINE.sub(lambda line: prefix + line[0] if _needs_prefix(line[0]) else line[0], text)
-    # A prefix counts only at the start of a line, and stdout, which shares the journal's socket,
-    # may have left one unfinished. If it has not, the journal ignores the empty line.
-    return text if marked == text else f"\n{marked}"
+    # stdout shares the journal's socket, and may have left a line unfinished. That would hide a
+    # prefix, and it is common under PYTHONUNBUFFERED, where ``print`` writes its newline
+    # separately. If there is no such line, the journal ignores the empty one.
+    is_unbuffered = getattr(sys.stdout, "write_through", False) and is_journal(sys.stdout)
+    return f"\n{marked}" if marked != text or is_unbuffered else text
 
 
 def _needs_prefix(line: str) -> bool:

@@ -74,6 +74,16 @@ def test_an_unfinished_line_of_stdout_does_not_hide_the_priority(journal):
     assert entries_of(journal.read()) == [(DEFAULT, "working"), (3, "failed")]
 
 
+def test_no_record_joins_the_line_of_an_unbuffered_print(journal, monkeypatch):
+    journal.stream.reconfigure(write_through=True)
+    monkeypatch.setattr(sys, "stdout", journal.stream)
+    sys.stdout.write("bills")
+    log(journal.stream, "leads", logging.INFO)
+    sys.stdout.write("\n")
+    sys.stdout.flush()
+    assert entries_of(journal.read()) == [(DEFAULT, "bills"), (DEFAULT, "leads")]
+
+
 def test_only_the_handlers_own_stream_counts(journal, monkeypatch, tmp_path):
     monkeypatch.setattr(sys, "stderr", journal.stream)
     with open(tmp_path / "log", "w+") as file:
