@@ -31,7 +31,17 @@ spec:
           image: registry.example/app:1
           command: ["python", "-m", "examples.headless_service.pod"]
           args: ["app@$(POD_IP)", "--dns", "app", "--port", "9100"]
+          securityContext:  # what the Pod Security Standard "restricted" requires
+            runAsNonRoot: true
+            runAsUser: 1000
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
+            seccompProfile:
+              type: RuntimeDefault
           env:
+            - name: PYTHONUNBUFFERED
+              value: "1"
             - name: POD_IP
               valueFrom:
                 fieldRef:
