@@ -9,7 +9,7 @@ from_conda() { # from_conda PROGRAM PACKAGE [FOLDER]
         echo "micromamba could not install $2."
 }
 
-for package in actionlint consul kubernetes-server valkey-server python315 python314t; do
+for package in actionlint consul docker-compose kubernetes-server valkey-server python315 python314t; do
     PATH="$PATH:$conda_folder/$package/bin"
 done
 export OTPY_ERL=""
