@@ -28,7 +28,7 @@ MASKED = """
 FILES = {
     "etc/hostname": "vm\n",
     "etc/hosts": "127.0.0.1 localhost\n127.0.1.1 vm\n",
-    "etc/resolv.conf": "",
+    "etc/resolv.conf": f"nameserver {ADDRESS}\n",  # none listens, but podman would ask a public one
     "etc/systemd/journald.conf.d/own.conf": "[Journal]\nReadKMsg=no\nAudit=\nRateLimitBurst=0\n",
     "etc/systemd/network/eth0.netdev": "[NetDev]\nName=eth0\nKind=veth\n[Peer]\nName=switch\n",
     "etc/systemd/network/eth0.network": (

@@ -100,10 +100,12 @@ def test_no_request_fails_while_the_workers_are_replaced_one_by_one(host, worker
     compose(host, "build")
     with Load(host) as load:
         load.goes_to(*(one.address for one in workers))
+        # A worker may have warned at its start that it waits for the database.
+        earlier = {one: complaints(one) for one in workers}
         for old, other in (workers, reversed(workers)):
             assert old.get("release") != release
             load.goes_to(other.address)
-            assert (old.stop(), complaints(old)) == (0, [])
+            assert (old.stop(), complaints(old)) == (0, earlier[old])
             host.run(f"podman rm {old.name}")
             compose(host, "up --detach --no-recreate")
             assert old.becomes_ready().get("release") == release
