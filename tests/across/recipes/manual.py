@@ -30,7 +30,8 @@ def text_of(page):
 (DOCKERIGNORE,) = blocks("The image", "text")
 (COMPOSE,) = blocks("Docker Compose", "yaml")
 (UNIT,) = blocks("VMs with systemd", "ini")
-(START_UNIT,) = blocks("VMs with systemd", "sh")
+INSTALL, START_UNIT = blocks("VMs with systemd", "sh")
+FOR_UVICORN, FOR_LEAD = blocks("Web servers and other programs", "ini")
 (RIGHTS,) = blocks("Rights for an election", "yaml")
 
 

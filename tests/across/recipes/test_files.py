@@ -46,3 +46,6 @@ def test_compose_accepts_the_file_and_restarts_every_service(tmp_path):
         "db": "always",
         "worker": "always",
     }
+    (tmp_path / ".env").write_text("DB_PASSWORD=secret\n")
+    refused = programs.run(command, cwd=tmp_path, env=own_home(tmp_path, OTPY_COOKIE=None), code=1)
+    assert "OTPY_COOKIE is missing" in refused.stderr

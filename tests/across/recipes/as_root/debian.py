@@ -61,6 +61,7 @@ def build(sandbox):
     programs.run([*systemctl, "enable", "systemd-networkd", "cable"])
     project = root / PROJECT.lstrip("/")
     shutil.copytree(HERE / "app", project, ignore=shutil.ignore_patterns("__pycache__"))
+    (project / "requirements.txt").touch()
     shutil.move(folder / "wheels", project)
     return root
 

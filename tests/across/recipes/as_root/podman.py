@@ -47,7 +47,6 @@ def set_up(host):
         "Dockerfile": DOCKERFILE,
         ".dockerignore": DOCKERIGNORE,
         "compose.yaml": COMPOSE,
-        "requirements.txt": "",
         ".env": f"DB_PASSWORD={PASSWORD}\nOTPY_COOKIE={COOKIE}\n",
     }
     for name, text in project.items():

@@ -7,18 +7,18 @@ import pytest
 from tests.across.recipes.as_root.debian import ADDRESS, PROJECT, UNPLUGGED
 from tests.across.recipes.as_root.load import Load
 from tests.across.recipes.as_root.services import Service
-from tests.across.recipes.manual import START_UNIT
+from tests.across.recipes.manual import FOR_LEAD, FOR_UVICORN, INSTALL, START_UNIT
 from tests.helpers.waiting import until
 
 pytestmark = [pytest.mark.full_run, pytest.mark.timeout(1800)]
 
 COOKIE = "a-cookie-for-these-tests-only"
 OTPY = "/srv/app/bin/otpy"
-INSTALL = f"""
-python3 -m venv /srv/app
-/srv/app/bin/pip install -q "$(ls {PROJECT}/wheels/*.whl)[postgres]" "psycopg[binary]"
-/srv/app/bin/pip install -q fastapi uvicorn
-cp {PROJECT}/worker.py {PROJECT}/beat.sh /srv/app
+SET_UP = f"""
+cd {PROJECT}
+{INSTALL}
+/srv/app/bin/pip install fastapi uvicorn
+cp worker.py beat.sh /srv/app
 pg_createcluster "$(ls /usr/lib/postgresql)" main -o listen_addresses='*'
 echo 'host all all all scram-sha-256' >> "$(ls /etc/postgresql/*/main/pg_hba.conf)"
 systemctl daemon-reload
@@ -26,13 +26,13 @@ systemctl start "postgresql@$(ls /usr/lib/postgresql)-main"
 runuser -u postgres -- psql -c "CREATE ROLE app LOGIN PASSWORD 'secret'"
 """
 DATABASE = '"postgresql@$(ls /usr/lib/postgresql)-main"'
-LEAD = f"{OTPY} lead beat --shutdown 20 -- /srv/app/beat.sh /var/lib/app/lock"
+LEAD = FOR_LEAD.partition(" -- ")[0] + " -- /srv/app/beat.sh /var/lib/app/lock"
 WARNINGS = "--priority=warning"
 
 
 @pytest.fixture(scope="module")
 def installed(host):
-    host.run(INSTALL)
+    host.run(SET_UP)
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def test_after_a_reboot_the_service_waits_for_the_network_and_has_its_state(host
 
 def test_one_program_leads_through_a_restart_a_kill_and_a_reboot(host, service, url):
     host.write("/etc/app/env", f"OTPY_ELECTION={url}\n")
-    first, second = service(runs(LEAD)), service(runs(LEAD))
+    first, second = service("ExecStart=", LEAD), service("ExecStart=", LEAD)
 
     def lines():
         return first.journal() + second.journal()
@@ -228,7 +228,6 @@ STARTS = {
     "run": f"{OTPY} run idle:children",
     "no cluster": f"env OTPY_CLUSTER=none {OTPY} run idle:children",
     "static": f"{OTPY} run idle:children --name a@{ADDRESS} --discovery static:a@{ADDRESS}:9100",
-    "web worker": "/srv/app/bin/uvicorn idle:app",
     "first use": "/srv/app/bin/python idle.py",
 }
 IDLE = """
@@ -253,6 +252,23 @@ def test_a_node_starts_in_the_sandbox_without_a_database(host, service, start):
     app = service(runs(STARTS[start]), "Type=exec", "WatchdogSec=0").do("start")
     app.logs("has started")
     assert (app.journal(WARNINGS), app.show("NRestarts")) == ([], "0")
+
+
+def test_a_web_server_starts_with_the_lines_for_it(host, service):
+    host.write("/etc/app/env", f"OTPY_COOKIE={COOKIE}\n")
+    host.write("/srv/app/app.py", IDLE)
+    app = service("ExecStart=", FOR_UVICORN).do("start")
+    app.logs("has started")
+    until(lambda: app.get("docs"))
+    assert (app.show("WatchdogUSec"), app.do("stop").show("Result")) == ("0", "success")
+
+
+def test_a_start_that_hangs_can_be_asked_where_it_waits(host, service):
+    host.write("/srv/app/stuck.py", "print('connects')\nimport time\ntime.sleep(600)\n")
+    app = service(runs(f"{OTPY} run stuck:children")).do("start --no-block")
+    app.logs("connects")
+    app.do("kill --kill-who=main -s ABRT").logs("stuck.py, line", options=WARNINGS)
+    app.logs("connects", times=2)
 
 
 def test_a_unit_that_forbids_netlink_is_told_so(service):
