@@ -13,7 +13,20 @@ from otpy.tools.run.stacks import LIBRARY, OTPY, place_of_thread, suspects
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="systemd runs on Linux")
 
-RUN = ("-m", "otpy", "run", "worker:children")
+# The command, with a guardian that says when it has examined a program. On a busy machine that may
+# be later than the short watchdog of these tests allows.
+COMMAND = """
+import os, runpy
+from otpy.tools.run._hangs import Hang
+
+def examine(self, original=Hang.examine):
+    original(self)
+    os.write(1, b"has examined\\n")
+
+Hang.examine = examine
+runpy.run_module("otpy", run_name="__main__")
+"""
+RUN = ("-c", COMMAND, "run", "worker:children")
 WATCHDOG = 1.5  # seconds
 ABORTED = 128 + signal.SIGABRT
 WORKER = """
@@ -56,13 +69,15 @@ WEDGE = r"\S+/worker\.py, line 9, in wedge"
 HANGS = "otpy run: SIGABRT from the watchdog: the program hangs: "
 
 
-def hang(one, name=""):
+def hang(one, name="", awaits_guardian=True):
     """Let a node hang until the watchdog is due; return the id of its OS process."""
     one.await_state("READY=1")
     pid = one.pid_of_node(name)
     os.kill(pid, signal.SIGUSR2)
     one.entry("wedges")
     one.await_watchdog()
+    if awaits_guardian:
+        one.entry("has examined")
     return pid
 
 
@@ -89,6 +104,7 @@ def test_it_is_named_if_the_program_gets_the_signal_directly_too(service):
     """systemd does that with the default ``KillMode``. The guardian is paused, so it comes last."""
     one = service(*RUN, source=WORKER, watchdog=WATCHDOG, GREEN="1")
     pid = hang(one)
+    one.await_watchdog()  # the program writes its stacks meanwhile
     one.program.send_signal(signal.SIGSTOP)
     one.program.send_signal(signal.SIGABRT)
     os.kill(pid, signal.SIGABRT)
@@ -112,11 +128,11 @@ def test_the_node_that_hangs_is_named_and_none_is_started_again(service):
 
 
 def test_a_suspended_node_of_otpy_lead_is_named_and_dies(service, tmp_path):
-    words = ("-m", "otpy", "lead", "job", "--", "sleep", "600")
+    words = ("-c", COMMAND, "lead", "job", "--", "sleep", "600")
     one = service(*words, watchdog=WATCHDOG, OTPY_ELECTION=f"sqlite:///{tmp_path}/elections.db")
     one.await_state("READY=1")
     os.kill(one.pid_of_node(), signal.SIGSTOP)
-    one.await_watchdog()
+    one.entry("has examined")
     assert one.end(signal.SIGABRT) == ABORTED
     assert_finds(one, "otpy lead: SIGABRT from the watchdog: the node hangs: it is suspended, .*")
 
@@ -131,7 +147,7 @@ def test_a_program_that_does_not_answer_dies_all_the_same(service):
 
 def test_a_program_that_recovers_is_not_blamed(service):
     one = service(*RUN, source=WORKER, watchdog=WATCHDOG, HANG="wedge(3)")
-    hang(one)
+    hang(one, awaits_guardian=False)
     one.await_state("WATCHDOG=1")
     assert one.end(signal.SIGABRT) == ABORTED
     assert_finds(one, "otpy run: SIGABRT for the program: .*")
@@ -145,7 +161,7 @@ def test_a_program_that_recovers_is_not_blamed(service):
 def test_code_that_blocks_the_scheduler_is_named(service, words, heading):
     blocking = "current().node.kernel.post(None, block) or print('wedges', flush=True)"
     one = service(*words, source=WORKER, watchdog=WATCHDOG, HANG=blocking, THREADS="1")
-    hang(one)
+    hang(one, awaits_guardian=words == RUN)
     one.end(signal.SIGABRT)
     priority, message = one.entry("is stuck")
     assert priority == 3
@@ -154,7 +170,7 @@ def test_code_that_blocks_the_scheduler_is_named(service, words, heading):
 
 def test_the_function_shows_the_stacks_of_all_threads(service):
     one = service("worker.py", source=WORKER, watchdog=WATCHDOG)
-    hang(one)
+    hang(one, awaits_guardian=False)
     assert one.end(signal.SIGABRT) == -signal.SIGABRT
     one.entry("line 9 in wedge")
 

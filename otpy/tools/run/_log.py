@@ -39,7 +39,7 @@ def stderr_handler() -> "logging.StreamHandler[Any]":
     handler = logging.StreamHandler()
 
     def format_for_stream(record: logging.LogRecord) -> str:
-        text = logging.StreamHandler.format(handler, record)
+        text = logging.Handler.format(handler, record)
         return with_priority(text, record.levelno, handler.stream)
 
     vars(handler)["format"] = format_for_stream
