@@ -11,7 +11,8 @@ import time
 # otpy refuses a node needlessly. Check with tests/across/platforms/test_address_families.py.
 
 TOLERATED = (errno.EINVAL, errno.EOPNOTSUPP)  # as in the first Windows Subsystem for Linux
-RETRY_PAUSES = tuple(0.001 * 2**attempt for attempt in range(10))  # seconds
+ATTEMPTS = 10
+RETRY_PAUSE = 0.1  # seconds; the attempts together take as long as those of libzmq
 
 
 def fatal_listing_error() -> OSError | None:
@@ -20,10 +21,10 @@ def fatal_listing_error() -> OSError | None:
     Linux lists them through a socket of the family ``AF_NETLINK``, which a sandbox may forbid.
     """
     code = 0
-    for pause in RETRY_PAUSES:
+    for _ in range(ATTEMPTS):
         if (code := _list_interfaces()) != errno.ECONNREFUSED:
             break
-        time.sleep(pause)
+        time.sleep(RETRY_PAUSE)
     return None if code in (0, *TOLERATED) else OSError(code, os.strerror(code))
 
 
