@@ -212,6 +212,15 @@ def test_the_warning_names_only_the_thread_of_the_term(scene, threads, kind):
 
 
 @only_recorded
+def test_a_thread_of_the_term_does_not_hide_one_of_unknown_origin(scene, threads):
+    lead(scene, function=partial(threads.start, "scheduler"))
+    threads.is_recorded = False
+    threads.start("unknown")
+    [text] = warnings_after_loss(scene)
+    assert "the thread 'unknown', the thread 'scheduler'" in text
+
+
+@only_recorded
 def test_a_thread_passes_its_term_on(scene, threads):
     lead(scene, function=partial(threads.start, "otpy-like", partial(threads.start, "job")))
     threads.wait_for(2)

@@ -48,7 +48,7 @@ WARNING = (
     "finally block (in a server, trap exits and stop it in terminate), give its jobs to Cron or a "
     "Leader, or keep the function waiting in a task with isolated=True"
 )
-DOUBT = "Python does not record who starts a thread, so other code may have done that"
+DOUBT = "Python does not record who starts a thread, so a thread may belong to other code"
 NOTE = (
     "The term of %s is lost, and %s began during the start of a child outside the term. That is "
     "harmless, unless the term's own code started it at the same moment"
@@ -139,14 +139,14 @@ class Leftovers:
         term_name = shown(self._term.name)
         if beside:
             LOG.info(NOTE, term_name, _listed(beside))
-        left = list(own or unknown)
+        left = [*unknown, *own]  # a long list keeps its end
         if self._found:
             left.append("a task or timer of asyncio")
         if not left:
             return
         starters = [f"{code} has left {name} behind. " for code, name in self._found.items()]
         parts = term_name, _listed(left), "".join(starters[:MAX_NAMED])
-        text = f"{WARNING}. {DOUBT}" if unknown and not own else WARNING
+        text = f"{WARNING}. {DOUBT}" if unknown else WARNING
         if self._term.was_lost and self._term.is_leased:
             LOG.warning(text.format("lost"), *parts)
         else:  # only once, because a child that returns has one short term after another
