@@ -708,6 +708,9 @@ def caller() -> From:
     you have the answer. If the request came as a cast, nobody is waiting, and a reply to the handle
     is discarded.
 
+    You can pass the handle to a task, or keep it and answer in a later callback. In the server of a
+    key, keep handles on ``self``, because they should not be saved or moved with the state.
+
     Raises ``BadArgument`` outside a server's callback. That includes a task that the callback has
     started, so get the handle first and pass it to the task.
     """

@@ -19,6 +19,8 @@ other exception a ``Crash``. If the system has no thread left for a new process,
 
 - A plain thread becomes a process with its first otpy call. If that process is ended, the call in
   progress and the next one raise ``ProcessExit``. After that the thread gets a new process.
+- A thread that your server starts is such a plain thread, so ``self_pid()`` is not the server's pid
+  there.
 - A plain asyncio task becomes a process as ``otpy.aio`` describes. If that process is ended, the
   task is not cancelled, but its next otpy call raises ``ProcessExit``.
 - An asyncio task that an async process has started acts for that process. An asyncio task that a
@@ -65,6 +67,30 @@ Python's garbage collector visits every object in a full collection, so more pro
 pauses. If you have very many, call ``otpy.tools.garbage.freeze()`` once after they have started.
 Later collections then skip all the objects that existed at that moment. For servers that come and
 go, the manual's page on speed has a recipe.
+
+## Free-threaded Python
+
+These results are for Python 3.14.7 on Linux. Nothing has to be compiled, and none of the packages
+turns the global interpreter lock (GIL) on.
+
+- otpy works without an extra, including durable servers in SQLite. The extras "django", "dns",
+  "mysql", "observer", "otel", "prometheus" and "redis" work too.
+- The extra "postgres" works with your system's libpq. Leave out ``psycopg[binary]``, because it has
+  no wheel for this build, and pip fails with "ResolutionImpossible". On Windows the extra includes
+  that package, so install plain ``psycopg`` and libpq instead.
+- The extra "test" does not install, because it includes ``psycopg[binary]``. Its other packages do,
+  such as FastAPI, SQLAlchemy and NumPy.
+
+Threads are far more expensive on this build. A durable server with a thread takes nearly 1 MB, and
+Python needs several milliseconds to free that memory when the thread ends. A node with thousands of
+them takes seconds to stop, and calls wait meanwhile. If you need that many, stay on ordinary Python
+and run one worker for each core. A horde spreads its servers over the workers, so that uses all
+cores too.
+
+If you change a value that you have sent, you will meet a data race far more often without the GIL.
+
+To check that the GIL is off, run ``otpy inspect`` on any process of the node that is not isolated.
+The line "GIL" should say "off". The next section says what to do if it does not.
 
 ## Versions of Python
 
@@ -681,6 +707,16 @@ def limit_mailbox(max_queue: int, overflow: Overflow = "wait") -> None:
       data is queued for the receiver's node. This applies to a plain ``cast`` in a coroutine, to
       messages sent before the nodes are connected, and to messages for a process or name that had
       no limit before.
+
+    **Callers that give up.** A call that times out stays in the mailbox, and the server still
+    handles it. So if your views time out and try again, one stall can leave the server working for
+    callers that have given up, and it may never catch up. Give such a server
+    ``max_queue=10, overflow="drop_oldest"``, with a limit that it can work off within the callers'
+    timeout. The oldest calls then fail with ``CallExit``, and the server recovers as soon as the
+    stall is over.
+
+    If senders wait, avoid sending in a circle: two processes that send to each other's full
+    mailboxes wait forever. If messages are dropped, the node reports that as ``mailbox_full``.
 
     Without a limit, otpy warns once if a process has 1,000 messages waiting for more than a second,
     and names the most common message. The node checks this every 5 seconds.

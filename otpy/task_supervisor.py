@@ -264,7 +264,8 @@ def async_nolink(
     """Start a task as ``task_supervisor.async_`` does, but without a link to the caller.
 
     If the task fails, the caller survives, and receives a ``Down`` message. If the caller ends, the
-    task goes on.
+    task goes on. So avoid this function in a singleton, whose task could still be running after
+    another node has taken over.
     """
     shutdown = in_seconds(shutdown)
     fn = marked("task_supervisor.async_nolink", fn, green, isolated, max_memory)

@@ -23,7 +23,7 @@ as ``("unreadable", why)``.
 ``node.monitor_nodes(True, node_type="hidden")`` reports when they come and go. otpy looks for a
 node's name first in its own cluster, and then in EPMD, Erlang's directory of nodes. ``start_node``
 raises ``NodeError`` if no EPMD is running. If EPMD restarts, the node registers again within a
-second or two.
+second or two. A BEAM node connects to the Python node only when there is something to send.
 
 The Python node can belong to an otpy cluster at the same time. However, another node of that
 cluster can reach BEAM processes only if you start that node with ``beam=`` too.

@@ -244,6 +244,9 @@ def request(method: Any = None, /, *, raises: Any = (), read_only: bool = False)
     If a later reply can have several types, put them inside ``Reply``, as in
     ``Reply[Lot, int | str] | NoReply[Lot]``.
 
+    Type checkers cannot tell whether the pid to which you send a request belongs to a server of the
+    right class.
+
     **Deploys.** If the server's code lacks the method, or has other required parameters, the call
     raises ``NotHandled`` with the reason ``("unknown_request", why)``. The server keeps running. If
     the request was a cast, the server logs it and drops it.

@@ -569,7 +569,8 @@ def _claim(subscriber: Subscriber) -> int:
 class BroadcastDispatcher(Dispatcher):
     """Give each event to all consumers, or to those whose ``selector`` accepts it.
 
-    The consumer with the lowest demand sets the pace. Events are not kept for consumers that end.
+    The consumer with the lowest demand sets the pace. Events are not kept for consumers that end,
+    so ``max_deliveries`` does not protect them in a crash.
     """
 
     def __init__(self) -> None:

@@ -25,9 +25,17 @@ ends, give it ``daemon=True``.
 If the child dies, the exit reason is a ``Crash``, whose ``type`` tells you what happened. After a
 fatal signal or an exceeded limit, its ``traceback_text`` shows where your Python code was.
 
+The child is not a member of the cluster, and opens no port. You can use otpy there as usual, but
+each call makes a round trip to the parent, so keep such calls out of inner loops. Each item of an
+isolated ``task.async_stream`` makes a round trip too, so send small items in batches. A crash costs
+you a new child, so return the errors that you expect rather than raising them.
+
 The remaining rules matter less often:
 
 - Telemetry handlers, ``counters`` and ``enter_loop`` do not work in the child.
+- The functions of ``task_supervisor`` and subclasses of ``Task`` take the same options for
+  isolation as ``task.async_``. A subclass can also have a ``stop_signal``.
+- An isolated cron job runs in a new child, together with the ``around`` hook of ``Cron``.
 - In a simulation, ``isolated=True`` has no effect, and the code runs in your program.
 - A child needs a Python interpreter, which a bundle such as PyInstaller's lacks. If ``sys.frozen``
   is set and the file ``sys.executable`` has no name like ``python3``, a start raises a

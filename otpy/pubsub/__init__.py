@@ -90,7 +90,8 @@ def subscribe(pubsub: Name, topic: str) -> None:
     """Subscribe the calling process to a topic, until the process unsubscribes or ends.
 
     Each broadcast arrives as a plain message, without its topic, so a server gets it in
-    ``handle_info``. Subscribing a second time has no effect.
+    ``handle_info``. Subscribing a second time has no effect. The subscription survives a crash
+    of the ``PubSub`` process.
 
     Raises ``NotRegistered`` if this node has no ``PubSub`` of that name, and ``BadArgument`` for an
     invalid argument. In Elixir, this is ``Phoenix.PubSub.subscribe/2``.

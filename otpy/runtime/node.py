@@ -86,6 +86,9 @@ class Node:
     ``green_limit=float("inf")`` a blocking process is never ended, and with ``watchdog=False`` it
     is not reported either.
 
+    Supervisors, timers and otpy's name servers run on other threads, so they keep working while a
+    green process blocks.
+
     **Orphans** are threads that run on after their process has ended; ``node.orphans`` lists them.
     If an orphan still computes after ``orphan_grace`` seconds, otpy raises ``ProcessExit`` in it,
     once. otpy never interrupts a thread that the process has only borrowed: the main thread, an

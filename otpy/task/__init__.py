@@ -61,8 +61,10 @@ assert gen_server.receive_response(asked) == ("reply", 30)
 
 The last lines send a request and stop the server right away, and the reply still arrives.
 ``terminate`` monitors each task, and returns only when it has received a ``Down`` message for all
-of them. Because the server traps exits, the end of a task also arrives as a message, which
-``handle_info`` ignores.
+of them.
+
+If a task is interrupted all the same, a caller that has used ``wait=True`` or ``horde.call`` gets
+``MaybeHandled``.
 
 In a deploy, the tasks must finish within the server's time to stop. In a durable server, use a
 saved task (``horde.start_task``) instead, which runs again if it is interrupted.

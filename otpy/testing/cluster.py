@@ -101,6 +101,14 @@ class Cluster:
 
     Raises ``BadArgument``, and ``NotSendable`` for an option that cannot reach the nodes.
 
+    You cannot add a node to a running cluster. If a node should join late, create the cluster with
+    that node and call ``c.stop("c")`` first. Later, ``c.restart("c")`` brings it back, and
+    ``c.start("c", children)`` starts your children on it.
+
+    Each ``call`` runs in a new process, which ends when the function returns. A supervision tree, a
+    subscription or an ETS table that you create in the function is therefore gone afterwards. The
+    nodes look functions up by name, so define them at the top level, and not as lambdas.
+
     The functions that nodes run must be in a module that they can import, not in a script. The
     nodes end with the program that started them, even after ``kill -9``. The namespaces of "netns"
     disappear with them, and the machine's own network is not changed.
@@ -384,6 +392,8 @@ class Cluster:
         A node in none of the groups still sees all nodes. Cuts accumulate until ``heal``. They also
         apply to nodes that are paused or restarted meanwhile. The method returns when no connection
         crosses the cut ("mesh"), or no packet does ("netns"). Raises ``BadArgument``.
+
+        To heal only a part of a split, call ``heal`` and then make the remaining cuts again.
         """
         groups = [[self.name(node) for node in _side(side)] for side in sides]
         everyone = [name for group in groups for name in group]

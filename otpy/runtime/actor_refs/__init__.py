@@ -32,7 +32,7 @@ def actor_ref(pid: Pid | str | type, *, node: "Node | None" = None) -> "pykka.Ac
     no process has the name, ``tell``, ``ask`` and the calls of a proxy raise ``ActorDeadError`` at
     once, and ``stop`` returns False. ``actor_stopped`` is set then, and ``actor_class`` is the
     class that the reference has last seen. The reference is not equal to the one in
-    ``pykka.ActorRegistry``, and has a URN of its own.
+    ``pykka.ActorRegistry``, and has a URN and a text of its own.
 
     **A Pykka actor** that runs as a ``pykka_child`` behaves as Pykka documents it. While its
     ``__init__`` runs, messages wait in its mailbox. A proxy that you make then may not know yet
@@ -46,6 +46,33 @@ def actor_ref(pid: Pid | str | type, *, node: "Node | None" = None) -> "pykka.Ac
     server crashes, and ``WouldBlockLoop`` if it waits for the reply in a coroutine without
     ``await``. Its ``actor_class`` is its own class, but it is not in ``pykka.ActorRegistry``.
     A process that is not a server has no proxy.
+
+    Your own callback can pass a ``ProxyCall`` on, because on ``self`` a request method is an
+    ordinary method::
+
+        from pykka.messages import ProxyCall
+
+        from otpy import GenServer, gen_server, process, supervisor
+
+        class Counter(GenServer, name="counter"):
+            @gen_server.request
+            def add(self, numbers, number):
+                numbers.append(number)
+                return sum(numbers)
+
+            def handle_info(self, message, numbers):
+                match message:
+                    case ProxyCall(("add",), args, kwargs):
+                        self.add(numbers, *args, **kwargs)
+                    case "reset":
+                        numbers.clear()
+
+        tree = supervisor.start_link([(Counter, [])])
+        counter = process.actor_ref("counter")
+        counter.tell("reset")
+        counter.proxy().add.defer(2)
+        assert counter.proxy().add(3).get() == 5
+        supervisor.stop(tree)
 
     The process is looked for on ``node``, which defaults to the current process's node, else to the
     default node. Outside a process, as at the top level of a module, you can make a reference from

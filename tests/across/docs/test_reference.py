@@ -8,6 +8,7 @@ import pytest
 from otpy import (
     Backoff,
     GenServer,
+    actor_ref,
     application,
     consumer_supervisor,
     counters,
@@ -48,6 +49,7 @@ def test_the_example_of_a_docstring_runs(value, own_cluster):
 @pytest.mark.parametrize(
     "value",
     [
+        actor_ref,
         application,
         consumer_supervisor,
         counters,
