@@ -8,7 +8,7 @@ put ``await aio.`` in front of it::
 
 The functions of ``gen_server``, ``process`` and ``node`` also have short names, such as
 ``await aio.call(...)``. Call a function that does not wait, such as ``gen_server.cast``, as you
-would anywhere else.
+would anywhere else. If the receiver's mailbox may be full, send with ``sending``.
 
 ## When an asyncio task becomes a process
 
@@ -65,7 +65,11 @@ Among the callbacks of an async server, ``terminate`` may be async too, but ``co
 
 A task from ``asyncio.create_task`` does not end with the server that has created it. If it still
 runs a second after the server has crashed or was killed, the log warns you, once for each class.
-Use ``task.start_link`` for work that belongs to the server.
+otpy does not cancel the task, because it might belong to a client that other code shares. Nor does
+the server notice if the task raises. Use ``task.start_link`` for work that belongs to the server.
+
+If a server does not close its client in ``terminate``, the client's tasks keep running when the
+program stops. ``otpy.run`` waits for them until its deadline, and then cancels them with a warning.
 
 If your server opens a port with ``asyncio.start_server``, the handlers are ordinary asyncio tasks,
 so killing the server leaves its connections running. To avoid that, let the handler cast each

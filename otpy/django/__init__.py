@@ -44,12 +44,31 @@ it runs, so limit such tasks with ``concurrency``.
 ``ATOMIC_REQUESTS``, your view holds the database's lock, so a direct ``cron.add`` would wait for
 that lock and fail after 5 seconds.
 
+## Leaders
+
+If several writes of a leader belong together, put them into ``transaction.atomic()``, as you would
+in a view. To fence your cron jobs too, give ``Cron`` the option
+``election=DatabaseElection("cron")``. If a worker freezes inside ``slot.transaction()``, the
+transaction keeps its locks, as it would in a view.
+
+You can elect a management command by running it in an isolated ``Task``. Its successor has to
+import your project first, which lengthens a takeover. A command without a handler for its stop
+signal is interrupted by an exception, so the work that is under way may be lost or done twice.
+
+To try a takeover, freeze the leader with ``kill -STOP``. For example, the node
+``web-3ffadd-16506.7`` runs in the OS process 16506. Watch the log, because ``otpy ls`` waits for a
+frozen worker, and gunicorn kills that worker after 30 seconds. Use PostgreSQL for this, because a
+program that freezes during a write to SQLite keeps the whole file locked.
+
 ## In tests
 
 In a test with ``@pytest.mark.django_db(transaction=True)``, otpy keeps cron's ledger and the states
 of durable servers in the test database, even if your children name another database by URL. Each
 test begins with an empty ledger and no saved states. ``DatabaseElection`` uses the test database
 too, and ``election.in_database`` is held in memory. Other elections are not redirected.
+
+With SQLite, give the test database a file. In an in-memory database, a thread fails instead of
+waiting for another thread's lock.
 
 The nodes of the fixtures ``cluster`` and ``drill`` are programs of their own, which read your
 settings anew. So call ``django.setup()`` in the test's module, above the imports of your models.

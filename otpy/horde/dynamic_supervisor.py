@@ -16,6 +16,12 @@ sides run all children. When the split heals, the horde stops the copy of each c
 first, and logs how many it has stopped. These stops do not count as restarts. The replacements
 remain, so the originals lose their state. The same happens when a frozen node returns.
 
+**A quorum.** If two copies of a child would do harm, give the horde ``quorum=[...]`` with a fixed
+list of your nodes' names. Children then run only on the side that has a majority of those nodes. A
+frozen node cannot stop its children even with a quorum, so they may run for a moment when it wakes
+up. If even that would do damage, give the job an election, and protect its writes with
+``election.fence`` or a fencing token.
+
 **Failures.** Only a failure of a child's very first start is raised in the caller. If a later start
 fails, or if the child crashes more than ``max_restarts`` times in ``max_seconds``, the horde
 restarts the child after growing pauses.
@@ -331,6 +337,10 @@ def child_spec(**options: Unpack[HordeOptions]) -> ChildSpec:
     children. Requests to those servers wait meanwhile. A frozen node counts as unreachable only
     after the node option ``net_ticktime``, which is 10 seconds by default. Until then, some calls
     to healthy nodes wait too, because the frozen node knows where their servers run.
+
+    Calls to new keys can wait too, because the nodes have divided all possible keys between them.
+    For example, about half of them wait if one of two hosts is lost. So keep the timeouts of your
+    calls well above ``takeover_after``.
 
     A horde with a ``store`` skips this wait if another node on the same host has seen that the lost
     node's OS process has ended, as after a ``kill -9`` of one web worker. That needs Linux 5.3 or

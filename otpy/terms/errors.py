@@ -517,6 +517,10 @@ class NotSendable(OtpyError, TypeError):
     Nothing has been sent. Replace that value with plain data, or teach otpy its type with
     ``register_type``. The following details concern values that can be sent:
 
+    - A message does not preserve the identity of objects. For example, ``[item, item]`` arrives as
+      two separate items, and a list that contains itself cannot be sent.
+    - An instance arrives with all its attributes, even those that its class does not declare as
+      fields. otpy does not run ``__init__`` or validators again, and it ignores ``__getstate__``.
     - A ``msgspec.Struct`` is rebuilt by its constructor, so its ``__post_init__`` runs again. The
       fields then get the sent values back, so ``__post_init__`` must not change those values in
       place.

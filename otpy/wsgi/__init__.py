@@ -51,8 +51,14 @@ class Lifespan:
 
     **Failures.** If the tree fails, the worker keeps serving, and tries again after pauses of up to
     10 s. Each attempt starts all children, including an ``election.once``. Use ``tree_runs`` in
-    your readiness check to notice this. If the tree had to start on a local node, it restarts once
-    the worker can join the cluster.
+    your readiness check to notice this. Meanwhile, calls to the worker's own servers raise
+    ``CallExit``, and the worker reports ``worker_tree``.
+
+    A worker that cannot join its cluster reports ``worker_node``. If it cannot use its cookie, its
+    address or one of its folders, the tree runs on a local node, and restarts once the worker can
+    join the cluster. For example, that happens if the web server's account has no home directory
+    for the cookie, or if a sandbox forbids sockets of the family ``AF_NETLINK``, without which a
+    node cannot listen.
 
     **Stopping.** The tree must stop within ``shutdown`` seconds, 25 by default. The worker serves
     no requests in that time, which matters if gunicorn recycles it because of ``--max-requests``.
@@ -105,7 +111,8 @@ def tree_runs() -> bool:
 
     Call this in your readiness view, with either ``Lifespan`` or Django. It never waits. The result
     is False wherever no children are started, for example in a test or a command. It stays True
-    while the supervisor keeps restarting a child, such as a job whose tick always crashes.
+    while the supervisor keeps restarting a child, such as a job whose tick always crashes. Nor
+    does it notice a migration that you have forgotten to apply.
     """
     if WORKER.host is None:
         _warn_of_missing_app()

@@ -64,15 +64,27 @@ def formerly(
     factories must be deterministic. A class in a key is written under its oldest name, and its
     flags must keep their bits.
 
+    If you declare the former name of a durable server's class only in a later deploy, the old
+    states come back, but the changes that were made in between are hidden. If the class has a
+    ``horde.Row``, those changes have also overwritten rows in your table, so run
+    ``horde.refresh_rows``.
+
     In Raft, and in the hand-off or specification of a horde's child, an older reader accepts an
     unknown field only if it has its default. That default must be certain to be always the same,
     and take at most 200 bytes: a constant, a built-in factory, a lambda of built-in containers such
     as ``lambda: deque(maxlen=3)``, or a data class with such defaults. In place of any other, such
     as ``uuid4``, begin with None.
 
-    If a node cannot read a value, other messages and the connection are not affected. A call fails
-    with the reason ``("unreadable", why)``. A horde, a presence or a stage skips the value, or
-    holds it back until it can be read. A Raft member stops and says why.
+    If an unknown field has another value, a durable server does not start on the older node, and
+    its caller gets ``StartError``. A server that moves with its state waits for a newer node, and a
+    Raft member stops.
+
+    The usual reason why a node cannot read a value is that it has not imported one of its classes.
+    A ``lazy import`` counts only once you have used it. The error names the class and the field,
+    and other messages and the connection are not affected. A call fails with the reason
+    ``("unreadable", why)``, and a plain message or a cast is dropped and logged. A horde, a
+    presence or a stage skips the value, or holds it back until it can be read. A Raft member stops
+    and says why.
 
     An unreadable value that otpy keeps is read again once its module has been imported. If it is
     the result of a remote task or an exit reason, the reason becomes ``("unreadable", why)``.

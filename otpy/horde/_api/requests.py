@@ -134,6 +134,9 @@ def call(
     is copied only if it contains an object of the server's class or module, such as a constant
     list. Then the whole state is copied; see ``handed_over`` for how to give it to a listener.
 
+    Only the state from ``init`` is copied in this way. So if a request resets the state to a
+    constant, copy that constant yourself, with ``copy.deepcopy``.
+
     **Errors.** The call raises ``MaybeHandled`` if the process may have taken the request, and then
     crashed, lost its connection or did not reply within ``timeout``. That includes a server that
     moves while it still owes you a later reply. After all other errors of otpy, the request was not

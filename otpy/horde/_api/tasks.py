@@ -299,8 +299,11 @@ def cancel_task(id: str | None) -> bool:
 def task_id() -> str:
     """Return the id of the saved task that calls this, which is the same in all of its attempts.
 
-    Give it to other services as an idempotency key. A key that you make from your own data, such as
-    the number of an order, is safer still, because it also covers a second task for the same order.
+    You can call this in any code that the task runs, such as the tool of an agent.
+
+    Give the id to other services as an idempotency key. A key that you make from your own data,
+    such as the number of an order, is safer still, because it also covers a second task for the
+    same order.
 
     If ``then``, ``on_error``, a timer or a request from ``tell`` has started the task, the id even
     survives the restore of an earlier backup. That step then runs again, and the same function with

@@ -42,6 +42,15 @@ class Row:
       keys that would otherwise share a row. If the field reads a str as a date or a UUID, always
       spell the key in its standard form.
 
+    **Constraints are not validation.** Requests that arrive together share one save, so the
+    database sees only the last of their states. For example, refuse a negative price in your
+    request method, and treat ``CHECK (cents > 0)`` as a last safeguard.
+
+    **In a deploy** that adds the ``Row``, a node with the old code still saves states without their
+    rows, so run ``refresh_rows`` afterwards. Migrate the table before any node starts with the new
+    code. A new node runs its share of the servers even before it gets web traffic, so a missing
+    column makes calls fail on your old hosts too.
+
     **Other fields** get the model's defaults when the row is inserted, and are yours from then on.
     A default that is a function also runs once each time that a server whose row exists gets a new
     process. ``save()``, its signals, validators, ``auto_now`` and ``onupdate`` play no part in an
@@ -52,7 +61,8 @@ class Row:
     **With SQLAlchemy**, otpy uses neither your engine nor instances of your class. So the
     ``default_factory`` of a mapped dataclass is ignored, and its column silently gets NULL; use
     ``insert_default`` instead. ``version_id_col`` and the engine's ``json_serializer`` are ignored
-    too, and ``HSTORE`` takes no dict.
+    too, and ``HSTORE`` takes no dict. ``store=`` accepts SQLAlchemy's form of the URL,
+    ``postgresql+psycopg://...``, so you need only one setting.
 
     **With Django**, a router does not decide where the row goes. If it sends the model to another
     database than that of the horde's ``DatabaseStore``, a warning names both aliases.
@@ -79,7 +89,7 @@ class Row:
       caller gets ``MaybeHandled``, and the server goes on from its last saved state. An alarm or a
       task's ``then`` is tried again. With a ``save_interval``, a violated constraint loses all
       changes since the last save. A call with an id, or one attempt of a ``tell``, runs its method
-      up to four times before it fails.
+      up to four times before it fails. A key that is too long for its column is rejected too.
     - While another transaction has locked the row, the server keeps trying and its replies wait.
       After about a second, the node reports this as ``horde_store``. If the lock is on the whole
       table, or on a row that yours refers to, MySQL can also delay other saves by a second or two.

@@ -137,6 +137,12 @@ def task_options(
     While a horde waits for the function, it begins no further task on this node. So the function
     must not wait for the result of another saved task, or it will run out of time and begin again.
 
+    otpy logs every failed attempt as a warning, with its traceback. If a failure is too ordinary
+    for that, such as a declined card, catch the exception and return a result that says so.
+
+    A ``concurrency`` below the horde's ``max_running_tasks`` also leaves room for other functions.
+    For example, your payments go on while the mail server hangs.
+
     The policies see the number of the attempt, its outcome and the time since the first attempt.
     That time leaves out the task's waits for a turn on its present node. A policy may be async, as
     those of ``tenacity.asyncio`` are, but must not block.
