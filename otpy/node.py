@@ -6,7 +6,9 @@ same name. To create a node, use ``otpy.start_node``.
 
 ## Sessions
 
-The connection between two nodes is called a *session*, and always ends in both directions at once.
+The connection between two nodes is called a *session*. When it begins, each node logs at the level
+``INFO`` that the other "is up". A session always ends in both directions at once.
+
 If a node falls silent, the session ends after three quarters of ``net_ticktime`` at the earliest.
 If your own program was suspended, it first reads what has arrived in the meantime.
 
@@ -122,6 +124,22 @@ one host, use ``otpy.testing.Cluster``, or connect the nodes through a proxy.
 
 With ``OTPY_CLUSTER`` or ``cluster=``, each node keeps a row in the table ``otpy_nodes``.
 
+otpy never reads ``DATABASE_URL`` unless you pass it. A node does not start if ``OTPY_CLUSTER`` is
+empty or malformed, or if the database refuses its password or its privileges. WSGI and Django
+workers keep serving if the database refuses them, but a malformed setting fails there too, when the
+web server loads your application.
+
+Each node renews its row every 3 seconds, which keeps a serverless database from scaling to zero.
+The row has only the node's public key, while the secret key stays in memory. So a staging system
+that runs on a copy of the database cannot join production. A cluster's name, on the other hand, is
+no security boundary, because any application with access to the table can use any name.
+
+A new node normally connects to the listed nodes in a fraction of a second. If one does not answer,
+for example because its host has just lost power, the start goes on after at most 15 seconds (the
+option ``sync_nodes_timeout``). A development server that has production's URL but cannot connect
+delays each start in the same way, and makes production report ``cluster_apart``. A node that loses
+its row stays in the cluster.
+
 A killed node leaves its row behind for ten minutes, so a crash loop can leave hundreds of rows. You
 do not have to delete them. A new node dials the rows that were renewed in the last 10 seconds, a
 few at a time, but only a few of the older rows. One running node is enough, because it names all
@@ -147,6 +165,21 @@ a shell or a notebook open during a deploy. The script just does not see the glo
 that it cannot reach. However, once a script competes for a global name, or runs a horde or
 presence, the others treat it like any service.
 
+## Addresses
+
+The address that a node listens on, and publishes in ``otpy_nodes``, is the first of these that
+applies:
+
+1. the address that you give in ``OTPY_HOST``, in ``host=``, or after the ``@`` of the node's name;
+2. ``FLY_PRIVATE_IP``, which Fly.io sets;
+3. the address from which it connects to the database;
+4. the address of the host's default route, if the database or pooler is on loopback or a Unix
+   socket.
+
+A node keeps its address for as long as it runs, so restart the node if its host gets a new one, for
+example from DHCP. Until then, the node goes on publishing the old address, at which the others
+cannot reach it.
+
 ## Expelling a node
 
 Deleting a node's row from ``otpy_nodes`` does not expel it, because the node writes the row again
@@ -157,6 +190,25 @@ and its peers remember its key. If you cannot simply stop the node:
 2. Stop all your nodes. A rolling restart is not enough, because the old nodes would pass the key
    on to the new ones.
 3. Run ``DELETE FROM otpy_nodes``, and start the nodes with the new URL.
+
+## Stopping a node
+
+[The guide](../deploy.md#stopping) describes a graceful stop, and has the deadlines of services and
+web workers. The other ways to start a node have these:
+
+- ``otpy.django.connected`` allows 5 seconds, which you cannot change.
+- A node from ``peer.start_link`` gets 5 seconds in ``peer.stop``, unless you pass ``shutdown=``.
+- A node that started on the first use of otpy gives its durable servers up to 8 seconds to save.
+
+From the stop signal on, even during ``--drain``, a program begins no cron job and [takes over no
+leadership](otpy.election.md#while-a-program-stops).
+
+The stop waits for saved tasks only until they have ended. If it cuts one short, no work is lost,
+because the task runs again on the next node. So the exit code stays 0, and the log normally names
+the task only at the level ``INFO``.
+
+On Linux, you will see ``otpy run`` twice in ``ps``. One of the two OS processes runs your code, and
+the other enforces the deadline even if your code is stuck in C.
 """
 
 from collections.abc import Iterable, Sequence

@@ -50,6 +50,22 @@ configuration does not name. That would hide all crashes from you, so otpy's log
 warnings and errors, and drop only the lower levels. Under ``otpy run``, they keep the level that
 they had. If you do want to silence otpy, set a level on the logger ``otpy``, call
 ``logging.disable``, or set ``disabled`` on one of otpy's loggers yourself.
+
+## systemd's journal
+
+Under systemd, ``otpy run``, ``otpy.run`` and ``otpy lead`` put a prefix such as ``<3>`` before each
+warning and error. The journal takes the priority from that prefix, and removes it unless the unit
+has ``SyslogLevelPrefix=no``. Output to any other place gets no prefix.
+
+Only otpy's own log handler adds the prefix. In a web worker, or if you replace that handler, every
+record has the priority "info". To get priorities there, use the log handler of the package
+``systemd-python``. The output of the program that ``otpy lead`` runs has the priority "info" too,
+so run ``journalctl`` without ``-p`` to see why that program has failed.
+
+When systemd's watchdog aborts a program, one line names the place where it hangs. If several
+threads are in your code, the line lists each place, the likeliest first. The line comes from the
+command's second OS process, which the function ``otpy.run`` lacks. So if a script hangs or dies of
+a signal, look for the stacks of its threads instead, which have the priority "info".
 """
 
 from collections.abc import Callable

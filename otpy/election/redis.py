@@ -115,6 +115,9 @@ class Redis(ServerElection):
     that drains the queue still runs, and another node can take over. Redis 8 also refuses new
     subscriptions while it is full. A candidate that connects in that time polls instead, and takes
     over a second or two later than usual.
+
+    ``Cron`` does not go on in a full Redis: it starts no job, and ``cron.add`` raises
+    ``StoreError``. All of otpy's keys begin with ``otpy:``, and never expire.
     """
 
     url: Url = field(repr=False)  # it may have a password

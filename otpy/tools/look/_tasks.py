@@ -70,6 +70,7 @@ defines format_status.
 
 A discarded task gets neither then nor on_error, and it may already have had its effect. If a task
 has its result, --retry repeats only then or on_error. A timer that is retried fires at once.
+Given by its id, a task that is pausing or scheduled for later also starts at once.
 --fail refuses a task that is running or has succeeded, and a request that may have been handled.
 If a task has no on_error, --fail keeps it as a failed task.
 

@@ -38,6 +38,9 @@ With OTPY_CLUSTER, the command uses the nodes that are listed in that database, 
 OTPY_CLUSTER_NAME. They connect back to the command: at OTPY_HOST, and at the first free port
 above OTPY_PORT, if these are set.
 
+Nodes that share only an election's store do not see each other. On such a follower, otpy ls
+lists no leader, and otpy names says that the holder is elsewhere.
+
 --json prints {"version": 1, "at": ..., "nodes": [...], "items": [...]}, where "nodes" has the
 error of each node that did not answer. Unknown values are null, and later versions only add
 keys. Live commands print one object per line instead. On a terminal, lists are cut to fit; a

@@ -23,7 +23,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "expression",
         metavar="EXPRESSION",
-        help="it can use the modules loaded there by name, and the Node as node",
+        help="one expression, not a statement; it can use the modules loaded there by their full "
+        "names, and the Node as node; print writes to the node's output",
     )
 
 
