@@ -96,6 +96,11 @@ class Command(
     with the pid of each that it could not kill. A program that dies of SIGSEGV, SIGBUS, SIGILL,
     SIGFPE or SIGABRT during its stop gets a warning, and an exit code other than 0 a line at INFO.
 
+    On macOS, otpy finds a program's descendants only by their process group. So a helper that
+    leaves the group, as a daemon does, gets no stop signal and is not killed, and the log does not
+    name the processes that survive. If otpy's own helper processes are killed together with the
+    node, your program keeps running.
+
     To compute the command, override the class method ``run``, and pass the list to ``super().run``.
     That method runs in the node, and not in an OS process of its own.
 
@@ -109,6 +114,26 @@ class Command(
     node is frozen, the signal comes that long before the expiry. Without a lease, as under ``Pg``
     or a ``Global`` without a quorum, the program is killed with its node, because its successor may
     begin at once.
+
+    **What can survive.** In these cases, a program may go on beside its successor:
+
+    - ``sudo`` and ``docker run`` pass SIGTERM on, but not SIGKILL. So run otpy inside them, as in
+      ``sudo -u shop --preserve-env=OTPY_ELECTION otpy lead ...``. The log cannot name a process
+      that a daemon such as Docker or tmux has started on your program's behalf.
+    - If a whole machine or container is paused for longer than the lease, its program wakes up with
+      it, and works until otpy notices; see ``otpy.Lease.valid``. The program also runs on if you
+      freeze all of otpy's OS processes, including the helper that enforces the lease.
+    - If all of otpy's OS processes are killed at once, Linux kills your program too, but the
+      programs that it has started survive. So let a shell script start its program with ``exec``.
+      In a container or a systemd service nothing survives, because the platform ends the rest.
+
+    **What can cut a job short.** All programs of a pipeline get the stop signal together. In
+    ``job | logger``, the logger exits first, and the job dies of SIGPIPE if it prints during its
+    clean-up. Let such a job write to a file instead.
+
+    systemd sends SIGTERM to every process of a service, unless you set ``KillMode=mixed``. Your
+    program then gets the signal twice, and its helpers get it too, so a Celery worker loses the job
+    that it is running.
 
     **Surroundings.** The program writes to the node's standard output and error, and its input is
     empty. It inherits no other descriptor, and no blocked or ignored signal. It does not get the

@@ -106,7 +106,7 @@ def add(
 
     **Replacing an entry.** If the name exists already, the new entry replaces the old. A paused
     entry stays paused. If the schedule is the same, the next run does not move, so you can safely
-    repeat a call.
+    repeat a call, for example after a ``StoreError``. A job can call ``cron.add`` too.
 
     A slot that has begun keeps its old job, arguments and options, even for its retries. So does a
     slot from ``run_now``. Other slots that are waiting are skipped if you change the schedule. If

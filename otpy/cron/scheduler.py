@@ -125,13 +125,16 @@ class Cron(GenServer["Scheduler"]):
     function that returns the URL for each connection. Several applications can share a ledger if
     their entries have different names.
 
+    ``Cron`` creates its tables at the first start. If your program's database role may not create
+    tables, ``otpy cron sql MODULE:NAME`` prints the statements for an administrator to run.
+
     The ledger's clock decides when a slot is due. That is the clock of the database server, of the
     host for SQLite, or of the leader for Raft.
 
     - *The default ledger* is the SQLite file ``~/.otpy/cron/FOLDER-NUMBER.db``, which the log names
       at the start. A user's programs share the file if they import their jobs from the same folder.
       Set ``ledger`` yourself if each release has a new folder, or if there is no writable home
-      directory.
+      directory. To reach this file, run ``otpy cron`` on your service's host and as its user.
     - *SQLite.* A ``Path`` also names an SQLite file. otpy leaves the file's header and journal mode
       alone. Rows have no checksums, so otpy notices only some kinds of damage.
     - *PostgreSQL.* libpq's form ``host=db dbname=shop`` works too. If the URL names several hosts,
@@ -162,6 +165,8 @@ class Cron(GenServer["Scheduler"]):
     - If the ledger is unreachable for all nodes, no job is killed. Afterwards each node has
       ``claim_time``, and at least 8 seconds, to renew its claims. A node that has just started
       waits up to 8 seconds before it treats another node as dead.
+    - If only one node loses the ledger for longer than ``claim_time``, the others treat it as dead.
+      They start its "at_least_once" jobs again, so one slot can then be running on two nodes.
     - A node that was treated as dead may come back. It then kills the jobs whose slots it has lost.
       If a job has ended meanwhile and its slot is marked "interrupted", the node records the real
       outcome. A node that is stopping kills only the jobs that another node has started again.
@@ -171,6 +176,7 @@ class Cron(GenServer["Scheduler"]):
       program inside a transaction, no job starts until that program continues or is killed. On
       Linux, the problem that the other nodes report names the frozen program's process id.
     - If the answer to a commit is lost, the node looks up the outcome, so a claimed slot runs once.
+    - If a failover of the database loses the latest commits, a slot can run again.
     - If the ledger is dropped, emptied or restored from a backup, running nodes log a warning, and
       write their crontabs, pauses and running jobs again. Stored entries, the history and waiting
       slots are lost. If no node is running, a deleted ledger looks like a first start.
@@ -179,6 +185,7 @@ class Cron(GenServer["Scheduler"]):
     still run, and each entry's ``promise`` decides whether the slot is repeated. A killed job whose
     thread is blocked lives on until the program exits, so it may overlap the entry's next slot.
 
+    - The log names each job that had to be killed.
     - If you change an entry's schedule, the newest crontab applies on all nodes, even if an old
       node restarts. After a rollback, the old schedule applies again once the last new node has
       stopped. Slots of the old schedule that passed before the rollback are skipped with a warning.

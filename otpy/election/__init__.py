@@ -12,6 +12,11 @@ otpy starts a child with ``election=`` when its node is elected, and stops it wh
 The children that follow an elected child in your list start without waiting for it, because it may
 never run on their node.
 
+At the end of the term, a coroutine is cancelled, but the asyncio tasks that it has created are not.
+A plain function ends the next time it waits in one of otpy's functions, such as ``process.sleep``.
+If the child ends by itself, so does the term, and the supervisor applies the child's ``restart``
+and ``backoff`` as usual.
+
 The child can get its lease from ``election.lease()``, and give up the leadership with
 ``election.resign()``. So can every process that the child starts with a link.
 
@@ -109,6 +114,25 @@ later, the store keeps the record until 12:00:11, but the leader relies on it on
 the latest. So ``lease.valid()`` turns false before the store lets anybody else lead, even if the
 store no longer answers. This relies on the leader's clock, which must run at most 2% slower than
 the store's. See ``otpy.Lease.valid`` for a pause that stops it.
+
+## Choosing a ttl
+
+With ``ttl=1``, which is the minimum, another node takes over in about a second, whether the leader
+was killed, frozen or cut off. In return, a healthy leader loses its term whenever a call holds the
+GIL, or the database stops answering, for most of a second. A short lease also leaves less time for
+the old leader's last commit to finish, so use it only with ``election.fence`` or a fencing token.
+
+If your leader should instead keep its term through a restart of the database, choose a ``ttl`` well
+above the time of that restart. Django's ``DatabaseElection`` takes ``ttl=`` too, and ``otpy lead``
+takes ``--ttl``.
+
+## Checking the token yourself
+
+Where ``election.fence`` does not apply, keep the highest ``lease.token`` in a row, and update that
+row first in each transaction. A leader that freezes then keeps the row locked, so have the database
+end idle transactions. In PostgreSQL, set ``idle_in_transaction_session_timeout``. In MySQL, send
+``SET SESSION wait_timeout = 10`` instead. MySQL then also closes the connection while it is idle in
+your pool, so create SQLAlchemy's engine with ``pool_pre_ping=True``.
 
 ## Servers and credentials
 

@@ -20,9 +20,18 @@ you create a plain ``Node`` instead, call ``global_.start``.
   once for each conflict, on that older node. Only that node must have imported the function.
 - While a name is held with a quorum, a registration without a quorum is refused, and vice versa. A
   standby waits for either kind of holder. If the two sides of a split register the name in
-  different ways, both holders stay, and ``whereis_name`` returns the holder of the lease.
+  different ways, both holders stay, and ``whereis_name`` returns the holder of the lease. So
+  define a name with a quorum once, and import it everywhere.
 
 A text such as ``global:sync/0`` in this module names the function's counterpart in Erlang.
+
+## Standbys
+
+A supervised child whose ``Global`` name is taken waits as a *standby*. It has a pid, but runs
+``init`` only when it takes over, so a mistake in ``init`` does not stop a deploy. Neither taking
+over nor losing the name counts towards the supervisor's limit on restarts. Supervisors, pools,
+stages and state machines can be standbys, as well as servers. A node that starts two classes with
+the same name or election logs a warning that names them.
 
 ## What a lease guarantees
 

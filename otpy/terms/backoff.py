@@ -37,7 +37,8 @@ class Backoff(DataClass, frozen=True):
       default is ``longest``.
     - ``at_start=True`` lets the supervisor start even if the child's first start fails, and tries
       the child again later. By default the supervisor's start fails too, so that a wrong
-      configuration stops a deploy.
+      configuration stops a deploy. The option does not help a node that needs the database to join
+      its cluster.
     - ``wait`` is one of tenacity's policies, such as ``wait_incrementing()``, which then decides
       the pauses. A policy cannot be sent to another node.
 

@@ -26,6 +26,10 @@ def fence(database: object) -> None:
     or holds a lock. The former leader gets ``LeaseLost``. With SQLite, the fence only checks the
     lease before each statement and commit, so that the same program runs in development.
 
+    The fence needs no table or server setting, and works behind a pooler such as PgBouncer. It
+    relies on the database's record of the election, so a failover that loses commits may let a
+    former leader write again.
+
     ``database`` is one of these:
 
     - An engine of SQLAlchemy, blocking or async, with the driver psycopg, psycopg2 or asyncpg. One
@@ -51,6 +55,10 @@ def fence(database: object) -> None:
     followers, plain threads, processes without a link, and the function of ``election.once``. If a
     leader is elected in another way, such as by ``Global`` or ``Etcd``, you get one warning.
 
+    Nor does the fence cover the threads of ``loop.run_in_executor``, a task on another node, or a
+    server that a ``Leader`` has started in ``init``. The same goes for your job's own code if you
+    call it directly, as from a shell.
+
     Cron jobs, durable servers and saved tasks are not fenced either, because they run outside any
     term. To fence cron jobs, start ``Cron`` as a child with ``election=``. In a durable server,
     keep the data in the state or in a ``horde.Row``, or write it from a saved task. In a saved
@@ -61,7 +69,9 @@ def fence(database: object) -> None:
     and you get one warning for that process. otpy recognizes a write by the keyword ``INSERT``,
     ``UPDATE``, ``DELETE`` or ``MERGE``, so it misses a function or procedure that writes. There is
     no warning in ``surrendered`` or ``terminate``. Nor is there one while the process handles a
-    call or a cast, since you may want a follower to serve those.
+    call or a cast, since you may want a follower to serve those, or for a write through a plain
+    connection, which otpy cannot see. To poll only during a term, use ``every=``, or a linked task
+    that ``elected`` starts.
 
     **Statements.** The fence adds one statement to each transaction of a term, even if that only
     reads. With autocommit it also adds ``BEGIN`` and ``COMMIT``, so a procedure cannot commit by
@@ -75,13 +85,17 @@ def fence(database: object) -> None:
     With REPEATABLE READ or SERIALIZABLE, the fence's statement takes the snapshot, so a
     ``LOCK TABLE`` of yours comes after the snapshot. otpy does not see what you send through
     ``cursor.copy`` or the driver's own connection, nor a ``COMMIT`` inside a script of several
-    statements.
+    statements. So use ``cursor.copy`` and the driver's connection only in a transaction that has
+    already sent an ordinary statement.
 
     **Ended connections.** A new leader never ends the connections of another election, or those of
     its own successor. But PostgreSQL can end only a whole connection. If the old transaction
     finishes in the very instant in which otpy ends it, a pooler or your engine's pool may already
     have handed the connection to somebody else, such as a web request. That request then fails as
     with any broken connection.
+
+    An SQLAlchemy ``Session`` whose connection was ended is unusable until you roll it back, so open
+    a new one in each tick.
 
     **Rights.** Your application's role must be able to read ``otpy_elections``, and the election's
     role must be able to end your application's connections. Both hold if they are the same role.
