@@ -1,4 +1,4 @@
-"""The bots of ``docs/one-job.md`` never poll twice and lose no message, with the real aiogram."""
+"""The bots of ``existing-programs.md`` never poll twice and lose no message, with real aiogram."""
 
 import json
 import re
@@ -43,7 +43,7 @@ def telegram():
 @pytest.fixture
 def env(telegram, tmp_path, own_cluster):
     """The environment of the page's files, whose bot talks to the mock."""
-    page = (DOCS / "one-job.md").read_text()
+    page = (DOCS / "existing-programs.md").read_text()
     files = dict(re.findall(r"```python\n# (\w+)\.py\n(.*?)```", page, re.DOTALL))
     for name, more in {"echo": USE_THE_MOCK, "worker_bot": LIST_TASKS, "isolated_bot": ""}.items():
         (tmp_path / f"{name}.py").write_text(files[name] + more)

@@ -98,7 +98,8 @@ def test_a_frozen_job_commits_to_postgres_unless_cron_is_elected(
 ):
     models = re.search(r"(?s)# models.py\n(.*?)```", (DOCS / "one-job.md").read_text())[1]
     (tmp_path / "models.py").write_text(models)
-    program = re.search(r"(?s)# fenced.py\n(.*?)```", PAGE)[1].replace("options = {", FREEZE)
+    page = (DOCS / "cron-writes.md").read_text()
+    program = re.search(r"(?s)# fenced.py\n(.*?)```", page)[1].replace("options = {", FREEZE)
     program = program.replace('"0 * * * *", bill', '"0 3 29 2 *", bill_and_tell')
     if not is_elected:
         program += "children = [(Cron, options)]"

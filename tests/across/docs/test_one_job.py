@@ -1,4 +1,4 @@
-"""The programs of ``docs/one-job.md`` do what the page says."""
+"""The programs of ``one-job.md`` and ``existing-programs.md`` do what those pages say."""
 
 import os
 import re
@@ -20,6 +20,7 @@ from tests.helpers.programs import PYTHON
 from tests.helpers.terminal import Terminal
 
 PAGE = (DOCS / "one-job.md").read_text()
+EXISTING = DOCS / "existing-programs.md"
 
 
 def execute(url, statement):
@@ -27,8 +28,8 @@ def execute(url, statement):
         connection.execute(statement)
 
 
-def save(folder):
-    for name, text in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", PAGE, re.DOTALL):
+def save(folder, page=PAGE):
+    for name, text in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", page, re.DOTALL):
         (folder / name).write_text(text)
 
 
@@ -182,7 +183,7 @@ def stand_ins(tmp_path, own_cluster):
     return {**own_cluster, "PATH": path, "DATABASE_URL": "sqlite:///shop.db"}
 
 
-@pytest.mark.parametrize("page", [ROOT / "README.md", DOCS / "one-job.md"], ids=lambda x: x.name)
+@pytest.mark.parametrize("page", [ROOT / "README.md", EXISTING], ids=lambda x: x.name)
 def test_the_two_lines_run_a_program(page, tmp_path, stand_ins):
     lines = re.search(r"```sh\n(export OTPY_ELECTION.*?)```", page.read_text(), re.DOTALL)[1]
     with Terminal(["sh", "-c", lines], cwd=tmp_path, env=stand_ins, start_new_session=True) as one:
@@ -190,6 +191,6 @@ def test_the_two_lines_run_a_program(page, tmp_path, stand_ins):
 
 
 def test_the_camera_is_recorded(tmp_path, stand_ins):
-    save(tmp_path)
+    save(tmp_path, EXISTING.read_text())
     with OtpyRun(tmp_path, "cameras:children", "a", stand_ins | {"CAMERA_URL": "rtsp://door"}) as a:
         a.prints("leads 'camera'", "ffmpeg got -i rtsp://door")
