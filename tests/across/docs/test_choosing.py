@@ -7,11 +7,11 @@ from collections import defaultdict
 import pytest
 
 from tests.devtools.benchmarks.advisory_lock import Outcome, measure, table
-from tests.devtools.benchmarks.advisory_lock_ends import PAGE
+from tests.devtools.benchmarks.page import PAGE
 from tests.helpers.programs import TIMEOUT
 
 DOUBLES_A_NUMBER = {
-    ("the lock above", "freeze"): False,
+    ("the lock with timeouts of 5 s", "freeze"): False,
     ("the lock without timeouts", "`kill -9`"): False,
     ("a lock for each transaction", "closed connections"): False,
     ("the lock beside a pool", "silent network"): True,

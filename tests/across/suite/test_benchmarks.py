@@ -77,7 +77,7 @@ def test_a_run_goes_on_after_a_row_that_fails_and_saves_after_each(tmp_path, cap
 
 
 def benchmarks_of_the_speed_page():
-    """Return the page without its last section, whose figures come from the drills."""
+    """Return the page without its last sections, whose figures come from other commands."""
     return page.PAGE.read_text("utf-8").partition("## Tested sizes")[0]
 
 

@@ -1,4 +1,4 @@
-"""Take an advisory lock and otpy through the same faults, and print the table of choosing.md.
+"""Take an advisory lock and otpy through the same faults, and print the table of speed.md.
 
 Each trial starts two copies of a billing program, which reach PostgreSQL through a proxy each. The
 fault strikes the working copy between its read and its write, and lasts until the other copy has

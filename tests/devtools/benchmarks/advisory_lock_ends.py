@@ -91,7 +91,7 @@ def under_otpy(url: str, is_fenced: bool = True, ttl: float = TTL) -> None:
 
 
 VARIANTS: dict[str, Callable[[str], None]] = {
-    "the lock above": partial(under_lock, {}),
+    "the lock with timeouts of 5 s": partial(under_lock, {}),
     "the lock with timeouts of 1 s": partial(under_lock, SHORT_TIMEOUTS),
     "the lock without timeouts": partial(under_lock, {"'5s'": "0"}),
     "a lock for each transaction": partial(under_lock, {"advisory_": "advisory_xact_"}),

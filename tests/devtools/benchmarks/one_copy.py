@@ -257,7 +257,7 @@ def summary(outcomes: list[Outcome]) -> str:
 
 
 def table(results: list[tuple[Series, list[Outcome]]]) -> str:
-    """Return the table of choosing.md, from the series with a shell loop."""
+    """Return the table of speed.md, from the series with a shell loop."""
     lines = [f"| | {' | '.join(FAULTS)} | memory |", "|---" * (2 + len(FAULTS)) + "|"]
     for tool in (otpy_on("postgres"), *PEERS):
         found = {
