@@ -23,12 +23,18 @@ TABLES = {
 def alembic_filter(name: str | None, type_: str, parent_names: object = None) -> bool:
     """Hide otpy's tables from Alembic, whose ``--autogenerate`` would otherwise drop them.
 
-    Add it to ``run_migrations_online`` in ``env.py``::
+    From version 1.18 on, Alembic loads a plugin of otpy that does this for you. You need the filter
+    only with an older version, or if you give ``autogenerate_plugins=`` a list that leaves out
+    ``alembic.autogenerate.otpy``. Add it to ``run_migrations_online`` in ``env.py``::
 
         context.configure(..., include_name=otpy.alembic_filter)
 
     It returns False for exactly otpy's tables, in any schema. If you have an ``include_name``
     already, let it return False whenever this function does.
+
+    The plugin runs after your own filters, and does not hide a table for which you have a model
+    with the same schema and name. If it does not work with a later version of Alembic, it logs a
+    warning that tells you to add this filter.
 
     If one of the tables is dropped all the same, the node reports this as ``table_vanished`` until
     you restart it. The exception is the cluster's table ``otpy_nodes``, which the nodes simply
@@ -47,8 +53,9 @@ def report_vanished(table: str) -> None:
         return
     text = (
         f"{me.node.name}: the table {table} was dropped or emptied while in use; it held "
-        f"{TABLES[table]}. The likely cause is a migration: Alembic's autogenerate drops all of "
-        "otpy's tables unless env.py has include_name=otpy.alembic_filter. Restore them from a "
+        f"{TABLES[table]}. The likely cause is a migration: without otpy's plugin, which needs "
+        "Alembic 1.18, autogenerate drops all of otpy's tables unless env.py has "
+        "include_name=otpy.alembic_filter. Restore them from a "
         "backup if you need their rows; that undoes what was written since the backup, so work may "
         "be repeated. This problem lasts until the node restarts"
     )

@@ -122,7 +122,8 @@ def test_crons_tables_are_created_again_and_the_problem_stays(node, db, start_su
     assert vanished(node) == (set(CRON_TABLES) if is_first else {"otpy_cron_number"})
 
 
-def test_autogenerate_drops_only_the_users_tables(db, tmp_path):
+@pytest.mark.parametrize("has_filter", [False, True])
+def test_autogenerate_drops_only_the_users_tables(db, tmp_path, has_filter):
     def alembic(*words):
         preload = ("alembic.config", "psycopg", "pymysql", "otpy._stores.tables")
         programs.run([programs.PYTHON, "-m", "alembic", *words], preload=preload, cwd=tmp_path)
@@ -140,7 +141,10 @@ def test_autogenerate_drops_only_the_users_tables(db, tmp_path):
     env = tmp_path / "scripts/env.py"
     metadata = "import otpy, sqlalchemy\ntarget_metadata = sqlalchemy.MetaData()"
     fill_in(env, "target_metadata = None", metadata)
-    fill_in(env, "connection=connection,", r"\g<0> include_name=otpy.alembic_filter,")
+    if has_filter:
+        plugins = 'autogenerate_plugins=["alembic.autogenerate.*", "~alembic.autogenerate.otpy"]'
+        options = f"include_name=otpy.alembic_filter, {plugins},"
+        fill_in(env, "connection=connection,", rf"\g<0> {options}")
     alembic("revision", "--autogenerate")
     (revision,) = tmp_path.glob("scripts/versions/*.py")
     assert set(re.findall(r"otpy_\w+", revision.read_text())) == {"otpy_notes"}

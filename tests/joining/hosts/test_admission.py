@@ -125,5 +125,7 @@ def test_the_table_is_closed_to_a_public_api_and_hidden_from_alembic(network, da
             context = MigrationContext.configure(connection, opts=options)
             return [change[0] for change in compare_metadata(context, MetaData())]
 
-    assert changes() == ["remove_table"]
-    assert changes(include_name=otpy.alembic_filter) == []
+    no_plugin = {"autogenerate_plugins": ["alembic.autogenerate.*", "~alembic.autogenerate.otpy"]}
+    assert changes() == []
+    assert changes(**no_plugin) == ["remove_table"]
+    assert changes(**no_plugin, include_name=otpy.alembic_filter) == []
