@@ -38,7 +38,8 @@ def fence(database: object) -> None:
     - A connection of psycopg, psycopg2 or sqlite3. The call covers one transaction, so make it
       first in each, and outside any savepoint. With psycopg, make it inside the block of
       ``connection.transaction()``, because after the call that block would be only a savepoint, and
-      would commit nothing. If the next leader ends the transaction later on, you get the driver's
+      would commit nothing. Except in isolated code, otpy warns you if the callback then returns
+      without a commit. If the next leader ends the transaction later on, you get the driver's
       error. For an ``AsyncConnection``, await ``aio.election.fence``.
 
     **Which code is fenced.** A ``Leader`` is fenced from ``elected`` until ``surrendered`` has

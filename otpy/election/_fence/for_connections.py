@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from otpy.election._fence.guard import IDLE, Guard, Transaction, send_unprepared
+from otpy.election._fence.savepoints import watch_for_block
 from otpy.runtime.tasks import awaited_result
 from otpy.terms.errors import BadArgument, OtpyError
 
@@ -32,7 +33,10 @@ class ConnectionGuard(Guard):
         try:
             if marks := self.check_leases():
                 self._check_transaction()
+                begins_transaction = self.is_idle()
                 self.mark(marks)
+                if begins_transaction:
+                    watch_for_block(self.connection)
         except OtpyError:
             self.roll_back()
             raise
