@@ -77,8 +77,7 @@ class KeyHost:
         self.keys = horde.keys
         self.resting = horde.resting
         self.records = horde.records
-        # All keys that run here, with or without an entry.
-        self.local_keys: dict[Key, LocalKey] = {}
+        self.local_keys = horde.local_keys
         self.without_runner: dict[Pid, LocalKey] = {}
         self.askers = Askers()
         self.classes: dict[type, KeyClass] = {}

@@ -6,6 +6,7 @@ from math import inf
 from weakref import WeakValueDictionary
 
 from otpy._system.thread_locks import RLock
+from otpy.crdt._machines.replicated_map import Key
 from otpy.horde._children.member import Member, Name, Options
 from otpy.horde._key._machines.key_records import KeyRecords, Moved
 from otpy.horde._key.local_key import LocalKey
@@ -55,6 +56,8 @@ class LocalHorde(Member):
         # The keys on this node, except the keys that have a full description (an "entry") in the
         # replicated map. ``_hosting/host.py`` explains which keys need an entry.
         self.keys = keys = dict[bytes, LocalKey]()
+        self.local_keys: dict[Key, LocalKey] = {}  # all keys on this node, with or without an entry
+        self.key_types: dict[type, set[type]] = {}  # by class, the types of its keys so far
         self.resting = resting = OrderedDict[bytes, Moved]()
         self.directory = Directory(
             me.pid, self.replica.map, lambda: [*keys, *resting], self.liveness.timeout

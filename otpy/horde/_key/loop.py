@@ -38,6 +38,7 @@ from otpy.horde._key.state_warnings import (
     check_taken_over,
     is_checked,
 )
+from otpy.horde._key.twins import check_twin
 from otpy.horde._routing.key_values import (
     DELETED,
     HAND_OFF,
@@ -187,6 +188,7 @@ class KeyLoop(ChildLoop):
         if not issubclass(type_of(result), Ok):
             return self.complete(Loop.init_done, self, result)  # fails the start
         self.is_blank = not inherited
+        check_twin(self.horde, self.child)
         self.state = inherited[0] if inherited and not self.init_reads_state else given.state
         if inherited and self.init_reads_state and not self.has_hand_off:
             check_taken_over(self.horde, self.child[0], inherited[0], self.state)
