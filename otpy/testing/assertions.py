@@ -11,6 +11,7 @@ from typing import Any, Generic, Self, TypeVar
 
 from otpy import process
 from otpy._system import clocks
+from otpy._system.frozen_time import frozen_now
 from otpy.runtime import waiting
 from otpy.runtime._current import check_may_wait, current, current_or_none, may_wait
 from otpy.runtime.arguments import check_function, check_seconds
@@ -28,6 +29,11 @@ T = TypeVar("T")
 FIRST_PAUSE = 0.001  # seconds between two probes, at first
 LAST_PAUSE = 0.02  # seconds between two probes, in the end
 SHOWN_MESSAGES = 10  # messages that a failed assertion lists
+UNDER_FREEZEGUN = (
+    "freezegun has frozen the time, but delays take real seconds: moving its clock does not "
+    "shorten the delay of a timer, an alarm or a saved task. To skip the delay of an alarm or a "
+    "saved task, use time-machine"
+)
 Where = Callable[[Any], bool]
 
 
@@ -66,7 +72,12 @@ class Probing(Generic[T]):
             value: T = self._value
             return value
         late = f"never true within {self._timeout} seconds: {shown(self._value)}"
-        raise self._error or AssertionError(late)
+        if frozen_now() is None:
+            raise self._error or AssertionError(late)
+        if self._error is None:
+            raise AssertionError(f"{late}. {UNDER_FREEZEGUN}")
+        self._error.add_note(UNDER_FREEZEGUN)
+        raise self._error
 
 
 def eventually(probe: Callable[[], T], timeout: Seconds | None = None) -> T:

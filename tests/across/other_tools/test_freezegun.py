@@ -80,3 +80,24 @@ def test_a_database_is_used_while_freezes_begin_and_end(kind, servers, tmp_path)
     command = [PYTHON, "-m", "tests.across.other_tools.frozen_stores", url]
     done = programs.run(command, cwd=ROOT, env=programs.own_home(tmp_path))
     assert done.stdout == "[] 1 [2020, 2140]\n", done.stderr
+
+
+def test_a_failure_of_eventually_says_that_delays_take_real_seconds():
+    code = """
+import traceback, freezegun
+from otpy.testing import eventually
+
+def asserts():
+    assert 1 == 2
+
+def is_explained(probe):
+    try:
+        eventually(probe, 0)
+    except AssertionError as error:
+        return "delays take real seconds" in "".join(traceback.format_exception_only(error))
+
+with freezegun.freeze_time("2040-01-01"):
+    print(is_explained(bool), is_explained(asserts))
+print(is_explained(bool), is_explained(asserts))
+"""
+    assert python(code) == "True True\nFalse False\n"
