@@ -15,6 +15,9 @@ BINARY: int = getattr(os, "O_BINARY", 0)  # without this flag Windows changes th
 SQLITE_WITHOUT_LOCKS = "win32-none" if sys.platform == "win32" else "unix-none"  # a ``vfs``
 BUSY_ATTEMPTS = 50 if sys.platform == "win32" else 0
 BUSY_PAUSE = 0.01  # seconds
+# After these errors, the sync of a folder may have lost data. Other errors mean that the drive
+# cannot sync folders, or that the user may not list this one.
+DISK_ERRORS = (errno.EIO, errno.ENOSPC)
 
 
 def when_free(operation: Callable[[], T]) -> T:
@@ -83,7 +86,9 @@ def make_folder(directory: Path, parents_mode: int = 0o777) -> None:
         try:
             sync_folder(one.parent)
         except OSError as error:
-            if error.errno not in (errno.EACCES, errno.EPERM, errno.EINVAL):
+            if error.errno in DISK_ERRORS:
+                with suppress(OSError):  # or the next start would find the folder, and not sync it
+                    one.rmdir()
                 raise
 
 

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
-from otpy._system.files import make_folder, when_free, write_new
+from otpy._system.files import DISK_ERRORS, make_folder, when_free, write_new
 from otpy._system.users import is_open_to_others
 from otpy.runtime.arguments import typed_path
 from otpy.terms.errors import BadArgument, NodeError, WeakCookie
@@ -157,10 +157,10 @@ def _stored(path: Path) -> bytes:
     if not path.exists():
         try:
             write_new(path, secrets.token_hex(32).encode())
-        except OSError:
+        except OSError as error:
             # Another node may have been faster. Or the drive cannot sync the folder, in which case
             # a power cut leaves no cookie at worst, and the next start creates one.
-            if not path.exists():
+            if error.errno in DISK_ERRORS or not path.exists():
                 raise
     if is_open_to_others(path):
         raise NodeError(f"{path} can be read by others; chmod 600 it")

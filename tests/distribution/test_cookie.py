@@ -98,9 +98,25 @@ def test_a_full_disk_leaves_neither_a_cookie_nor_a_draft(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_home_on_a_drive_that_cannot_sync_folders_gets_a_cookie(tmp_path, monkeypatch):
-    refuse_to_sync_folders(monkeypatch)
+@pytest.mark.parametrize("code", [errno.EINVAL, errno.ENOTSUP, errno.ENOSYS, errno.EBADF])
+def test_a_home_on_a_drive_that_cannot_sync_folders_gets_a_cookie(tmp_path, monkeypatch, code):
+    refuse_to_sync_folders(monkeypatch, code)
     assert stored_cookie(tmp_path / ".otpy" / "cookie")
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
+def test_a_disk_error_in_the_cookies_folder_is_named(tmp_path, monkeypatch, code):
+    refuse_to_sync_folders(monkeypatch, code)
+    with pytest.raises(NodeError, match=os.strerror(code)):
+        stored_cookie(tmp_path / "cookie")
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.ENOSPC])
+def test_a_folder_whose_sync_has_failed_is_not_left_for_the_next_start(tmp_path, monkeypatch, code):
+    refuse_to_sync_folders(monkeypatch, code)
+    with pytest.raises(NodeError, match=os.strerror(code)):
+        stored_cookie(tmp_path / ".otpy" / "cookie")
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_a_home_that_cannot_be_listed_gets_a_cookie(tmp_path, monkeypatch):
