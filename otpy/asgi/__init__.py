@@ -46,6 +46,7 @@ from otpy._system import clocks
 from otpy._system.signals import existing
 from otpy._system.terminal import stop_on_hangup
 from otpy.aio import _run, receive, supervisor
+from otpy.asgi._layers import is_inner_layer, is_layer, is_same_layer
 from otpy.asgi._server_exit import ServerExit
 from otpy.asgi._worker_node import Starter, check_no_cluster, worker_node
 from otpy.distribution._listing import STOP_ASKED, cluster_options
@@ -462,6 +463,10 @@ class Lifespan:
     application lacks stays on the wrapper. So do the names of your subclass: those that the class
     defines, and those that its methods assign first, such as ``self.state``.
 
+    ``app.app = Auth(app.app)`` adds a middleware behind the outermost one. But a value that is an
+    inner layer already, as in ``app.app = api``, stays on the wrapper, because requests would
+    otherwise skip the layers in between. So does the value of a read-only attribute.
+
     If the web server runs no lifespan, the children do not start. The wrapper then logs an error at
     the first request, and repeats it at growing intervals.
 
@@ -471,6 +476,8 @@ class Lifespan:
     # For each deleted name, whether it was the application's. ``mock.patch`` and ``monkeypatch``
     # restore a deleted attribute by setting it, and the value must return to the same object.
     _was_of_app: Mapping[str, bool] = {}
+    # The layers that assignments have replaced. A test may put one back, to remove its own layer.
+    _replaced: tuple[object, ...] = ()
 
     def __init__(
         self, app: App, children: Children, arg: Any = None, **options: Unpack[Options]
@@ -490,10 +497,23 @@ class Lifespan:
         return getattr(super(), "__getattr__", super().__getattribute__)(name)
 
     def __setattr__(self, name: str, value: Any) -> None:
-        if self._is_of_app(name) and not _is_called_by_subclass(type(self)):
-            setattr(self._app, name, value)
-        else:
+        is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))
+        if not (is_of_app and self._set_on_app(name, value)):
             super().__setattr__(name, value)
+
+    def _set_on_app(self, name: str, value: Any) -> bool:
+        """Set an attribute of the application, unless that is read-only or would lose a layer."""
+        old = getattr(self._app, name, None)
+        if is_layer(old) and is_layer(value):
+            is_undo = any(is_same_layer(value, one) for one in self._replaced)
+            if value is self._app or (not is_undo and is_inner_layer(value, old)):
+                return False
+            self._replaced = (*self._replaced, old)
+        try:
+            setattr(self._app, name, value)
+        except AttributeError:
+            return False
+        return True
 
     def __delattr__(self, name: str) -> None:
         is_of_app = self._is_of_app(name) and not _is_called_by_subclass(type(self))

@@ -208,3 +208,59 @@ def test_the_overrides_of_fastapi_work_after_the_usual_reset():
             assert client.get("/").json() == fake
             wrapper.dependency_overrides = {}
             assert client.get("/").json() == "real"
+
+
+class Middleware:
+    def __init__(self, app):
+        self.app = app
+
+    async def __call__(self, scope, receive, send):
+        await self.app(scope, receive, send)
+
+
+def function_middleware(app):
+    async def middleware(scope, receive, send):
+        await app(scope, receive, send)
+
+    return middleware
+
+
+@pytest.mark.parametrize("layer", [Middleware, function_middleware])
+def test_an_inner_layer_stays_on_the_wrapper(app, layer):
+    auth = layer(Middleware(app))
+    outer = Middleware(auth)
+    for value in (app, outer):
+        wrapper = asgi.Lifespan(outer, [])
+        wrapper.app = value
+        assert wrapper.app is value
+        assert outer.app is auth
+
+
+def test_a_middleware_can_be_added_and_taken_out_again(app, monkeypatch):
+    outer = Middleware(app)
+    wrapper = asgi.Lifespan(outer, [])
+    with monkeypatch.context() as patch:
+        patch.setattr(wrapper, "app", Middleware(wrapper.app))
+        assert outer.app.app is app
+    assert outer.app is app
+    with mock.patch.object(wrapper, "app", Middleware(wrapper.app)):
+        assert outer.app.app is app
+    assert outer.app is app
+
+
+def test_a_method_can_be_wrapped_and_restored(app, wrapper):
+    original = wrapper.openapi
+    wrapper.openapi = lambda: original().upper()
+    assert app.openapi() == "SCHEMA"
+    wrapper.openapi = original
+    assert app.openapi() == "schema"
+
+
+def test_the_value_of_a_read_only_attribute_stays_on_the_wrapper():
+    class Routed(App):
+        routes = property(lambda self: ["the application's"])
+
+    app = Routed()
+    wrapper = asgi.Lifespan(app, [])
+    wrapper.routes = ["the wrapper's"]
+    assert (wrapper.routes, app.routes) == (["the wrapper's"], ["the application's"])

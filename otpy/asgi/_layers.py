@@ -1,0 +1,39 @@
+"""The layers of an ASGI application: middlewares, each of which refers to the next."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from types import FunctionType, MethodType
+from typing import Any
+
+MAX_LAYERS = 200  # callables that a search visits
+
+
+def is_inner_layer(value: object, outer: object) -> bool:
+    """Return whether a layer refers to ``value``, directly or through further layers."""
+    layers = [outer]
+    for layer in layers:  # breadth first: the loop appends to this list
+        for inner in filter(is_layer, _parts(layer)):
+            if inner is value:
+                return True
+            if len(layers) < MAX_LAYERS and not any(inner is one for one in layers):
+                layers.append(inner)
+    return False
+
+
+def is_layer(value: object) -> bool:
+    """Return whether a value could be an application or a middleware."""
+    return callable(value) and not isinstance(value, type)
+
+
+def is_same_layer(one: object, other: object) -> bool:
+    """Return whether two layers are the same, although each read of a method makes a new object."""
+    return one is other or (isinstance(one, MethodType) and one == other)
+
+
+def _parts(layer: object) -> Iterator[Any]:
+    """Yield the attributes of an object, and the variables that a function has captured."""
+    yield from list(getattr(layer, "__dict__", {}).values())
+    if isinstance(layer, FunctionType):
+        for cell in layer.__closure__ or ():
+            with suppress(ValueError):  # the variable has no value yet
+                yield cell.cell_contents
