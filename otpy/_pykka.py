@@ -35,7 +35,7 @@ from otpy.runtime.delivery import answer_call
 from otpy.runtime.logger import logger
 from otpy.runtime.mailbox import queue_length
 from otpy.runtime.process_state import From, Process
-from otpy.runtime.reports import reason_of
+from otpy.runtime.reports import function_name, reason_of
 from otpy.runtime.signatures import signature
 from otpy.terms.errors import BadArgument, CallExit, ProcessExit
 from otpy.terms.pid import Pid
@@ -398,6 +398,7 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
     _otpy_runs_user_code = True
     _otpy_ends_in_order = True  # so that its supervisor's "shutdown" leads to ``on_stop``
     attended: ActorRecord
+    actor_class: type[pykka.ThreadingActor] = pykka.ThreadingActor
 
     @classmethod
     def _otpy_is_cast(cls, item: Any) -> bool:
@@ -405,7 +406,17 @@ class ActorServer(GenServer[pykka.ThreadingActor]):
         return is_told or super()._otpy_is_cast(item)
 
     def _otpy_attach(self, proc: Process, arg: Any) -> None:
+        self.actor_class = arg[0]
         proc.actor_ref = StartingRef(proc, arg[0], Inbox(proc))
+
+    def _otpy_callback_class(self) -> type:
+        return self.actor_class
+
+    def _otpy_initial_call(self) -> str:
+        return f"{__name__}.ActorServer.init"  # programs may compare what ``process.info`` gives
+
+    def _otpy_shown_code(self) -> str:
+        return function_name(self.actor_class)
 
     def init(self, arg: Any) -> Any:
         actor_class, args, kwargs = arg

@@ -161,6 +161,7 @@ class ChildClass:
     _otpy_default_restart: ClassVar[str] = "permanent"
     # True if the user has given ``backoff=``, and no subclass has given ``restart=`` since.
     _otpy_states_backoff: ClassVar[bool] = False
+    _otpy_has_users_backoff: ClassVar[bool] = False  # True if a class of the user has ``backoff=``
     _otpy_own_options: ClassVar[tuple[str, ...]] = ()  # added by the behaviour, for the error text
     _otpy_limit: ClassVar[LimitOptions | None] = None
 
@@ -213,6 +214,8 @@ class ChildClass:
         cls._otpy_child_options = {**cls._otpy_child_options, **all_in_seconds(options)}
         if "backoff" in options or "restart" in options:
             cls._otpy_states_backoff = "backoff" in options
+        if "backoff" in options:
+            cls._otpy_has_users_backoff = not stands_for_another(cls)
         made: dict[str, Any] = {"id": cls, "start": (cls.start_link, ()), **cls._otpy_child_options}
         try:
             keyed(check(ChildSpec(**made)))
@@ -369,6 +372,10 @@ class CallbackModule(ChildClass):
         """Return the initial call for reports and ``process.info``: the class's ``init``."""
         cls = self._otpy_callback_class()
         return f"{cls.__module__}.{cls.__qualname__}.init"
+
+    def _otpy_shown_code(self) -> str | None:
+        """Return the name of the user's code for reports, if the initial call does not have it."""
+        return None
 
 
 class SupervisorClass(CallbackModule):

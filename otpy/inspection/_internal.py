@@ -16,7 +16,7 @@ from otpy.terms.values import is_exactly
 
 # These servers belong to otpy, but count as user code because they only run the user's functions or
 # objects. They are listed by name, because most nodes never import their modules.
-SERVERS_OF_USER_CODE = frozenset(("Agent", "ActorServer", "Applier", "_FromEnumerable"))
+SERVERS_OF_USER_CODE = frozenset(("Agent", "Applier", "_FromEnumerable"))
 FUNCTIONS = (FunctionType, MethodType, partial)
 
 

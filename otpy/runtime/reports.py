@@ -214,7 +214,9 @@ def initial_call(proc: Process) -> str | None:
 def first_function(proc: Process) -> str | None:
     """Return the name of the function that a process began with; a behaviour's is its ``init``."""
     if (server := proc.server) is not None:
-        return server.initial_call
+        module: Any = server.module
+        is_own = stands_for_another(server_class(proc))
+        return (module._otpy_shown_code() if is_own else None) or server.initial_call
     fn = proc.fn
     return function_name(user_function(fn)) if fn is not None else None
 
