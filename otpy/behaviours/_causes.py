@@ -4,10 +4,17 @@ An exit reason never holds the exception, because supervisors and monitors keep 
 traceback would keep the server's state alive. So it goes to the waiting callers beside the reason.
 """
 
+from contextlib import suppress
+from traceback import format_exception
 from typing import Any
 
 from otpy.runtime._current import current
-from otpy.runtime.process_state import Call, Process
+from otpy.runtime.process_state import Call, From, Process
+from otpy.terms.secrets import redacted
+from otpy.terms.texts import is_printable, text_of, traceback_of
+from otpy.terms.values import is_tuple
+
+MAX_DEPTH = 100  # tuples around a child's reason; each supervisor adds two or three
 
 
 def pass_on_cause(proc: Process, reason: Any, error: BaseException) -> None:
@@ -15,9 +22,44 @@ def pass_on_cause(proc: Process, reason: Any, error: BaseException) -> None:
     with proc.owned:
         waiting, callers = list(proc.mailbox), [proc.handling, *(proc.deferred or {}).values()]
     for from_ in callers + [item.from_ for item in waiting if isinstance(item, Call)]:
-        caller = None if from_ is None else proc.node.procs.get(from_.pid)
-        if from_ is not None and caller is not None and caller.call_tag == from_.tag:
+        if (caller := _waiting_caller(proc, from_)) is not None:
             caller.cause = (reason, error)
+
+
+def pass_on_failed_start(supervisor: Process, reason: Any, error: BaseException | None) -> None:
+    """Give the error of a child's start to the process that starts the child or its supervisor.
+
+    Programs print a failed start of their tree, so this cause must show no secret.
+    """
+    if error is not None and (caller := _waiting_caller(supervisor, supervisor.handling)):
+        caller.cause = (reason, _without_secrets(error))
+
+
+def _waiting_caller(proc: Process, from_: From | None) -> Process | None:
+    if from_ is None:
+        return None
+    caller = proc.node.procs.get(from_.pid)
+    return caller if caller is not None and caller.call_tag == from_.tag else None
+
+
+def _without_secrets(error: BaseException) -> BaseException:
+    """Return the error, or a substitute if printing the error would show a secret.
+
+    The substitute has the nearest built-in class, and the traceback without secrets as its note.
+    """
+    if is_printable(error):
+        with suppress(Exception):  # the source of a frame may come from a user's loader
+            printed = "".join(format_exception(error))
+            if redacted(printed) == printed:
+                return error
+    substitute = BaseException(text_of(error))
+    for kind in type(error).__mro__:
+        if kind.__module__ == "builtins" and issubclass(kind, BaseException):
+            with suppress(TypeError):  # some classes need further arguments
+                substitute = kind(text_of(error))
+                break
+    substitute.add_note(traceback_of(error).rstrip())
+    return substitute
 
 
 def taken_cause(reason: Any) -> BaseException | None:
@@ -26,4 +68,12 @@ def taken_cause(reason: Any) -> BaseException | None:
     if me.cause is None:
         return None
     (of, error), me.cause = me.cause, None
-    return error if of is reason else None
+    return error if _contains(reason, of, MAX_DEPTH) else None
+
+
+def _contains(reason: Any, inner: Any, depth: int) -> bool:
+    """Return whether a reason is ``inner``, or has been wrapped around it by supervisors."""
+    if reason is inner:
+        return True
+    is_wrapper = depth > 0 and is_tuple(reason) and 0 < len(reason) <= 3
+    return is_wrapper and _contains(reason[-1], inner, depth - 1)

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from otpy import gen_server, process
+from otpy.behaviours._causes import pass_on_failed_start, taken_cause
 from otpy.behaviours._internal_server import own_server, supervises
 from otpy.behaviours._loop import BehaviourLoop
 from otpy.behaviours._machines.supervision import (
@@ -26,7 +27,9 @@ from otpy.behaviours._machines.supervision import (
 from otpy.behaviours._singleton.standby import MUST_START
 from otpy.behaviours._start import await_end
 from otpy.behaviours._supervision.dropped_casts import DroppedCasts, report_dropped_casts
+from otpy.behaviours._supervision.expected_ends import has_written_backoff
 from otpy.behaviours._supervision.stop_limits import StopLimits, report_late
+from otpy.behaviours._supervision.titles import title_of
 from otpy.behaviours._supervision.unused_backoff import check_backoff
 from otpy.behaviours._ticker import HEALTHY_TICKS, UnfinishedTicks
 from otpy.behaviours.child_spec import ChildSpec, Modules, hides_arguments
@@ -104,9 +107,20 @@ def report(
     failed = start_failure(reason) if label == "start_error" else None
     facts, trace = {"label": label, "reason": reason}, ""
     messages, casts = current().node.counts.take_dropped(child.pid)
+    has_returned = label == "child_terminated" and is_word(reason, NORMAL)
+    is_paused = has_returned and child.backoff is not None
+    if is_paused:
+        what = f"has ended normally ({title_of(child.spec)})"
     if messages or casts:
         facts["dropped_messages"] = messages or casts
         what += dropped_text(messages) or dropped_text(casts, "cast")
+    if is_paused:
+        # Otherwise the report stays an error, since it is the only sign of a command that has put
+        # itself into the background.
+        is_expected = has_written_backoff(current().node, child.spec)
+        level = logging.WARNING if is_expected else logging.ERROR
+        _log(level, child, facts, f"{what}, and {then}", extra)
+        return
     if _is_crash(reason, label):
         outcome = f"{what}, and {then}" if then else what
         _log(logging.ERROR, child, facts, f"{outcome}: {headline(reason_text(reason))}", extra)
@@ -477,11 +491,14 @@ def _start(me: Process, child: Child, extra: tuple[Any, ...]) -> tuple[bool, Any
     except StartError as failed:
         if is_demotion(failed.reason) and child.restart != "temporary":
             return _start(me, child, extra)  # it lost its name during the start: now a standby
+        pass_on_failed_start(me, failed.reason, failed.__cause__)
         return False, failed.reason
     except BaseException as error:  # whatever a start function raises is a failed start, as in OTP
         if ends_caller(error):
             raise
-        return False, StartCrash(reason_of(error))
+        reason = reason_of(error)
+        pass_on_failed_start(me, reason, error)
+        return False, StartCrash(reason)
     finally:
         loop.starting_child = None
     if isinstance(result, Pid):
@@ -530,7 +547,7 @@ def accepted(answer: tuple[bool, Any]) -> Any:
         case (str("already_started"), pid):
             raise AlreadyStarted(pid)
         case (str("start"), reason):
-            raise start_error(reason)
+            raise start_error(reason) from taken_cause(reason)
         case (str("bad_spec"), reason, text):
             raise BadChildSpec(reason, text)
         case _:
