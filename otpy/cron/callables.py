@@ -2,9 +2,9 @@
 
 import contextlib
 import inspect
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable, Generator
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from types import FunctionType, MethodType
 from typing import Any
 
@@ -14,9 +14,6 @@ from otpy.terms.awaitables import CO_ITERABLE_COROUTINE, is_coroutine
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import Seconds
-
-# Relies on internals of CPython: ``contextlib._GeneratorContextManagerBase``. Without that class,
-# ``around=`` raises AttributeError. Check with tests/cron/test_outcomes.py.
 
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 JOBS = (
@@ -102,13 +99,28 @@ def check_job(job: object, has_arguments: bool = False) -> None:
 
 def check_hook(around: object) -> None:
     """Raise ``BadArgument`` unless ``around`` can give a context manager for each attempt."""
-    if isinstance(around, contextlib._GeneratorContextManagerBase):
+    if isinstance(around, _single_use_managers()):
         raise BadArgument("around= got a context manager that works only once; leave out the ()")
     if is_manager(around) or is_manager(around, "__aenter__"):
         return
     if not callable(around) or _is_generator_function(around) or is_async(around):
         raise BadArgument(f"around={shown(around)}; expected {HOOKS}")
     _check_parameters("around=", around)
+
+
+@cache
+def _single_use_managers() -> tuple[type, ...]:
+    """Return the classes of the context managers that ``contextlib`` makes from generators."""
+
+    @contextlib.contextmanager
+    def plain() -> Generator[None]:
+        yield
+
+    @contextlib.asynccontextmanager
+    async def awaited() -> AsyncGenerator[None]:
+        yield
+
+    return type(plain()), type(awaited())
 
 
 def _has_no_constructor(kind: type) -> bool:

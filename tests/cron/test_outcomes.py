@@ -399,12 +399,18 @@ def test_a_job_does_not_run_if_the_hook_gives_no_context_manager(start):
     assert not done
 
 
+@asynccontextmanager
+async def async_hook():
+    yield
+
+
 @pytest.mark.parametrize(
     ("around", "why"),
     [
         ("shop.hooks.closing", "expected a function that returns a context manager"),
         (lines, "@contextlib.contextmanager"),
         (contextmanager(lines)(), "works only once"),
+        (async_hook(), "works only once"),
         (divmod, "has 2 parameters"),
     ],
 )
