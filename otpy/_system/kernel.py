@@ -7,6 +7,12 @@ from contextlib import suppress
 from math import ceil
 from pathlib import Path
 
+# Relies on internals of Linux: ``prctl``, called through ctypes. If that call stops working, a
+# child may outlive its parent. Check with tests/tools/test_guardian.py and
+# tests/peer/test_programs.py.
+
+PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
+
 
 def kernel_file(path: str | Path) -> str:
     """Return the text of a file in ``/proc`` or ``/sys``; "" if this system does not offer it."""
@@ -55,6 +61,16 @@ def lock_holders(path: str) -> set[int]:
     except OSError:
         return set()
     return set(map(int, re.findall(lock, kernel_file("/proc/locks"))))
+
+
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent ends."""
+    prctl(PR_SET_CHILD_SUBREAPER, 1)
+
+
+def signal_at_end_of_parent(number: int) -> bool:
+    """Choose the one signal that this process gets when its parent ends; False if it gets none."""
+    return prctl(PR_SET_PDEATHSIG, number)
 
 
 def prctl(option: int, first: int, second: int = 0) -> bool:

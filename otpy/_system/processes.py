@@ -10,17 +10,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from otpy._system.kernel import kernel_file, prctl
-
-# Relies on internals of Linux: ``prctl``, called through ctypes. If that call stops working, a
-# child may outlive its parent. Check with tests/tools/test_guardian.py and
-# tests/peer/test_programs.py.
+from otpy._system.kernel import kernel_file, signal_at_end_of_parent
 
 if sys.platform != "win32":
     import resource
 
 LINUX = sys.platform == "linux"
-PR_SET_PDEATHSIG, PR_SET_CHILD_SUBREAPER = 1, 36
 RLIMIT_LOCKS, MARK = 10, 1 << 40  # Linux passes this limit on, but has not enforced it since 2.4
 OOM_SCORE = 500  # the scale ends at 1000; the kernel kills such a process before its parent
 PS_TIMEOUT = 5.0  # seconds
@@ -144,19 +139,9 @@ def prefer_for_oom_kill() -> None:
         file.write(b"%d" % max(OOM_SCORE, int(file.read())))
 
 
-def adopt_orphans() -> None:
-    """Become the parent of each descendant whose own parent ends. Linux only."""
-    prctl(PR_SET_CHILD_SUBREAPER, 1)
-
-
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent ends. Linux only."""
     signal_at_end_of_parent(signal.SIGKILL)
-
-
-def signal_at_end_of_parent(number: int) -> None:
-    """Choose the one signal that this process gets when its parent ends. Linux only."""
-    prctl(PR_SET_PDEATHSIG, number)
 
 
 def prepare_program() -> None:

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from otpy._system import descendants, processes
+from otpy._system import descendants, kernel, processes
 from otpy._system.signals import stop_signals
 from otpy.peer import _surroundings
 from otpy.peer._conversation import NOTE, Conversation, Gone, Result, Side
@@ -77,8 +77,8 @@ class CommandParent(Side):
             raise Gone
         if not keeps_oom_score:
             processes.prefer_for_oom_kill()
-        processes.adopt_orphans()
-        processes.signal_at_end_of_parent(signal.SIGCHLD)  # it ends the wait in ``_wait``
+        kernel.adopt_orphans()
+        kernel.signal_at_end_of_parent(signal.SIGCHLD)  # it ends the wait in ``_wait``
         program = self._program = subprocess.Popen(
             args, env=env, cwd=cwd, stdin=subprocess.DEVNULL, preexec_fn=processes.prepare_program
         )

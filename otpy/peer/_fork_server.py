@@ -32,7 +32,7 @@ from functools import partial
 from math import inf
 from typing import Any, NoReturn
 
-from otpy._system import clocks, processes
+from otpy._system import clocks, kernel, processes
 from otpy._system.signals import spare_signals
 from otpy.peer._fork_client import Cause
 from otpy.peer._sweeps import SWEEP_INTERVAL, Survivor, Sweep, print_survivors
@@ -61,7 +61,7 @@ def main(preload: list[str], control: int, contains: bool) -> None:
     for module in preload:
         __import__(module)
     if contains:
-        processes.adopt_orphans()
+        kernel.adopt_orphans()
     gc.freeze()  # a collection in a child would copy the memory that it shares with the others
     server = Server(Wire(socket.socket(fileno=control)), parent, contains)
     try:

@@ -12,13 +12,9 @@ from types import FrameType
 from typing import Any
 
 from otpy._system.forks import CAN_FORK
-from otpy._system.kernel import prctl
+from otpy._system.kernel import signal_at_end_of_parent
 from otpy._system.signals import existing, spare_signals
 from otpy.tools.run.systemd import Notifier
-
-# Relies on internals of Linux: ``prctl``, called through ctypes. If that call stops working, a
-# child may outlive its parent. Check with tests/tools/test_guardian.py and
-# tests/peer/test_programs.py.
 
 ENDED, MISUSED, NOT_STARTED, LATE, ORPHANED = 1, 2, 3, 4, 5  # exit codes; 0 is a graceful end
 STOPS = (signal.SIGTERM, signal.SIGINT)
@@ -28,7 +24,6 @@ REPORTED = (*STOPS, *existing("SIGQUIT", "SIGUSR1"))  # signals that the program
 STACKS = existing("SIGRTMAX", "SIGXCPU", "SIGABRT")[0]
 # On this one it writes only the stack of the thread that gets the signal.
 THREAD_STACK = spare_signals()[0] if existing("SIGRTMIN") else None
-PR_SET_PDEATHSIG = 1
 # Seconds between checks for the guardian, where the kernel does not report its end.
 POLL_INTERVAL = 1.0
 ORPHANED_EXIT_TIME = 3.0  # seconds for the exit functions of a program that has an orphan
@@ -143,7 +138,7 @@ def _fork_with_usual_handlers() -> None:
 
 def _end_with(guardian: int) -> None:
     """End this process when its guardian is killed."""
-    if not prctl(PR_SET_PDEATHSIG, signal.SIGKILL):
+    if not signal_at_end_of_parent(signal.SIGKILL):
         threading.Thread(target=_watch, args=(guardian,), daemon=True).start()
     if os.getppid() != guardian:
         os._exit(128 + signal.SIGKILL)
