@@ -62,8 +62,9 @@ from otpy.terms.signals import (
 from otpy.terms.values import type_of
 
 # Relies on internals of CPython: the garbage collector's third threshold prevents full collections.
-# If that changes, large messages take longer. tests/distribution/test_inbox.py checks only the
-# threshold, so also run the benchmark remote_beside_rows.
+# If that changes, large messages and the last saves of a stop take longer.
+# tests/distribution/test_inbox.py checks only the threshold, so also run the benchmark
+# remote_beside_rows.
 
 # Delivering signals of another node, on the I/O thread.
 #
@@ -74,6 +75,15 @@ PIECE = ord("F")
 LAST_WAIT = 0.1  # seconds after the end of a session for messages that other threads read
 NO_THREAD = 0.1  # seconds until the next attempt when the system has no more threads
 NO_FULL_COLLECTION = 1_000_003  # the garbage collector's third threshold while a message is read
+
+
+def pause_full_collections() -> tuple[int, int, int] | None:
+    """Turn full garbage collections off. Return the former thresholds; None if they were off."""
+    thresholds = gc.get_threshold()
+    if thresholds[2] == NO_FULL_COLLECTION:
+        return None
+    gc.set_threshold(*thresholds[:2], NO_FULL_COLLECTION)
+    return thresholds
 
 
 def opened(held: Signal | Stream, shared: bool = False) -> Signal | Stream:
@@ -478,10 +488,7 @@ class Inbox:
     # and examine every new object again. Collections of young objects go on.
 
     def _pause_collections(self) -> None:
-        thresholds = gc.get_threshold()
-        if thresholds[2] != NO_FULL_COLLECTION:
-            self.collecting = thresholds
-            gc.set_threshold(*thresholds[:2], NO_FULL_COLLECTION)
+        self.collecting = pause_full_collections() or self.collecting
 
     def _resume_collections(self) -> None:
         if self.collecting is not None:

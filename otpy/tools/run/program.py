@@ -4,7 +4,6 @@ The main thread imports the module, and then only waits for events, so a signal 
 The tree is started by a process with a thread of its own, which also notices its end.
 """
 
-import gc
 import logging
 import os
 import queue
@@ -30,7 +29,7 @@ from otpy.cluster.ready import join_cluster
 from otpy.cluster.start import local_node, open_node
 from otpy.distribution._listing import NoDatabase
 from otpy.distribution.directory import NoDirectory
-from otpy.distribution.inbox import NO_FULL_COLLECTION
+from otpy.distribution.inbox import pause_full_collections
 from otpy.runtime._default import offer_default_node
 from otpy.runtime._ending.old_terms import ORPHAN_RUNNING
 from otpy.runtime.logger import HOOKS, LOG_THREAD, logger
@@ -62,10 +61,6 @@ from otpy.tools.run.log_formats import escaped
 from otpy.tools.run.options import Options, level_of, misspelt, node_arguments, unusual_paths
 from otpy.tools.run.pipe import ENDED, LATE, MISUSED, NOT_STARTED, ORPHANED, Pipe
 from otpy.tools.run.target import NoTarget, checked, find, find_beam, start
-
-# Relies on internals of CPython: the garbage collector's third threshold prevents full collections.
-# If that changes, the last saves of a stop take longer. The benchmark remote_beside_rows shows
-# whether the threshold still works.
 
 # A child that hangs in its ``init`` is killed this many seconds before the deadline of a stop, so
 # that the other children have time to stop.
@@ -353,7 +348,7 @@ class Program(Host):
                     if event == "ended":
                         break
         # A full garbage collection would delay the last saves.
-        gc.set_threshold(*gc.get_threshold()[:2], NO_FULL_COLLECTION)
+        pause_full_collections()
         # Do not report the orphans separately, because the program's last log line names them.
         if self.orphan is not None:
             node.deadline.killed_with_tree.update(list(node.orphans))
