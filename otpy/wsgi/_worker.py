@@ -23,6 +23,7 @@ from importlib import import_module
 from types import FrameType
 from typing import Any
 
+from otpy._system.exit_hooks import call_before_executors_close
 from otpy._system.forks import register_at_fork
 from otpy._system.terminal import stop_on_hangup
 from otpy.runtime._current import why_no_threads
@@ -31,10 +32,6 @@ from otpy.runtime.handlers import HANDLERS_TIMEOUT
 from otpy.runtime.logger import LOG_THREAD
 from otpy.wsgi._tree import LOG, Host, Plan, Tree
 
-# Relies on internals of CPython: ``threading._register_atexit``, and the order in which its
-# handlers run. If these change, a worker's tree does not start, or does not stop gracefully. Check
-# with tests/wsgi/test_flask.py.
-#
 # Relies on internals of gunicorn and Flask: the local variables of ``load_wsgi``, ``spawn_worker``
 # and ``run_command``, and the module names of servers and test clients. If these change, the tree
 # starts only with the first request, or starts in a test. A renamed variable raises KeyError. Check
@@ -131,9 +128,7 @@ WORKER = Worker()  # like the handlers of signals, it belongs to the whole progr
 def _install(host: Host) -> Host:
     provide_default_node(host.node)
     # At ``atexit`` it would be too late for new threads, and forked workers skip that.
-    # The stop must run before the handler of the executors, which this import registers.
-    import_module("concurrent.futures.thread")
-    threading._register_atexit(host.stop)  # type: ignore[attr-defined]
+    call_before_executors_close(host.stop)
     _stop_before_sigterm(host)
     stop_on_hangup(lambda: signal.raise_signal(signal.SIGTERM))
     if host.plan.children:

@@ -8,14 +8,13 @@ remains unfinished.
 
 import atexit
 import sys
-import threading
 import time
 from contextlib import suppress
 from functools import partial
-from importlib import import_module
 from math import inf
 
 from otpy._system import clocks
+from otpy._system.exit_hooks import call_before_executors_close
 from otpy.horde._api.stored_keys import stored_keys
 from otpy.horde._hosting.reports import NAMED_KEYS
 from otpy.horde._hosting.unfinished import EXIT_TIME, POLL_INTERVAL, UnfinishedCasts, saved_loops
@@ -38,10 +37,7 @@ def register() -> None:
     """Install the hooks that make this program wait for its durable servers before it exits."""
     atexit.register(_finish, is_last=True)
     with suppress(RuntimeError):  # raised if the main thread has already ended
-        # Exit hooks run in reverse order, so importing this first keeps executors open for our
-        # hook.
-        import_module("concurrent.futures.thread")
-        threading._register_atexit(_after_main_thread)  # type: ignore[attr-defined]
+        call_before_executors_close(_after_main_thread)
 
 
 def _after_main_thread() -> None:

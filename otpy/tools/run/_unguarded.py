@@ -15,6 +15,7 @@ from types import FrameType
 from typing import NoReturn
 
 from otpy._system import clocks
+from otpy._system.exit_hooks import call_after_main_thread
 from otpy._system.journal import print_to_stderr
 from otpy._system.signals import QUIT, existing
 from otpy.tools.run.pipe import (
@@ -28,9 +29,6 @@ from otpy.tools.run.pipe import (
     ignore,
 )
 from otpy.tools.run.systemd import Notifier
-
-# Relies on internals of CPython: ``threading._register_atexit``. If that function changes, a thread
-# can keep the program from ending after ``otpy.run``. Check with tests/host/test_run_function.py.
 
 STOPS = existing("SIGINT", "SIGTERM", "SIGBREAK", "SIGQUIT")
 POLL_INTERVAL = 0.25  # seconds between two checks of the deadline
@@ -78,7 +76,7 @@ class Unguarded(Pipe):
             # non-daemon threads before it calls those handlers.
             if deadline:
                 left = max(0.0, deadline - END_GRACE - clocks.monotonic())
-                threading._register_atexit(self._resume, left)  # type: ignore[attr-defined]
+                call_after_main_thread(self._resume, left)
 
     def _resume(self, seconds: float) -> None:
         self.listen(ignore)  # the ``_guard`` thread still ends the program at a second signal
