@@ -15,14 +15,12 @@ from otpy.asgi import worker_node
 from otpy.asgi._worker_node import joined_options, start_joined
 from otpy.cluster.options import NodeOptions
 from otpy.distribution.directory import directory_of
+from otpy.runtime.django_tests import has_test_environment
 from otpy.runtime.node import Node
 from otpy.supervisor import Supervisor
 from otpy.terms.texts import shown
 from otpy.terms.values import in_seconds, is_list, is_mapping, is_seconds, is_tuple
 from otpy.wsgi._tree import SHUTDOWN, START_WAIT
-
-# Relies on internals of Django: ``_TestState``. If that class changes, production is not affected,
-# but a test silently counts as production. Check with tests/django/test_inside.py.
 
 TIMES = {"START_WAIT": START_WAIT, "SHUTDOWN": SHUTDOWN}
 DEFAULTS = {"CHILDREN": None, "IN_WORKERS": True, "NODE": "web", **TIMES}
@@ -121,7 +119,4 @@ def read_settings() -> Settings:
 
 def is_testing() -> bool:
     """Return whether Django's test runner or pytest-django has set up its environment."""
-    # ``_TestState`` is private. It is read with a default, because production calls this function
-    # too, and must keep working if Django removes the class.
-    state = getattr(import_module("django.test.utils"), "_TestState", None)
-    return hasattr(state, "saved_data")
+    return has_test_environment(import_module("django.test.utils"))

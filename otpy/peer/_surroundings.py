@@ -15,11 +15,9 @@ from otpy._system.processes import rights
 from otpy.behaviours.isolation import pinned
 from otpy.peer._conversation import Conversation, Result
 from otpy.peer._wire import Packed, pack
+from otpy.runtime.django_tests import has_test_environment, overridden_names, present_settings
 from otpy.runtime.logger import logger
 from otpy.terms.errors import NotSendable
-
-# Relies on internals of Django: ``_TestState``, and ``_wrapped`` of the settings. If these change,
-# isolated code lacks a test's settings. Check with tests/peer/test_surroundings.py.
 
 BLAS = b"OMP_NUM_THREADS OPENBLAS_NUM_THREADS MKL_NUM_THREADS VECLIB_MAXIMUM_THREADS".split()
 
@@ -95,19 +93,16 @@ def _databases() -> dict[str, str] | None:
 
 def django_settings(_talk: Conversation, _value: Packed) -> Result:
     """Return whether a test runs, ``DEBUG``, and what ``override_settings`` has set."""
-    holder = settings = import_module("django.conf").settings._wrapped
+    settings = present_settings()
     changed: dict[str, Any] = {}
-    # The innermost holder has what the settings module or ``settings.configure`` has set.
-    while hasattr(getattr(holder, "default_settings", None), "SETTINGS_MODULE"):
-        for name in filter(str.isupper, holder.__dict__):
-            try:
-                pack(value := getattr(settings, name, None))
-                changed[name] = value
-            except NotSendable:
-                logger("otpy.peer").warning("the setting %s cannot be sent to isolated code", name)
-        holder = holder.default_settings
-    state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
-    return (), pack((hasattr(state, "saved_data"), settings.DEBUG, changed))
+    for name in overridden_names(settings):
+        try:
+            pack(value := getattr(settings, name, None))
+            changed[name] = value
+        except NotSendable:
+            logger("otpy.peer").warning("the setting %s cannot be sent to isolated code", name)
+    is_test = has_test_environment(sys.modules.get("django.test.utils"))
+    return (), pack((is_test, settings.DEBUG, changed))
 
 
 def set_up_django(talk: Conversation, databases: dict[str, str]) -> None:
