@@ -48,6 +48,16 @@ IMPORT = "<frozen importlib._bootstrap>"  # the file name of the frames that imp
 CELL = os.path.join("IPython", "core", "interactiveshell.py")  # the file that runs notebook cells
 
 
+def loop_getter() -> Callable[[], "asyncio.AbstractEventLoop | None"]:
+    """Return the function that gives this thread's running loop, or None. asyncio must be loaded.
+
+    ``asyncio.get_running_loop`` raises if there is no loop, which is too slow for hot paths.
+    """
+    events = MODULES["asyncio.events"]
+    getter: Callable[[], asyncio.AbstractEventLoop | None] = events._get_running_loop
+    return getter
+
+
 def _running_loop() -> "asyncio.AbstractEventLoop | None":
     """Return the event loop that runs on this thread, or None.
 
@@ -57,9 +67,8 @@ def _running_loop() -> "asyncio.AbstractEventLoop | None":
     global running_loop
     if "asyncio.runners" not in MODULES:  # not imported yet, or not completely: no loop can run
         return None
-    running_loop = MODULES["asyncio.events"]._get_running_loop  # from now on, without this function
-    loop: asyncio.AbstractEventLoop | None = running_loop()
-    return loop
+    running_loop = loop_getter()  # from now on, without this function
+    return running_loop()
 
 
 def _loop_in_notebook() -> "asyncio.AbstractEventLoop | None":

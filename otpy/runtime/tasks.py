@@ -17,7 +17,7 @@ import greenlet
 from otpy._system import clocks
 from otpy._system.frozen_time import may_be_frozen
 from otpy._system.thread_locks import recover_from_thread_start
-from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, sync_code
+from otpy.runtime._current import TASK_PROCESS, THREAD, SyncCode, loop_getter, sync_code
 from otpy.runtime._ending.origins import ORIGIN, Origin, terms_of
 from otpy.runtime._ending.stray_tasks import StrayTasks
 from otpy.runtime._loop_timers import LoopTimer, call_later, is_frozen_time
@@ -42,9 +42,6 @@ from otpy.terms.reasons import KILLED, NORMAL, SHUTDOWN, is_demotion, is_shutdow
 if TYPE_CHECKING:
     from otpy.runtime.node import Node
 
-# Relies on internals of CPython: asyncio's ``_get_running_loop``. Without that function, calls
-# raise AttributeError once asyncio is loaded. Check with tests/aio/test_aio.py.
-#
 # Relies on internals of CPython: ``_fut_waiter``, ``_children``, ``_callbacks`` and ``_tasks`` of
 # futures and task groups, and the closures of their callbacks. If these change, a successor
 # silently stops waiting for its predecessor's ``asyncio.to_thread``, and calls are slower. Check
@@ -79,6 +76,7 @@ MAX_SEARCHED_AWAITABLES = 1_000  # objects that are searched for the thread jobs
 # The frames below a greenlet's first use count toward its recursion limit for good, so a greenlet
 # is reused only if there were fewer than this many.
 MAX_REUSED_DEPTH = 150
+_loop_of_thread = loop_getter()  # unlike ``running_loop``, it makes no exception for notebooks
 
 
 async def run_sync(fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -275,7 +273,7 @@ class TaskProcess(LockedProcess):
         if future is None:
             return
         try:
-            if asyncio._get_running_loop() is self.loop:
+            if _loop_of_thread() is self.loop:
                 _finish(future)
             elif self.node.simulated:  # the seed decides about each wake-up
                 self.on_loop(_finish, future)
@@ -413,7 +411,7 @@ class TaskProcess(LockedProcess):
             self._arm(until)
 
     def start(self) -> None:
-        if asyncio._get_running_loop() is self.loop:
+        if _loop_of_thread() is self.loop:
             self._begin()
         else:
             self.on_loop(self._begin)
@@ -479,7 +477,7 @@ class TaskProcess(LockedProcess):
         if self.server is not None and not is_shutdown(self.reason):
             self._watch_stray_tasks()
         alarm, self._alarm = self._alarm, None
-        if alarm is not None and asyncio._get_running_loop() is self.loop:
+        if alarm is not None and _loop_of_thread() is self.loop:
             alarm.cancel()  # it would keep this record until it is due
         elif alarm is not None:
             try:
@@ -621,7 +619,7 @@ def _have_awaited(code: SyncCode, awaitable: Awaitable[T]) -> T:
 
 def required_loop() -> asyncio.AbstractEventLoop:
     """Return asyncio's running loop. Raises ``RuntimeError`` with advice for a task of trio."""
-    loop = asyncio._get_running_loop()
+    loop = _loop_of_thread()
     if loop is None:
         raise RuntimeError(NO_ASYNCIO) from None
     return loop
@@ -630,7 +628,7 @@ def required_loop() -> asyncio.AbstractEventLoop:
 def task_process(node: "Node") -> TaskProcess:
     """Return a new process for the current task; the caller makes it current and ends it."""
     node.check()
-    loop = asyncio._get_running_loop() or required_loop()  # this saves a call on a hot path
+    loop = _loop_of_thread() or required_loop()  # this saves a call on a hot path
     proc = TaskProcess(node, node.new_pid(), None, (), loop)
     proc.task = asyncio.current_task()
     node.procs[proc.pid] = proc
