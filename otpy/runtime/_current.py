@@ -5,7 +5,7 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextvars import ContextVar
+from contextvars import Context, ContextVar
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
@@ -28,8 +28,9 @@ if TYPE_CHECKING:
 
 # Relies on internals of CPython: ``_is_gil_enabled``, and a thread's ``_context``. If the first
 # changes, shortcuts that need the GIL run without it. If the second changes, a thread acts as the
-# asyncio task that started it. Check with tests/runtime/test_free_threads.py and
-# tests/across/api/test_new_pythons.py.
+# asyncio task that started it or stays in its term, and a term may be blamed for the threads of
+# others. Check with tests/runtime/test_free_threads.py, tests/across/api/test_new_pythons.py,
+# tests/election/test_origins.py and tests/election/test_leftover_threads.py.
 #
 # Relies on internals of CPython: the file name in importlib's frames. If that name changes, an
 # error message lacks a hint. Check with tests/behaviours/test_errors_that_lead_on.py.
@@ -236,6 +237,21 @@ def _is_inherited(proc: "TaskProcess") -> bool:
         return False
     loop = running_loop()
     return getcurrent().gr_context is first if loop is None else loop is not proc.loop
+
+
+def context_of(thread: threading.Thread) -> Context:
+    """Return a copy of a thread's context, which is empty if Python does not give access to it."""
+    context = getattr(thread, "_context", None)  # a subclass may use the name for something else
+    return context.copy() if isinstance(context, Context) else Context()
+
+
+def is_plain_thread() -> bool:
+    """Return whether this thread runs in the context that it inherited when it was started.
+
+    Such a thread must not inherit a term, because it may belong to a pool that later serves web
+    requests.
+    """
+    return getcurrent().gr_context is getattr(threading.current_thread(), "_context", None)
 
 
 def current_or_none() -> "Process | None":

@@ -20,8 +20,8 @@ from contextlib import suppress
 from contextvars import Context
 from typing import TYPE_CHECKING
 
-from otpy.runtime._current import TASK_PROCESS
-from otpy.runtime._ending.origins import ORIGIN, Origin, context_of, outwards, terms_of
+from otpy.runtime._current import TASK_PROCESS, context_of
+from otpy.runtime._ending.origins import ORIGIN, Origin, outwards, terms_of
 from otpy.runtime._ending.phases import runs_code
 from otpy.runtime._mistakes import warn_once
 from otpy.runtime.logger import logger

@@ -10,23 +10,16 @@ A term ends its members, but more code than that does a leader's work:
 | the OS process of isolated code | its parent, which answers ``with_terms`` |
 """
 
-import threading
 from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from greenlet import getcurrent
-
 from otpy._system.forks import register_at_fork
-from otpy.runtime._current import THREAD, THREADS_INHERIT, current_or_none
+from otpy.runtime._current import THREAD, THREADS_INHERIT, current_or_none, is_plain_thread
 from otpy.runtime.process_state import Process
 
 if TYPE_CHECKING:
     from otpy.runtime._ending.term import Term
-
-# Relies on internals of CPython: a thread's ``_context``. If that changes, a thread on a
-# free-threaded build stays in the term that started it, and a term may be blamed for the threads of
-# others. Check with tests/election/test_origins.py and tests/election/test_leftover_threads.py.
 
 T = TypeVar("T")
 
@@ -98,19 +91,4 @@ def current_origin() -> Origin | None:
         if proc is not None and (proc.fn is not None or proc.server is not None):
             is_own = origin is not None and origin.proc is proc and proc is not THREAD.proc
             return origin if is_own else Origin(proc)
-    return None if THREADS_INHERIT and _is_plain_thread() else origin
-
-
-def context_of(thread: threading.Thread) -> Context:
-    """Return a copy of a thread's context, which is empty if Python does not give access to it."""
-    context = getattr(thread, "_context", None)  # a subclass may use the name for something else
-    return context.copy() if isinstance(context, Context) else Context()
-
-
-def _is_plain_thread() -> bool:
-    """Return whether this thread runs in the context that it inherited when it was started.
-
-    Such a thread must not inherit a term, because it may belong to a pool that later serves web
-    requests.
-    """
-    return getcurrent().gr_context is getattr(threading.current_thread(), "_context", None)
+    return None if THREADS_INHERIT and is_plain_thread() else origin
