@@ -30,19 +30,17 @@ from otpy.distribution.codec.layouts import Layout
 from otpy.runtime._current import ends_caller
 from otpy.runtime.scheduler import yield_if_user_green
 from otpy.runtime.signal_handlers import raise_if_from_handler
+from otpy.terms.data_class import is_dataclass
 from otpy.terms.texts import text_of
 from otpy.terms.values import INFINITE, is_tuple, type_of
 
-# Relies on internals of CPython: ``__dataclass_fields__``. If that attribute changes, dataclasses
-# cannot be sent. Check with tests/runtime/test_data_class.py and tests/distribution/test_codec.py.
-#
 # Relies on internals of pydantic: the contents of ``__pydantic_generic_metadata__``. If these
 # change, values are refused or arrive incomplete. Check with
 # tests/distribution/test_kinds_of_values.py and tests/distribution/test_whole_values.py.
 
 Find = Callable[[str, str], Any]  # returns what a module has under a qualified name
 HANDLES = ("Lease", "Proxy", "LeaseProxy", "RequestIds", "Stream", "Table")  # classes of otpy
-_DATA_CLASSES = ("__dataclass_fields__", "__attrs_attrs__", "__struct_fields__", "_field_defaults")
+_OTHER_DATA_CLASSES = ("__attrs_attrs__", "__struct_fields__", "_field_defaults")
 _DATES = (date, datetime)
 _METHODS_IN_C = (BuiltinMethodType, MethodDescriptorType, MethodWrapperType, WrapperDescriptorType)
 _OWN_WAYS = ("__reduce__", "__reduce_ex__", "__setstate__")
@@ -183,14 +181,18 @@ def _reducer(kind: Any) -> Callable[[Any], Any] | None:
         return _reduced_member
     if kind.__name__ == "ndarray" and kind.__module__ == "numpy":
         return _reduced_array
-    if BaseException in bases or any(hasattr(kind, mark) for mark in _DATA_CLASSES):
+    if BaseException in bases or _has_fields(kind):
         own = any(type(getattr(kind, name, None)) is FunctionType for name in _OWN_WAYS)
-        usual = hasattr(kind, "__dataclass_fields__") and BaseException not in bases
+        usual = is_dataclass(kind) and BaseException not in bases
         usual = usual and not hasattr(kind, "__slots__") and not hasattr(kind, "__getattr__")
         return None if own or usual else _reduced_instance
     if is_handle(kind) or hasattr(kind, "whereis_name"):  # or the registry of a ``Via``
         raise TypeError(f"a copy of a {kind.__name__} would not follow the original")
     return None
+
+
+def _has_fields(kind: type) -> bool:
+    return is_dataclass(kind) or any(hasattr(kind, mark) for mark in _OTHER_DATA_CLASSES)
 
 
 def _reduced_date(value: Any) -> Any:

@@ -11,11 +11,8 @@ import msgspec
 
 from otpy._system.dates import date, datetime
 from otpy._system.frozen_time import frozen_classes
+from otpy.terms.data_class import is_frozen_instance
 from otpy.terms.values import type_of
-
-# Relies on internals of CPython: the attributes that describe a dataclass, such as
-# ``__dataclass_params__``. If these change, Raft rebuilds a frozen state needlessly. Check with
-# tests/ra/test_immutable.py.
 
 TIMES = (date, datetime, time, timedelta)
 SCALARS = frozenset((int, str, bytes, float, bool, type(None), Decimal, UUID, *TIMES))
@@ -35,7 +32,7 @@ def is_immutable(state: object) -> bool:
             waiting += value
         elif issubclass(kind, msgspec.Struct) and value.__struct_config__.frozen:
             waiting += msgspec.structs.astuple(value)
-        elif getattr(getattr(value, "__dataclass_params__", None), "frozen", False):
+        elif is_frozen_instance(value):
             waiting += [getattr(value, field.name, None) for field in fields(value)]
             waiting += getattr(value, "__dict__", {}).values()
         elif kind not in frozen_classes():

@@ -1,4 +1,4 @@
-"""The base of the public frozen data classes.
+"""The base of the public frozen data classes, and the attributes that mark a dataclass.
 
 A ``DataClass`` is a msgspec ``Struct``, which Python defines thirty times as fast as a dataclass.
 Each program that imports otpy would wait for that. The functions of ``dataclasses`` accept it, too:
@@ -13,8 +13,30 @@ import msgspec
 if TYPE_CHECKING:
     from dataclasses import Field
 
-# Relies on internals of CPython: ``__dataclass_fields__``. If that attribute changes, dataclasses
-# cannot be sent. Check with tests/runtime/test_data_class.py and tests/distribution/test_codec.py.
+# Relies on internals of CPython: the attributes that describe a dataclass (``__dataclass_fields__``
+# and ``__dataclass_params__``). If these change, dataclasses cannot be sent, or Raft rebuilds a
+# frozen state needlessly. Check with tests/runtime/test_data_class.py,
+# tests/distribution/test_codec.py and tests/ra/test_immutable.py.
+
+
+def is_dataclass(kind: type) -> bool:
+    """Do as ``dataclasses.is_dataclass``, whose module takes long to import."""
+    return hasattr(kind, "__dataclass_fields__")
+
+
+def is_decorated(kind: type) -> bool:
+    """Return whether a dataclass has ``@dataclass`` itself, and does not only inherit from one."""
+    return "__dataclass_fields__" in vars(kind)
+
+
+def is_frozen(kind: type[Any]) -> bool:
+    """Return whether a dataclass is frozen. Raises ``AttributeError`` for any other class."""
+    return bool(kind.__dataclass_params__.frozen)
+
+
+def is_frozen_instance(value: object) -> bool:
+    """Return whether a value is an instance of a frozen dataclass."""
+    return bool(getattr(getattr(value, "__dataclass_params__", None), "frozen", False))
 
 
 @functools.cache

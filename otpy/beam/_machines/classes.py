@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from otpy.terms.atom import MAX_ATOM, Atom, elixir, to_bytes
+from otpy.terms.data_class import is_dataclass
 from otpy.terms.errors import BadArgument
 from otpy.terms.texts import shown
 from otpy.terms.values import LARGEST_FLOAT, is_tuple, type_of
@@ -83,7 +84,7 @@ class Form:
 
 def _fields(kind: Any) -> tuple[tuple[str, ...], frozenset[str]]:
     """Return the fields of a data class, and those that have no default."""
-    if hasattr(kind, "__dataclass_fields__"):
+    if is_dataclass(kind):
         import dataclasses  # takes long; here the program has done it
 
         fields = [field for field in dataclasses.fields(kind) if field.init]

@@ -22,16 +22,13 @@ from otpy.distribution.codec._attributes import Attributes
 from otpy.distribution.codec._conversions import conversions_of
 from otpy.distribution.codec.format import NEWER, Unfit
 from otpy.distribution.codec.naming import names_of
+from otpy.terms.data_class import is_dataclass, is_decorated, is_frozen
 from otpy.terms.errors import OtpyError, ProcessExit
 
 # Relies on internals of CPython: the names and constants in the code of a default factory. If these
 # change, a constant default counts as variable. A reader that lacks the field then cannot tell that
 # it loses nothing, and a key with an added field is encoded as different bytes. Check with
 # tests/distribution/test_changed_classes.py.
-#
-# Relies on internals of CPython: the attributes that describe a dataclass (``__dataclass_fields__``
-# and ``__dataclass_params__``). If these change, dataclasses cannot be sent. Check with
-# tests/runtime/test_data_class.py and tests/distribution/test_codec.py.
 #
 # Relies on internals of CPython: the private module that holds pathlib's classes in Python 3.13. If
 # those classes move again, nodes on two Pythons name the class of a path differently. The stored
@@ -483,9 +480,9 @@ def _dataclass_layout(kind: type[Any]) -> Layout:
             defaults[field.name] = _constant(field.default)
         elif field.default_factory is not MISSING:
             defaults[field.name] = _made_by(field.default_factory)
-    frozen = kind.__dataclass_params__.frozen
+    frozen = is_frozen(kind)
     layout = Layout(kind, (field.name for field in fields(kind)), defaults, frozen)
-    layout.open = "__dataclass_fields__" not in vars(kind)
+    layout.open = not is_decorated(kind)
     return layout
 
 
@@ -504,7 +501,7 @@ def new_layout(kind: type[Any]) -> Layout | None:
 
 
 def _layout_of_object(kind: type[Any]) -> Layout | None:
-    if hasattr(kind, "__dataclass_fields__"):
+    if is_dataclass(kind):
         return _dataclass_layout(kind)
     if hasattr(kind, "__pydantic_root_model__") and hasattr(kind, "model_fields"):
         return ModelLayout(kind)
