@@ -10,6 +10,10 @@ from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
+# Relies on internals of pytest: the finder that rewrites assertions is defined in the package of
+# ``register_assert_rewrite``. If that changes, pytest silently compiles otpy again. Check with
+# tests/testing/test_plugin_imports.py.
+
 # The suites need rewritten assertions for their messages.
 SUITES = "otpy.testing.suites"
 # A user may name these to pytest, which warns if it finds that another loader has imported them.
@@ -19,8 +23,7 @@ PLUGIN = ("otpy.testing", "otpy.testing.plugin")
 def _belongs_to_pytest(finder: object) -> bool:
     """Return whether a finder is the one that rewrites assertions.
 
-    Its class has no public name, so we look for it in the package of a function that has one. If
-    the class moves elsewhere, pytest compiles otpy again, and nothing else changes.
+    Its class has no public name, so we look for it in the package of a function that has one.
     """
     register = getattr(sys.modules.get("pytest"), "register_assert_rewrite", None)
     return register is not None and type(finder).__module__.startswith(register.__module__)
