@@ -5,6 +5,7 @@ import re
 from tests.helpers.paths import ROOT
 
 COMMENT = re.compile(r"^ *# Relies on internals of .*\n(?: *# .*\n)*", re.MULTILINE)
+MAX_COMMENTS = 84  # lower this number when a comment goes
 
 
 def test_the_tests_that_these_comments_name_exist():
@@ -16,3 +17,11 @@ def test_the_tests_that_these_comments_name_exist():
     ]
     assert named
     assert [(name, path) for name, path in named if not (ROOT / path).exists()] == []
+
+
+def test_otpy_relies_on_internals_in_no_more_places():
+    count = sum(
+        file.read_text(encoding="utf-8").count("Relies on internals of")
+        for file in (ROOT / "otpy").rglob("*.py")
+    )
+    assert count <= MAX_COMMENTS, "use a public way, or a function that has this reliance already"
